@@ -32,8 +32,8 @@ def overhead_bytes(data_path_addr: str) -> int:
 
 
 def peer_addrs() -> list[str]:
-    """Returns the other hosts' data-path addresses, read from the FDB of the routing mesh's VXLAN device.
-    Blocking; raises OverlayError.
+    """Returns the other hosts' data-path addresses, read from the FDB of the routing mesh's unencrypted VXLAN
+    device. The list is empty without that device, as in an encrypted swarm. Blocking; raises OverlayError.
     """
     with netlink(MeshNetlink) as kernel:
         return sorted(addr for addr in kernel.read_state().fdb.values() if not addr.startswith("?"))

@@ -1,4 +1,4 @@
-"""Defines `OverlayError`, which all parts of the overlay raise."""
+"""Defines `OverlayError`, the usual error of the overlay's data plane."""
 
 from typing import ClassVar
 
@@ -6,8 +6,8 @@ from pyswarm.common.errors import PyswarmError
 
 
 class OverlayError(PyswarmError):
-    """Raised when the kernel refuses a change, or something that the data plane needs is missing. A later retry
-    may work.
+    """Raised when work on this host's data plane fails, for example because the kernel refuses a change or
+    something that is needed is missing. A later retry may work.
     """
 
     http_status: ClassVar[int] = 500

@@ -19,8 +19,9 @@ _WIDEST_PREFIX = 8
 
 
 def host_routes() -> tuple[HostRoute, ...]:
-    """Returns this host's routes to specific subnets, from all routing tables, the widest first. Default routes
-    and the cluster's own routes are left out. Blocking; raises OverlayError.
+    """Returns this host's IPv4 routes to specific subnets, from all routing tables, the widest first. The
+    cluster's own routes are left out, and so are catch-all routes, such as default routes. Blocking; raises
+    OverlayError.
     """
     try:
         with rtnetlink.RouteSocket() as sock:
@@ -41,8 +42,9 @@ def _name_of(index: int) -> str:
 def specific_routes(routes: Iterable[PlainRoute], names: Mapping[int, str]) -> Iterator[HostRoute]:
     """Yields the routes that lead to a specific subnet outside the cluster, the widest first.
 
-    Routes of cluster networks and of the routing mesh are left out. So are catch-all routes: default routes, and
-    routes to a gateway for a whole private range. ``names`` has the name of each device by its index. Pure.
+    Routes of cluster networks and of the routing mesh are left out. So are catch-all routes: routes wider than /8,
+    such as default routes, and routes to a gateway for a whole private range. ``names`` has the name of each
+    device by its index. Pure.
     """
     found = {(route.dst, names[route.device]) for route in routes if not _is_catch_all(route)}
     for dst, device in sorted(found, key=lambda pair: (pair[0].prefixlen, pair)):

@@ -1,5 +1,5 @@
-"""Applies the desired state to virtual IPs and then to DNS names, so that a virtual IP works before any container
-learns of it.
+"""Applies the desired state to virtual IPs and then to DNS names, so that a virtual IP normally works before any
+container learns of it. A failed update of a container's virtual IPs does not hold the names back.
 
 This runs beside the loop that keeps the forwarding entries (FDB and neighbours). A task's entries mostly exist
 long before it is ready. If they do not, they are made first. The entries of a task that has ended are removed

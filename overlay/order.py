@@ -4,8 +4,10 @@ DNS names with virtual IPs follow the state in etcd independently of the forward
 client that is sent to a task without forwarding entries gets no answer to its ARP request, and after three seconds
 "no route to host". Hence two rules:
 
-- A task's forwarding entries are made before names and virtual IPs lead to the task.
-- They are removed only after names and virtual IPs have stopped leading to the task.
+- A ready task's forwarding entries are made before names and virtual IPs lead to the task. If making the entries
+  fails, the names do not wait for a retry.
+- The entries are removed only after names and virtual IPs have stopped leading to the task, unless another task
+  has taken its address or its network is gone.
 """
 
 from collections.abc import Collection

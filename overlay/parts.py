@@ -69,7 +69,7 @@ RESYNC_S = 30.0
 
 class OverlayParts:
     """Builds, connects, starts and stops the parts of this host's data plane, such as forwarding, DNS and the
-    proxy. Only `overlay.api.Overlay` calls them.
+    proxy. The rest of the daemon uses these parts through `overlay.api.Overlay`.
     """
 
     def __init__(
@@ -309,8 +309,8 @@ class OverlayParts:
         (domains and the tasks behind them), the request metrics drop services without a route, and the relays for
         IPv6 clients get the published ports.
 
-        The leader's write to etcd ``synced`` counts as applied once the proxy has applied it too, or at once on a
-        host without a proxy.
+        The leader's write to etcd ``synced`` counts as applied to published ports once the proxy has applied it
+        too, or at once on a host without a proxy.
         """
         self.requests.retain({route.service_name for route in routes})
         if self.ipv6_relays is not None:
@@ -321,8 +321,8 @@ class OverlayParts:
             self.applied_state.ports_applied(synced)
 
     def _route_to(self, node_ids: frozenset[str]) -> None:
-        """Sets the nodes to which networks with the transport ``routed`` send their packets directly, without
-        VXLAN, and schedules a reconciliation.
+        """Records the nodes that at least one network with the transport ``routed`` reaches directly, without
+        VXLAN. Also schedules a reconciliation, which updates the routes of each such network.
         """
         self.transports = msgspec.structs.replace(self.transports, direct=node_ids)
         self.forwarding.resync()

@@ -1,5 +1,5 @@
-"""The reconciliation loop that each part of the overlay runs. A pass is one comparison of the kernel with the
-desired state, and the repair of every difference.
+"""The reconciliation loop that many parts of the overlay run. A pass is one run of the loop's function, which
+usually compares the kernel with the desired state and repairs the differences.
 """
 
 import asyncio

@@ -38,14 +38,14 @@ class Repairs:
             self._remembered.append((now_s, finding))
 
     def all_in_order(self) -> None:
-        """Records that a full comparison of the kernel with the desired state has just ended without a failure.
-        This resets the metric of the last check's age.
+        """Records that a comparison with the kernel, of at least all networks and published ports, has just ended
+        without a failure. This resets the metric of the last check's age.
         """
         self._in_order_at_s = self._clock.monotonic()
 
     def recent(self, failed: Iterable[Finding]) -> list[Finding]:
-        """Returns the repairs of the last ``MEMORY_S`` seconds with their ages, the newest first. Repairs that did
-        not last, and so are in ``failed``, are left out.
+        """Returns the repairs of the last ``MEMORY_S`` seconds with their ages, the newest first and at most
+        ``MAX_REMEMBERED``. Repairs that did not last, and so are in ``failed``, are left out.
         """
         now_s = self._clock.monotonic()
         broken = {(f.kind, f.what, f.text) for f in failed}

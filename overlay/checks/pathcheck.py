@@ -16,8 +16,8 @@ from pyswarm.overlay.types.network import ArpRequest, LocalNetwork
 
 log = get_logger("overlay")
 
-#: The most containers that one host probes during ``network check``. With that limit, a hundred hosts with fifty
-#: networks together still probe each container many times, within a second.
+#: The most containers that one host probes during ``network check``. Each host draws its own random sample, so the
+#: hosts together cover more.
 MAX_ASKED = 2000
 #: The most containers that one host probes in each of its regular rounds.
 MAX_WATCHED = 200
@@ -29,7 +29,8 @@ class PathCheck:
     containers.
 
     ``state`` returns the newest desired state, and ``attached`` the networks that this host is attached to.
-    ``put`` sends the requests, waits for the given seconds, and returns the requests that were answered.
+    ``put`` sends the requests, waits up to the given seconds for the answers, and returns the requests that were
+    answered.
     """
 
     def __init__(

@@ -1,8 +1,9 @@
 """Chooses the containers on other hosts that are probed, and the sender of each probe.
 
 A host can answer through the tunnel while a container on it cannot be reached: its MAC may differ from the tables,
-or one of its entries may be wrong. So the containers themselves are probed, by a frame that takes the same path as
-one from a container of this host.
+or one of its entries may be wrong. So the containers themselves are probed, by an ARP request that is sent into
+the network's bridge with the MAC of a container of this host. The request passes through the tunnel, even on a
+network that routes its IP packets without one.
 """
 
 import random

@@ -1,10 +1,11 @@
 """Checks whether this host's part of the data plane is in order: regularly in brief, and in full for ``network
 check``.
 
-The overlay's reconciliation loops compare the kernel with the desired state, and repair it. This module has them
-compare a second time to see whether the repairs lasted, and sends probes: packets to each other host
+The overlay's reconciliation loops compare the kernel with the desired state, and repair it. For the full check,
+this module has networks and published ports compared twice, to see whether the repairs lasted, and asks other
+parts, such as virtual IPs, to check themselves. It also sends probes: packets to each other host
 (`overlay/checks/hostcheck.py`), ARP requests to containers there (`overlay/checks/pathcheck.py`), and name lookups
-from inside this host's tasks (`overlay/dns/probe.py`).
+from inside some of this host's tasks (`overlay/dns/probe.py`).
 """
 
 import asyncio
@@ -45,10 +46,10 @@ class SelfCheck:
     """Checks this host's data plane: it probes other hosts regularly, and runs the full check for ``network
     check``.
 
-    ``check_networks`` compares and repairs networks and published ports. Each of ``check_other_parts`` does so for
-    another part of the overlay, and returns how much was compared and what cannot be repaired. ``state`` returns
-    the newest desired state, and ``idle`` the addresses of this host's containers that do not run. ``pids``
-    returns a process of each running container, by the ID of its task.
+    ``check_networks`` compares and repairs networks and published ports. Each of ``check_other_parts`` checks
+    another part of the overlay, and returns how much was compared and the faults that remain. ``state`` returns
+    the newest desired state. Of the containers that are registered with the overlay, ``idle`` returns the
+    addresses of those that do not run, and ``pids`` a process of each that runs, by the ID of its task.
     """
 
     def __init__(
@@ -131,11 +132,13 @@ class SelfCheck:
         self._metrics.unreachable.set(len(lost))
 
     async def check(self, networks: Iterable[str] = ()) -> NodeReport:
-        """Compares and repairs the whole data plane, checks that the repairs lasted, probes other hosts, their
-        containers and DNS, and returns the report.
+        """Compares and repairs networks and published ports, and checks that those repairs lasted. Also runs the
+        checks of other parts, such as virtual IPs, and probes other hosts, their containers and DNS. Returns the
+        report.
 
-        ``networks`` are the IDs of the networks to report on; empty means all. Findings that belong to no single
-        network are always reported.
+        ``networks`` are the IDs of the networks to report on; empty means all. That filter does not remove
+        findings that belong to no single network. The report lists at most ``MAX_FINDINGS`` findings, and counts
+        the rest.
         """
         networks = tuple(networks)
         probing = asyncio.ensure_future(self.probe())
@@ -194,9 +197,9 @@ class SelfCheck:
         return {"", *(known[network_id].name for network_id in wanted if network_id in known)}
 
     async def _check_dns(self, networks: tuple[str, ...]) -> list[Finding]:
-        """Checks that the DNS resolver answers, and that this host's tasks on ``networks`` (all if empty) can
-        reach it. Returns a finding (a fault report) for each failure. Nothing is checked while no cluster network
-        is known.
+        """Checks that the DNS resolver answers and, if it does, that some of this host's tasks on ``networks``
+        (all if empty) can reach it. Returns a finding (a fault report) for a silent resolver, or one for each set
+        of networks on which all tried tasks failed. Nothing is checked while no cluster network is known.
         """
         state = self._state()
         if state is None or not state.networks:

@@ -3,12 +3,14 @@
 - A client finds only the names on its own networks, and gets the addresses on one of these networks.
 - A service's name or alias resolves to its virtual IP or, without one, to its ready tasks. ``tasks.NAME`` resolves
   to its ready tasks.
-- A container has its names and hostnames unless a service has the same name on that network.
 - A user who may manage only certain stacks must not get the requests of other stacks by choosing an alias or a
   hostname. So the services and containers that have a name are ranked, and only those of the best rank on the
   client's networks are returned. In a swarm without such users, all have the same rank.
+- A container's names and hostnames resolve to its address, but a service of the same rank with the same name on
+  that network takes precedence.
 
-A name is resolved only when somebody asks for it, so that a new state costs little, however many tasks there are.
+A name is resolved only when somebody asks for it, so that a new state needs little more than an update of the
+index of names.
 """
 
 import ipaddress
@@ -208,8 +210,8 @@ class ClusterNames:
                 yield ".".join(labels[:split]), network_ids
 
     def concerns(self, labels: Sequence[str]) -> bool:
-        """Returns whether the answer for this name depends on the client, because it is a reverse lookup or the
-        cluster has the name on some network. Other names are the same for every client.
+        """Returns whether the query is a reverse lookup, or the cluster has the name on some network. The answer
+        to such a query can depend on the networks of the client.
         """
         all_records = (
             records for name, _ in self._interpretations(labels) for records in self._ranked(name).values()

@@ -1,9 +1,9 @@
-"""Makes the resolver listen in the network namespace of each container, so that it answers before the engine's
-embedded resolver.
+"""Makes the resolver listen in the network namespace of each registered container, so that it answers before the
+engine's embedded resolver.
 
-A namespace is entered as soon as the engine gives it a container's address, which is before the container's first
-process runs. If that notification is missed, the namespace is entered when the agent knows the container's
-process.
+A namespace is entered as soon as the engine gives it a registered container's address, which is normally before
+the container's first process runs. If that notification is missed, the namespace is entered when the agent knows
+the container's process.
 """
 
 import asyncio
@@ -43,9 +43,9 @@ log = get_logger("dns")
 UNCONFIRMED_S = 10.0
 #: How long to wait for the engine's resolver. It is longer than the engine waits for a name server.
 _ENGINE_TIMEOUT_S = 5.0
-#: The limits on queries that wait for the engine's resolver, in all and for each container. The engine accepts
-#: 1,024 of a container. Slow queries for names outside the swarm have lower limits on the host's sockets, so they
-#: cannot use these up.
+#: The limits on UDP queries in containers that wait for an answer, mostly from the engine's resolver: in all and
+#: for each container. The engine accepts 1,024 of a container. Slow queries for names outside the swarm have lower
+#: limits on the host's sockets, so they cannot use these up.
 _MAX_OPEN, _MAX_OPEN_EACH = 4096, 1024
 
 
@@ -70,10 +70,11 @@ class _Listener(msgspec.Struct):
     """The sockets of pyswarm's DNS resolver in one container's network namespace, and the handler that answers on
     them.
 
-    ``client_id`` is the container's ID. It is empty for sockets taken over from the daemon's previous run, until
-    their container is known. Unless a container is known to run in the namespace, the sockets are closed at
-    ``expires_s``. Programs that sent queries to the Docker Engine's resolver before the sockets were opened are
-    redirected at ``engine_done_s``, when the engine has no response left to send.
+    ``client_id`` is the ID under which the container is registered. It is empty for sockets taken over from the
+    daemon's previous run, until their container is known. Unless a container is known to run in the namespace, the
+    sockets are closed once ``expires_s`` has passed. Programs that sent queries to the Docker Engine's resolver
+    before the sockets were opened are redirected after ``engine_done_s``, when the engine has no response left to
+    send.
     """
 
     redirect: DnsRedirect
@@ -133,9 +134,9 @@ class ContainerListeners:
         self._passes.start()
 
     async def stop(self, *, for_good: bool = False) -> None:
-        """Stops answering DNS queries in containers. The queries then wait in the containers' sockets, which a
-        helper process keeps open for the next run of the daemon. With ``for_good``, they go to the Docker Engine's
-        resolver at once instead.
+        """Stops answering DNS queries in containers. If a helper process holds the containers' sockets, new
+        queries wait there a few seconds for the next run of the daemon. With ``for_good``, or without that
+        process, they go to the Docker Engine's resolver at once.
         """
         if self._watcher is None:
             return

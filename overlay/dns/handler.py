@@ -19,8 +19,8 @@ from pyswarm.overlay.types.network import RESOLVER_NAME
 log = get_logger("dns")
 
 MAX_OPEN = 512
-#: The limit on unanswered queries for each client, so that one container that asks without end leaves room for the
-#: others.
+#: The default limit on unanswered UDP queries for each client, so that one container that asks without end leaves
+#: room for the others.
 MAX_OPEN_EACH = 64
 MAX_CONNECTIONS = 128
 MAX_CONNECTIONS_EACH = 16
@@ -29,8 +29,8 @@ _OWN_LABELS = tuple(RESOLVER_NAME.split("."))
 
 
 class OpenQueries:
-    """The counts and limits of each client's unanswered DNS queries and TCP connections. Several handlers may
-    share one instance.
+    """The counts and limits of each client's unanswered UDP queries and of its TCP connections. Several handlers
+    may share one instance.
     """
 
     def __init__(self, limit: int = MAX_OPEN, limit_per_client: int = MAX_OPEN_EACH) -> None:
@@ -86,8 +86,8 @@ class QueryHandler:
     # --- UDP ---
 
     def datagram(self, transport: asyncio.DatagramTransport, packet: bytes, peer: tuple[str, int]) -> None:
-        """Handles one DNS query received over UDP. It is answered at once if possible, and otherwise in an asyncio
-        task. If too many queries are open, it gets SERVFAIL.
+        """Handles one DNS query received over UDP. It is answered at once if possible. Otherwise it is answered in
+        an asyncio task or, if too many queries are waiting already, gets SERVFAIL.
         """
         query = self._read(packet, tcp=False)
         if isinstance(query, DnsRefusal):
@@ -130,8 +130,8 @@ class QueryHandler:
     async def _serve_connection(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, source: str
     ) -> None:
-        """Answers the DNS queries on one TCP connection in turn, until the client closes it or is idle for too
-        long.
+        """Answers the DNS queries on one TCP connection in turn, until the connection ends, is idle for too long,
+        or carries a message that gets no reply, such as a response.
         """
         try:
             while True:

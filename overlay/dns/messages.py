@@ -17,7 +17,8 @@ from pyswarm.overlay.dns.answers import Answer
 
 HEADER_BYTES = 12
 PLAIN_UDP_BYTES = 512
-#: The largest UDP response. It fits into one packet on every network, so that no answer is lost to fragments.
+#: The largest UDP response with addresses that the resolver writes itself; forwarded responses may be larger. It
+#: fits into one packet on nearly every network, so that answers are not lost to fragmentation.
 MAX_UDP_BYTES = 1232
 MAX_TCP_BYTES = 65535
 #: Answers are not to be cached: addresses change with every task, and asking again costs a tenth of a millisecond.

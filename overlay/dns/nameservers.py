@@ -17,9 +17,9 @@ def name_servers(gateway: str, *, egress: bool) -> tuple[str, ...]:
     """Returns the name servers for a container that is created on a network with this gateway: the address of
     pyswarm's resolver, preceded by the gateway unless ``egress`` is true.
 
-    ``egress`` says that the container is also on the bridge through which containers reach the outside. Without
-    that bridge it may have no route to the resolver's address, so the host redirects queries to the gateway to the
-    resolver.
+    ``egress`` says that the container has a route to the outside, usually by the egress bridge. A container on
+    internal networks only may have no route to the resolver's address. On those networks, the host redirects the
+    queries that are sent to the gateway to the resolver.
     """
     return (RESOLVER_ADDR,) if egress else (gateway, RESOLVER_ADDR)
 

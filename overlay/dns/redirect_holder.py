@@ -4,7 +4,7 @@ redirect_holder.py LISTENER``.
 Each message from the daemon is a key of eight bytes. Descriptors that come with it are stored under that key, and
 a key without descriptors closes the stored ones. A daemon that connects first receives everything that is held,
 and then the key 0. If no daemon connects in time, the process hands the containers back to the engine's resolver
-and ends. It imports little to stay small, as it runs on every host.
+and ends. It imports little to stay small, as it runs beside the daemon on most hosts.
 """
 
 import contextlib
@@ -58,7 +58,8 @@ def _close_soon(descriptors: list[int]) -> None:
     """Closes the descriptors that were held for a container, in a new thread: its two DNS sockets, and the netlink
     socket that owns the nftables table which redirects its queries.
 
-    Closing the latter removes the table, for which the kernel takes 15 ms, but no longer for many tables at once.
+    Closing the netlink socket removes the table, for which the kernel takes some 15 ms. With a thread for each
+    container, these waits overlap.
     """
 
     def close() -> None:

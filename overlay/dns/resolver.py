@@ -1,9 +1,11 @@
-"""Answers containers' DNS queries: the cluster's names according to the client's networks, and all other names by
+"""Answers containers' DNS queries: the cluster's names according to the client's networks, and most other names by
 forwarding.
 
-A query for another name that arrives in a container's namespace is forwarded to the engine's resolver there, which
-knows the engine's own networks. The engine forwards what it does not know to this resolver's address on the host,
-and from there the query goes to the host's name servers.
+A query for another name that arrives in a container's namespace is normally forwarded to the engine's resolver
+there, which knows the engine's own networks. The engine forwards what it does not know to this resolver's address
+on the host. From there the query goes to the container's own name servers or, if it has none, to the host's. A
+name that looks like a service's is not sent to those servers for a client on an encrypted network
+(`Resolver._would_leak`).
 """
 
 import asyncio
@@ -20,8 +22,8 @@ from pyswarm.overlay.dns.metrics import DnsMetrics
 from pyswarm.overlay.dns.upstream import Upstream
 from pyswarm.overlay.etcd.model import OverlayState
 
-#: How long a query is held at most. A container's first query may come before the agent has its address from the
-#: engine, and before its virtual IPs work.
+#: How long a query is held at most once the cluster's state is known. A container's first query may come before
+#: the agent has its address from the engine, and before its virtual IPs work.
 HOLD_S = 1.0
 #: The factor on `HOLD_S` while the daemon has no state yet, which takes longer as a manager has to start etcd. The
 #: engine waits four seconds, and a query that can be forwarded needs some of them for that.
@@ -208,7 +210,8 @@ class Resolver:
 
     def _would_leak(self, query: DnsQuery, client: _Client) -> bool:
         """Returns whether forwarding the query would reveal a service's name in clear text: the client is on an
-        encrypted network, and the name looks like that of a service which does not exist, or not yet.
+        encrypted network, and the name looks like that of a service which does not exist, or not yet. Queries
+        about a zone, such as for NS or SOA records, do not count.
         """
         if self._state is None or query.qtype in _ZONE_TYPES:
             return False

@@ -1,5 +1,6 @@
-"""Keeps the resolver listening in each container and on its address on the host, also when that address is
-removed or the port is taken for a while."""
+"""Keeps the resolver listening in each registered container and on its address on the host. The address is added
+again if it is removed, and a port that is taken is tried again until it is free.
+"""
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from pathlib import Path
@@ -26,14 +27,14 @@ _CONTAINERS_HOLDER = "dns.sock"
 
 
 class NameService:
-    """This host's DNS service for containers. It runs the resolver in each container and on the host's address
-    ``addr``.
+    """This host's DNS service for containers. It runs the resolver in each registered container and on the host's
+    address ``addr``.
 
     - ``put_addr`` adds that address to the host, and is called regularly.
     - ``upstream_dns``, if not empty, are asked instead of the name servers in ``resolv_conf``.
     - ``holder_socket`` is the Unix socket of the process that holds the host's sockets while the daemon restarts.
       The holder of the sockets in containers listens in the same directory.
-    - ``network_names`` returns the names of this host's networks.
+    - ``network_names`` returns the names of the cluster networks that this host is attached to.
     """
 
     def __init__(

@@ -93,10 +93,11 @@ def _copies_among(rules: list[tuple[Any, str]]) -> list[tuple[Any, str]]:
 
 
 def as_iptables(statements: Sequence[Any]) -> str:
-    """Translates an nftables rule from JSON to the text that iptables-save would print.
+    """Translates an nftables rule from JSON to the text that iptables-save would print, as far as is needed to
+    recognize the rule.
 
-    Only the matches and targets that Docker uses in built-in chains are translated. Counters are left out, and any
-    other part becomes a question mark.
+    Only the matches and targets that Docker and the routing mesh use in chains that they share with others are
+    translated. Counters and the destination of DNAT are left out, and an unknown part becomes a question mark.
     """
     matches, target = [], []
     for statement in statements:

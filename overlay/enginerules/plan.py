@@ -5,8 +5,8 @@ commands that restore them. Pure.
   those that were seen while nothing was missing. `rebuild` makes rules that were never seen.
 - The engine removes rules itself, with containers and networks. So a removed rule counts as missing only if what
   it refers to still exists: the host's devices and subnets, and the addresses and published ports of containers.
-- Only a removal on a large scale is undone (`is_damage`). A single missing rule is the decision of the host's
-  owner.
+- Only a removal on a large scale is undone (`is_damage`), such as that of a chain or of the general jump to a
+  chain. A smaller loss is taken as the decision of the host's owner.
 """
 
 import re
@@ -196,10 +196,10 @@ def is_damage(missing: Rules, known: Rules, seen: Rules, host: EngineHost | None
     """Returns whether the loss of Docker's iptables rules ``missing`` is a removal on a large scale, as by a
     firewall reload. ``known`` has the remembered rules, and ``seen`` the present rules.
 
-    That is so if one of Docker's chains is gone, or a jump to such a chain that names no device, or all of
-    Docker's rules (at least two) in one chain or for one device. Any other missing rule is the decision of the
-    host's owner. The rules for single containers do not count, as they end with the container, nor do rules for
-    what ``host`` no longer has.
+    That is so if one of these is gone: one of Docker's chains; a rule that jumps to such a chain and names no
+    device; or all of Docker's rules (at least two) in one chain, or for one device in one table. Any other missing
+    rule is the decision of the host's owner. The rules for single containers do not count, as they end with the
+    container, nor do rules for what ``host`` no longer has.
     """
     if not missing:
         return False

@@ -52,10 +52,11 @@ def missing_essentials(version: str, seen: Rules, *, bridged: bool) -> Rules:
 
 def port_rules(seen: Rules, host: EngineHost) -> Rules:
     """Returns DNAT and ACCEPT rules for each published port of a container that has no DNAT rule in the present
-    iptables rules ``seen``.
+    iptables rules ``seen``. A container is left out unless it has an address on a device of the host other than a
+    cluster network's bridge.
 
-    Such a container started just when Docker's rules were removed, as by a firewall reload, so pyswarm never saw
-    its rules and cannot restore them from memory. All versions of Docker write them alike.
+    Such a port may belong to a container that started just when Docker's rules were removed, as by a firewall
+    reload. pyswarm then never saw its rules, and cannot restore them from memory.
     """
     nat = seen.get("nat", {}).get(ENGINE_CHAIN, ())
     forwarded = set()  # protocol, published port, container's address, container's port

@@ -1,11 +1,12 @@
 """Plans how to move the admin's rules out of a table that iptables cannot read, into a table of their own. Pure.
 
-The engine and the routing mesh need iptables, which refuses a table with rules that nft has loaded. Such rules
-cannot be translated back, so they are moved as nft prints them. Their chains keep their hooks and policies.
+The engine and the routing mesh need iptables, which refuses a table with some of the rules that nft can load. Such
+rules cannot be translated back, so they are moved as nft prints them. Their chains keep their hooks, priorities
+and policies, except that the new FORWARD gets the priority -1 and the policy accept. The old FORWARD keeps its
+policy, as the engine relies on it.
 
 An accept in one table does not undo a drop in another table. So where the admin's rules accept a forwarded packet,
-they also mark it, and a rule in their former place accepts the mark. The policy of FORWARD stays, as the engine
-relies on it.
+they also mark it, and a rule in their former place accepts the mark.
 """
 
 import re

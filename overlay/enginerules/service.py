@@ -84,7 +84,8 @@ class DurationTracker(Generic[T]):
 
 
 class EngineRules:
-    """Remembers the engine's iptables rules, and restores them when somebody else has removed them.
+    """Remembers the engine's iptables rules, and restores them when somebody else has removed them on a large
+    scale (`plan.is_damage`).
 
     ``ask`` returns the engine's version and containers, and raises an error if the engine does not answer.
     ``on_repaired`` is called with the findings about what was restored.
@@ -128,7 +129,7 @@ class EngineRules:
 
     def resync(self) -> None:
         """Schedules a comparison of the host's iptables rules with those that Docker had when they were last
-        complete, so that missing rules are restored.
+        complete, so that a large loss, such as of a whole chain, is undone.
         """
         self._passes.wake()
 
@@ -149,11 +150,11 @@ class EngineRules:
         await self._clock.sleep(CHECK_PAUSE_S)
 
     async def check(self) -> tuple[int, list[Finding]]:
-        """Compares Docker's iptables rules with those remembered from when they were last complete, and restores
-        missing rules, in several attempts if necessary.
+        """Compares Docker's iptables rules with those remembered from when they were last complete, and undoes a
+        large loss, such as of a whole chain, in several attempts if necessary.
 
-        Returns how many rules Docker has, and a finding (a fault report) if some cannot be restored. Returns 0 and
-        no finding if Docker does not answer.
+        Returns how many of Docker's rules are remembered, and a finding (a fault report) if some cannot be
+        restored. Returns 0 and no finding if Docker has to be asked, as before a repair, and does not answer.
         """
         trouble = ""
         for _ in range(_CHECKS):
@@ -179,7 +180,7 @@ class EngineRules:
         """Compares Docker's iptables rules once with those remembered from when they were last complete. If a
         large part has been missing for a moment, as after a firewall reload, restores it.
 
-        Returns False if another comparison is needed at once, and otherwise True. Raises PyswarmError.
+        Returns False if another comparison has to follow soon, and otherwise True. Raises PyswarmError.
         """
         async with self._passes.turn:
             engine = await self._thread.run(lambda: engine_process(self._engine))
@@ -241,8 +242,8 @@ class EngineRules:
 
     async def _restore_when_settled(self, known: Rules, seen: Rules, missing: Rules) -> bool:
         """Restores Docker's iptables rules ``missing`` once the same rules have been missing for a moment, so that
-        nobody is still changing them. Returns whether nothing is missing any more; the present rules are then
-        remembered as complete.
+        nobody is still changing them. Returns False while it waits for that, or if a large part of the restored
+        rules is gone again. Otherwise returns True, and remembers the present rules as complete.
         """
         now_s = self._clock.monotonic()
         settled_s = CHAINS_SETTLED_S if plan.lost_chains(missing, seen) else RULES_SETTLED_S

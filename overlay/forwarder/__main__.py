@@ -1,7 +1,7 @@
-"""The forwarder: a process that does VXLAN for a kernel that cannot.
+"""The forwarder: a process that does VXLAN in userspace, usually for a kernel that cannot.
 
-It goes into the background once its control socket listens, so it outlives the daemon. It ends when it has no
-device left. It imports little, as it must start quickly after a crash.
+It forks into the background, and outlives the daemon. It ends shortly after its last device is gone. It imports
+little, as it must start quickly after a crash.
 """
 
 import contextlib

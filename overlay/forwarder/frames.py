@@ -37,7 +37,8 @@ def virtio_header(frame: memoryview) -> bytes:
     """Returns the virtio header with which a received frame is written to a TAP device. It tells the kernel
     whether the frame's checksum still has to be finished, and whether the frame may need segmenting.
 
-    A malformed frame raises no error, and gets the header that says that nothing is left to do.
+    A malformed frame raises no error. For example, a frame that is cut short gets the header that says that
+    nothing is left to do.
     """
     if len(frame) < _IPV4_HEADER.size:
         return COMPLETE

@@ -1,5 +1,5 @@
 """Keeps a relay (a ``docker-proxy`` process that forwards from IPv6 to IPv4) running for each published port that
-shall answer over IPv6, and records why ports have none.
+shall answer over IPv6, and records which relays fail to start or exceed the host's limit.
 """
 
 from collections.abc import Callable, Iterable
@@ -27,10 +27,11 @@ _BEYOND_LIMIT = f"a host relays at most {MAX_IPV6_PORTS} ports"
 
 class Ipv6Relays:
     """Keeps a ``docker-proxy`` process running for each published port that should answer over IPv6, which relays
-    the port to the IPv4 routing mesh.
+    the port to the IPv4 routing mesh. At most ``MAX_IPV6_PORTS`` run, and none is started while the host has no
+    IPv6 address.
 
-    A background loop starts and stops these processes when the wanted ports or the mesh's ports change, and after
-    `resync`.
+    A background loop starts and stops these processes when the wanted ports or the mesh's ports change, after
+    `resync`, and shortly after a relay has failed.
     """
 
     def __init__(
@@ -45,7 +46,8 @@ class Ipv6Relays:
         self._wanted: frozenset[RelayPort] | None = None
         self._in_mesh: frozenset[RelayPort] = frozenset()
         self._has_left = False
-        #: A sentence for each reason why ports have no relay, as of the last pass.
+        #: The ports whose relay failed to start or exceeds the limit, as of the last pass: one text for each
+        #: reason.
         self.faults: tuple[str, ...] = ()
 
     def start(self) -> None:

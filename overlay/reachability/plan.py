@@ -47,7 +47,8 @@ class RouteProbe(msgspec.Struct, frozen=True):
     packets with this host without encapsulation.
 
     Its source and destination are both addresses of the network, since switches and clouds filter by either. The
-    other host's kernel sends the packet back as it is, so an answer proves both directions, and the MTU.
+    other host's kernel sends the packet back with the same addresses and size, so an answer proves both
+    directions, and the MTU.
     """
 
     device: str

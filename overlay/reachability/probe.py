@@ -23,7 +23,8 @@ def answering(probes: Sequence[RouteProbe], timeout_s: float) -> dict[RouteProbe
     each probe.
 
     There is one probe for each network. All are sent at once, each up to three times within ``timeout_s``. Probes
-    without hosts are left out. Raises OverlayError if nothing can be sent at all.
+    without hosts are left out. A host to which the probe cannot be sent counts as silent. Raises OverlayError if a
+    socket cannot be opened or read.
     """
     try:
         with ExitStack() as sockets:

@@ -77,8 +77,8 @@ class Reachability:
 
     async def check(self) -> tuple[int, list[Finding]]:
         """Tests which hosts of each routed network can be reached without VXLAN. Returns the number of those
-        networks, and a finding (a fault report) for each network that needs VXLAN for some host although its MTU
-        is too large for VXLAN.
+        networks, and a finding (a fault report) for each network whose MTU is too large for VXLAN although it
+        needs VXLAN: this host cannot route the network at all, or not to some host with a ready container on it.
         """
         await self._probe_all()
         networks = self._networks()

@@ -35,7 +35,8 @@ from pyswarm.overlay.types.nftables import NftChain, NftSet, NftTable
 ROUTE_PROTOCOL: Final = 113
 #: The VNI of the device. It is below the VNIs of the routing mesh and of networks.
 _VNI: Final = 4094
-#: The priorities of the routing rules. They come before the rules of the routing mesh and of VPNs.
+#: The priorities of the routing rules. They come before the rules of the routing mesh, and usually before those of
+#: VPNs.
 _LOOKUP_PRIORITY, _BLACKHOLE_PRIORITY = 90, 91
 _ROUTE: Final = MeshRoute(4_089_000, "0.0.0.0", device=REPLICATION_DEVICE)  # noqa: S104 - a destination
 _DEVICE: Final = f'"{REPLICATION_DEVICE}"'

@@ -1,7 +1,7 @@
 """Computes the operations that limit tasks' bandwidth, from the wanted limits and the kernel's state. Pure.
 
 - Each limited direction of a task has one ifb device (intermediate functional block) with a token bucket. All of
-  the task's interfaces are redirected to that device, so that they share one budget.
+  the task's veth interfaces are redirected to that device, so that they share one budget.
 - The redirection is set up at the host's end of the interfaces, out of reach of the container's root.
 - An ifb's alias names the network namespace that it serves. The ifb is removed when that namespace is gone.
 """

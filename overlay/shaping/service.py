@@ -1,7 +1,8 @@
 """Keeps the bandwidth limits of this host's tasks in the kernel, and repairs them after outside changes.
 
-A dedicated thread compares all limits with the kernel when a container starts, when the kernel reports a change,
-and at each ``resync``. The limits stay when the daemon ends, and the next daemon continues with what it finds.
+A dedicated thread compares all limits with the kernel, for example when a container with limits starts or ends,
+when the kernel reports a change, and at each ``resync``. The limits stay when the daemon ends, and the next daemon
+continues with what it finds.
 """
 
 from collections.abc import Callable, Iterable
