@@ -1,6 +1,7 @@
-"""Rate-limits the calls of each node, so that no agent can overload a manager.
+"""Rate-limits the calls of each node, to keep a single agent from overloading a manager with calls.
 
-- Each call that a worker may make has an estimated cost in processor time.
+- Each call that a worker may make has an estimated cost in processor time. The messages within a stream are not
+  counted.
 - A node may use a tenth of a processor in the long run, and may save up one second for a burst.
 - A call beyond that budget waits, so that only its own node is slowed down.
 - A call that would wait longer than ``MAX_WAIT_S`` is refused, but only after that time, as a refusal costs
@@ -34,7 +35,8 @@ SAVED_S = 1.0
 #: What a call costs, in seconds of processor time, and what each MiB of its request adds.
 CALL_S = 0.0005
 MIB_S = 0.02
-#: The costs of the expensive calls, which store something, sign, or are answered with all that a node has to run.
+#: The costs of the calls that count more than ``CALL_S``, for example because they store something, sign, or are
+#: answered with all that a node has to run.
 EXPENSIVE_CALLS_S = {
     "/pyswarm.v1.Dispatcher/Session": 0.005,
     "/pyswarm.v1.Dispatcher/Assignments": 0.005,
@@ -51,7 +53,7 @@ EXPENSIVE_CALLS_S = {
 }
 HEARTBEAT = "/pyswarm.v1.Dispatcher/Heartbeat"
 MAX_WAIT_S = 5.0
-#: The least time between two warnings in the log about the same throttled node.
+#: The least time between two warnings in the log about the same budget of a throttled node.
 WARN_INTERVAL_S = 60.0
 #: The most budgets that are kept. That is more than two for each node of the largest swarm, so only the budgets of
 #: former nodes are dropped.
@@ -94,7 +96,7 @@ else:  # generic only in the type stubs
 
 class CallBudgetInterceptor(_Interceptor):
     """A gRPC interceptor that delays or refuses the calls of a node that exceeds its rate limit. It comes after
-    ``RoleInterceptor``, so that it counts only members of the cluster.
+    ``RoleInterceptor``, so that it counts only the calls that have passed the check of the caller.
     """
 
     def __init__(self, clock: Clock, collectors: CollectorRegistry) -> None:

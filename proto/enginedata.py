@@ -1,8 +1,9 @@
 """Copies data between a socket and a gRPC call of ``EngineLinks.Carry``, which relays a connection to a node's
 Docker Engine. Both ends of the call use these functions.
 
-Each direction ends separately, as the input of ``docker exec -i`` ends long before the output does. Nothing is
-read ahead: a chunk is taken from one side when the other has room for it, so a slow reader slows the sender down.
+Each direction ends separately, as the input of ``docker exec -i`` ends long before the output does. The functions
+read nothing ahead: they take the next chunk from one side only once the other side has accepted the last, so a
+slow reader slows the sender down.
 """
 
 import asyncio
@@ -13,7 +14,7 @@ from typing import Any
 
 from pyswarm.proto.v1 import enginelink_pb2 as pb
 
-#: The most bytes that are read at once, and so the most that are buffered in each direction.
+#: The most bytes that are read from a socket at once, and so the most data in one message.
 PIECE_BYTES = 256 * 1024
 #: A connection that begins with this request leads to a port of a container, and not to the engine. The request
 #: has no body, and is sent in one piece.

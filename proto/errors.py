@@ -1,5 +1,6 @@
-"""Sends errors over gRPC: a status code for gRPC itself, the text as details, and the kind of error in the
-trailing metadata, so that the caller raises the same class as the server."""
+"""Sends errors over gRPC: a status code for gRPC itself, the text as details, and the error's ``code`` in the
+trailing metadata, from which the caller chooses the class to raise.
+"""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -75,8 +76,8 @@ _STATUS: tuple[tuple[type[PyswarmError], grpc.StatusCode], ...] = (
 
 
 async def abort_with(context: "grpc.aio.ServicerContext[Any, Any]", exc: BaseException) -> NoReturn:
-    """Ends a gRPC call with the error ``exc``, encoded so that the caller can raise the same class. Any exception
-    other than a PyswarmError is logged, and the caller gets an internal error.
+    """Ends a gRPC call with the error ``exc``, encoded so that ``error_from_rpc`` can rebuild it for the caller.
+    Any exception other than a PyswarmError is logged, and the caller gets an internal error.
     """
     if not isinstance(exc, PyswarmError):
         log.error("call failed", peer=context.peer(), exc_info=exc)
@@ -107,8 +108,9 @@ def _trailing(exc: grpc.aio.AioRpcError) -> dict[str, str]:
 
 
 def error_from_rpc(exc: grpc.aio.AioRpcError, addr: str = "") -> PyswarmError:
-    """Converts a failed gRPC call to the PyswarmError that the server raised. If no pyswarm server answered, the
-    error describes the failure and names the manager at ``addr``.
+    """Converts a failed gRPC call to a PyswarmError. For an error that a pyswarm server raised, the class is
+    chosen by the error's ``code``, and is plain PyswarmError for a code that cannot be rebuilt. If no pyswarm
+    server answered, the error describes the failure and names the manager at ``addr``.
     """
     trailing = _trailing(exc)
     code = trailing.get(ERROR_KEY)

@@ -1,5 +1,6 @@
-"""The table of the jobs that the leader gives to nodes. Here a job is the work that one node does for one step of
-a long operation on volumes, such as a backup or a move (``agent.volumes.jobs``).
+"""The table of the jobs that the leader gives to nodes (``agent.volumes.jobs``). Here a job is the work that one
+node does for one step of a long operation on volumes, such as a backup or a move, or for the upkeep of volumes'
+copies.
 
 Nodes with other releases of pyswarm know a job by its name and its encoding, so neither may change. A request or
 result of the type ``None`` is empty, ``bytes`` are sent as they are, and all others are MessagePack.
@@ -86,7 +87,7 @@ SWITCH_CONVERSION = JobKind("conversion.switch", VolumeConversion, _EMPTY)
 ABORT_CONVERSION = JobKind("conversion.abort", VolumeConversion, _EMPTY)
 
 RECEIVE_EDITS = JobKind("sync.receive", EditOrder, _EMPTY)
-#: The result is empty unless the volume has changed, and nothing was written.
+#: The result is empty if the edits were written, and ``changed`` if they were not because the volume has changed.
 WRITE_EDITS = JobKind("sync.write", EditOrder, bytes)
 DISCARD_EDITS = JobKind("sync.discard", EditOrder, _EMPTY)
 

@@ -59,8 +59,8 @@ class Query(Generic[Request, Reply]):
 
 
 def encode_body(value: _Body, of: type[_Body]) -> bytes:
-    """Encodes a request from the leader to a node, or the node's reply, of the type ``of``: None as empty bytes,
-    bytes unchanged, and anything else as MessagePack.
+    """Encodes a request from the leader to a node, or the node's reply, of the type ``of``. The type None yields
+    empty bytes, bytes stay unchanged, and anything else is written as MessagePack.
     """
     if of is _EMPTY:
         return b""

@@ -1,19 +1,20 @@
 """The table of which nodes may call which gRPC methods on a manager's main port, and the interceptor that enforces
 it.
 
-- The caller must have a certificate of this cluster, and must not have been removed from it. An open stream ends
-  at its next message once its caller is removed; in a stream of multiplexed calls, each further call is refused.
+- The caller must have a certificate of this cluster, and must not have been removed from it. Once the caller is
+  removed, an open stream ends when its handler yields the next message; in a stream of multiplexed calls, each
+  further call is refused.
 - A method that is not in ``ROLES`` is refused.
 - Both the role in the caller's certificate and its role in the swarm's state must allow the method. A demoted
   manager keeps its certificate for a while, but not its rights.
 - A caller that is not in this manager's copy of the state may use only Raft's methods and the methods that are
-  open to workers. The latter check for themselves which nodes they serve.
+  open to workers. Any further check of such a caller is up to the method.
 - While this manager may have missed a node's removal, because it is replaying its Raft log or hears no leader, it
-  serves only its own host. Raft and the services that only the leader provides are exempt, and etcd's methods need
-  only the replayed log.
+  serves only its own host. Raft and the leader's services Dispatcher, SynchronousVolumes, LogBroker and
+  NodeQueries are exempt, and etcd's methods need only the replayed log.
 
-The rights of users are checked elsewhere: in ``gateway/auth/rights.py``, and by the roles in
-``proto/control/calls.py``.
+The rights of users are checked elsewhere, for example in ``gateway/auth/rights.py``, by the roles in
+``proto/control/calls.py``, and in ``manager.access.users``.
 """
 
 from collections.abc import Awaitable, Callable, Mapping

@@ -1,7 +1,8 @@
 """A two-way byte stream between two nodes, or between a node and a manager (``manager.nodes.streams``).
 
-Nodes accept no connections, so both nodes call a manager, which relays the data. Each end reads only a few pieces
-ahead, so a slow reader slows the sender down, and memory does not grow with the amount of data.
+Agents accept no connections, so for a stream between two nodes both call a manager, which relays the data. Each
+end reads only a few pieces ahead, so a slow reader slows the sender down, and memory does not grow with the amount
+of data.
 """
 
 import asyncio

@@ -1,5 +1,5 @@
-"""Reads and changes the kernel's traffic control (tc) to limit containers' bandwidth. Blocking, for one worker
-thread.
+"""Reads and changes the kernel's traffic control (tc) to limit containers' bandwidth. The calls are blocking and
+meant for one worker thread, except that `TrafficMonitor` runs on the event loop.
 
 A container's interfaces are found from the host's side: they are the veth pairs whose other end is in the network
 namespace of its process. Nothing inside the container is read.
@@ -200,8 +200,8 @@ def _translated_errors() -> Iterator[None]:
 
 
 def is_limited() -> bool:
-    """Returns whether the host has any ifb device, which could be limiting a task. It uses raw netlink, as
-    pyroute2 would take a thousand times longer.
+    """Returns whether the host has any ifb device, which could be limiting a task. It uses raw netlink, which is
+    much faster than pyroute2.
     """
     with _translated_errors(), rtnetlink.RouteSocket() as route:
         return any(True for _ in route.links("ifb"))

@@ -1,5 +1,5 @@
-"""Defines `Transport`, the interface that decides how containers' packets travel between hosts. The networks, the
-routing mesh, its firewall table (the guard) and the checks use it. Pure.
+"""Defines `Transport`, the interface that decides how containers' packets travel between hosts. Its users include
+the networks, the routing mesh, the overlay's firewall table (the guard) and the checks. Pure.
 """
 
 from collections.abc import Iterable, Mapping
@@ -86,7 +86,9 @@ class Transport(Protocol):
         ...
 
     def plan_device(self, want: TunnelDevice, have: VxlanLink | None) -> DevicePlan:
-        """Returns the operations that bring a tunnel device, of a network or of the mesh, to its desired state."""
+        """Returns the operations that bring a tunnel device, such as that of a network or of the routing mesh, to
+        its desired state.
+        """
         ...
 
     def plan_network(self, want: DesiredNetwork, have: KernelNetwork, bridge_index: int) -> list[NetworkOp]:
@@ -100,9 +102,10 @@ class Transport(Protocol):
         ...
 
     def guard_rules(self, underlay: Underlay, local_vnis: Iterable[int], all_vnis: Iterable[int]) -> GuardRules:
-        """Returns the firewall rules that accept tunnel packets only from the cluster's hosts, which are in the
-        nftables set ``members``. ``local_vnis`` are the VNIs that have a device on this host, and ``all_vnis``
-        those of the whole cluster.
+        """Returns the firewall rules, if the transport needs any, that drop the cluster's tunnel packets unless
+        they come from the cluster's hosts, which are in the nftables set ``members``. ``local_vnis`` are the VNIs
+        of the routing mesh and of the networks that have a device on this host, and ``all_vnis`` are those of the
+        mesh and of all networks.
         """
         ...
 

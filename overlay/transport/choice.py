@@ -16,20 +16,20 @@ class Transports(msgspec.Struct, frozen=True):
     chooses one for each network.
 
     ``clear`` is plain VXLAN, for the networks that ask for nothing else and for the unencrypted part of the
-    routing mesh. ``encrypted`` is VXLAN inside WireGuard, and None on a host that cannot encrypt. When probes find
-    another path to a host, the whole object is replaced, so a reconciliation that reads it once has a consistent
-    view.
+    routing mesh. ``encrypted`` is VXLAN inside WireGuard. It is None if the overlay was set up without a tunnel,
+    as on a host that does VXLAN in userspace. When probes find another path to a host, the whole object is
+    replaced, so a reconciliation that reads it once has a consistent view.
     """
 
     clear: Transport
     encrypted: Transport | None = None
-    #: The nodes to which a routed network sends without encapsulation.
+    #: The nodes to which at least one routed network of this host sends without encapsulation.
     direct: frozenset[str] = frozenset()
 
     def of(self, network: LocalNetwork) -> Transport:
         """Returns the transport that carries a network's packets between hosts: plain VXLAN, WireGuard or direct
-        routing. Raises OverlayError for an encrypted network on a host without a WireGuard tunnel, so that nothing
-        is sent unencrypted.
+        routing. For an encrypted network, raises OverlayError if ``encrypted`` is None, so that nothing is sent
+        unencrypted.
         """
         if network.transport is NetworkTransport.ROUTED:
             return Routed(self.clear.port, fallback=self.clear, direct=self.direct)

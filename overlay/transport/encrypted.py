@@ -19,8 +19,8 @@ class Encrypted(Vxlan, frozen=True):
     WireGuard tunnel.
 
     ``port`` is VXLAN's UDP port inside the tunnel, and ``max_mtu`` the configured MTU limit for unencrypted
-    networks. ``relayed`` maps the ID of each node that is not reached directly to the mesh index (number in the
-    routing mesh) of the manager that relays its packets.
+    networks. ``relayed`` maps the ID of each node that is reached through a relaying manager to that manager's
+    mesh index (number in the routing mesh).
     """
 
     relayed: Mapping[str, int] = {}
@@ -37,7 +37,7 @@ class Encrypted(Vxlan, frozen=True):
         return self._inner_overhead_bytes() + WIREGUARD_OVERHEAD_BYTES
 
     def mtu(self, underlay: Underlay) -> int:
-        """Returns the MTU for containers: that of the WireGuard device, minus the VXLAN overhead."""
+        """Returns the largest MTU for containers: that of the WireGuard device, minus the VXLAN overhead."""
         return self.tunnel_mtu(underlay) - self._inner_overhead_bytes()
 
     def tunnel_mtu(self, underlay: Underlay) -> int:

@@ -1,7 +1,7 @@
-"""VXLAN in userspace, for a host whose kernel has none. Pure.
+"""VXLAN in userspace, for a host whose kernel has none or whose transport is set to ``udp``. Pure.
 
 A separate process, the forwarder, provides TAP devices with the same names and FDB entries as the kernel's VXLAN
-devices would have. Other hosts see no difference.
+devices would have. Other hosts receive ordinary VXLAN packets.
 """
 
 from pyswarm.overlay.transport.vxlan import Vxlan
@@ -10,8 +10,8 @@ from pyswarm.overlay.types.tap import TapParams
 
 
 class Udp(Vxlan, frozen=True):
-    """The `Transport` of a host whose kernel has no VXLAN. It uses the TAP devices of the UDP forwarder, a process
-    that does VXLAN in userspace.
+    """The `Transport` of a host whose kernel has no VXLAN, or whose transport is set to ``udp``. It uses the TAP
+    devices of the UDP forwarder, a process that does VXLAN in userspace.
     """
 
     def describe(self, node_id: str) -> str:

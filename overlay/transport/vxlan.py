@@ -66,8 +66,8 @@ class Vxlan(msgspec.Struct, frozen=True):
         return _OVERHEAD_V6_BYTES if ":" in addr else _OVERHEAD_V4_BYTES
 
     def mtu(self, underlay: Underlay) -> int:
-        """Returns the MTU for containers: that of the data-path interface minus the VXLAN overhead, but at most
-        ``max_mtu`` unless that is 0.
+        """Returns the largest MTU for containers: that of the data-path interface minus the VXLAN overhead, but at
+        most ``max_mtu`` unless that is 0.
         """
         room_bytes = underlay.mtu - self.overhead_bytes(underlay.addr)
         return min(room_bytes, self.max_mtu or room_bytes)
@@ -137,8 +137,9 @@ class Vxlan(msgspec.Struct, frozen=True):
         return list(_plan_entries(want, after, have))
 
     def guard_rules(self, underlay: Underlay, local_vnis: Iterable[int], all_vnis: Iterable[int]) -> GuardRules:
-        """Returns the nftables rules that drop the cluster's VXLAN packets unless a host of the cluster has sent
-        them. Packets for this host must also arrive at its data-path address.
+        """Returns the nftables rules that drop VXLAN packets unless a host of the cluster has sent them. Packets
+        for this host are checked if their VNI is in ``local_vnis``, and must also arrive at its data-path address.
+        Packets that this host forwards to other hosts of the cluster are checked if their VNI is in ``all_vnis``.
         """
         frames = f"udp dport {self.port}"
         not_of_members, of_containers = "ip saddr != @members", 'meta iifkind "bridge"'

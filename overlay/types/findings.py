@@ -186,7 +186,9 @@ def _lines_not_in(ours: list[tuple[str, str]], others: list[tuple[str, str]]) ->
 
 
 def _lines(listing: str) -> list[tuple[str, str]]:
-    """Returns the content lines of an nftables listing, each with the chain or set that contains it."""
+    """Returns the content lines of an nftables listing, each with the heading of the last chain, set, map or
+    counter that began before the line.
+    """
     chain, found = "", []
     for raw in listing.splitlines():
         line = raw.strip()

@@ -63,8 +63,8 @@ class MeshBackend(msgspec.Struct, frozen=True):
     """A task behind a published port, with its address on the network and the port that it listens on.
 
     ``egress_addr`` is set for a task of this host, and is its address on the egress bridge, which connects
-    containers to the outside. A task that is not ``ready`` may still run: it gets no new connections, but keeps
-    its open connections.
+    containers to the outside. A task that is not ``ready`` may still run: it gets no new connections and loses its
+    UDP flows, but keeps its open TCP connections.
     """
 
     addr: str
@@ -93,7 +93,9 @@ class Publication(msgspec.Struct, frozen=True):
 
 
 class MeshLink(msgspec.Struct, frozen=True):
-    """The desired tunnel device of the routing mesh, with this host's address ``addr`` on it."""
+    """A desired tunnel device, of the routing mesh or for DRBD replication, with this host's address ``addr`` on
+    it.
+    """
 
     device: TunnelDevice
     addr: str
@@ -109,12 +111,12 @@ class BlockPolicy(msgspec.Struct, frozen=True, order=True):
 
 
 class MeshDevice(msgspec.Struct, frozen=True):
-    """The desired state of one tunnel device of the routing mesh, with its FDB and neighbour entries for the other
-    hosts. ``link`` is None if this host does not need the device.
+    """The desired state of one tunnel device, of the routing mesh or for DRBD replication, with its FDB and
+    neighbour entries for the other hosts. ``link`` is None if this host does not need the device.
     """
 
     link: MeshLink | None = None
-    fdb: dict[str, str] = {}  # MAC -> underlay address of its host
+    fdb: dict[str, str] = {}  # MAC -> its host's data-path address, or address in the WireGuard tunnel
     neighbours: dict[str, str] = {}  # address in the mesh -> MAC
 
 
@@ -122,8 +124,9 @@ class Mesh(MeshDevice, frozen=True):
     """The desired state of the routing mesh on this host: devices, routing, nftables tables and published ports.
     The inherited fields describe the unencrypted device.
 
-    While nothing is published, the mesh consists of the routes to the other hosts and of ``guard``, the firewall
-    table that protects all networks.
+    ``table`` is the mesh's own nftables table. It is None while nothing needs it, such as a published port, a
+    domain or a local task on an encrypted network. Even then, the mesh has devices and routes if there are other
+    hosts to reach, and it has ``guard``, the firewall table that protects all networks.
     """
 
     encrypted: MeshDevice = MeshDevice()

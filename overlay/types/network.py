@@ -11,14 +11,14 @@ import msgspec
 from pyswarm.common.types import NetworkTransport
 
 ALIAS_PREFIX = "pyswarm:"
-"""Each VXLAN device carries ``pyswarm:<network id>`` as its alias, by which it is recognized after a restart."""
+"""A network's VXLAN device has the alias ``pyswarm:<network id>``, by which it is recognized after a restart."""
 
 RESOLVER_ADDR = "169.254.53.53"
 """The resolver's address. It is the same on every host, so that it can be written into a container's settings, and
 link-local, so that no packet for it leaves the host."""
 
 RESOLVER_PORT = 53
-#: Resolves to the resolver's address for every container, so that checks can tell whether queries reach it.
+#: The name that the resolver answers with its own address, so that checks can tell whether queries reach it.
 RESOLVER_NAME = "resolver.pyswarm.internal"
 
 EGRESS_DEVICE = "pswgw"
@@ -115,13 +115,13 @@ class PortFlags(msgspec.Struct, frozen=True):
 class Entries(msgspec.Struct, frozen=True):
     """The FDB and neighbour entries by which this host reaches a network's containers on other hosts."""
 
-    fdb: dict[str, str]  # MAC -> underlay address of its host
+    fdb: dict[str, str]  # MAC -> its host's data-path address, or address in the WireGuard tunnel
     neighbours: dict[str, str]  # address -> MAC
 
 
 class DesiredNetwork(msgspec.Struct, frozen=True):
-    """The desired kernel state of one attached network. ``entries`` is None while etcd does not list the network,
-    and the present FDB and neighbour entries are then kept.
+    """The desired kernel state of one attached network. ``entries`` is None while this host has no state from
+    etcd, or that state does not list the network. The present FDB and neighbour entries are then kept.
     """
 
     network: LocalNetwork
@@ -314,10 +314,10 @@ NetworkOp = LinkOp | EntryOp
 
 
 class ArpRequest(msgspec.Struct, frozen=True):
-    """An ARP request that probes the remote container with ``addr`` and ``mac``.
+    """An ARP request for ``addr`` that is sent to ``mac``, usually in order to probe a remote container.
 
-    It is sent into ``bridge``, with ``asker``, the MAC of a local container, as its sender. The answer arrives at
-    the device ``port``.
+    Such a probe is sent into ``bridge``, with ``asker``, the MAC of a local container, as its sender. The answer
+    arrives at the device ``port``.
     """
 
     bridge: str

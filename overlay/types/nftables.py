@@ -1,8 +1,8 @@
 """An nftables table as data, and the commands that turn one table into another. Pure.
 
 Packets never see a chain half-way while it is flushed and filled in one transaction. When a chain is removed and
-recreated, a packet in transit may find it empty. So existing chains and sets are changed, and stay the same
-objects as long as they are wanted. For the same reason, no rule that forwards to tasks has an anonymous set, which
+recreated, a packet in transit may find it empty. So existing chains and sets are changed in place; only `replace`,
+the last resort, recreates them. For the same reason, no rule that forwards to tasks has an anonymous set, which
 would be a new object each time. (Measured under 2,900 connections a second: 55,000 changes of a chain of plain
 rules lost no connection, while changes of a rule with a set lost one in 500.)
 """
@@ -33,7 +33,8 @@ class NftSet(msgspec.Struct, frozen=True):
 
     ``kind`` is ``set``, ``map``, or the kind of an object without elements, such as ``ct timeout``. ``type`` is
     its declaration. ``elements`` maps keys to values, which are empty for a set. ``is_choice`` marks a map for a
-    random choice: its keys count from 0, and it does not matter which value has which key.
+    random choice: its keys differ in a number that counts from 0, and it does not matter which value has which
+    key.
     """
 
     kind: str
@@ -109,8 +110,10 @@ def lists_as_given(content: NftChain | NftSet, lines: str) -> bool:
 
 
 def rewrite(want: NftTable, present: Iterable[tuple[str, str]] = ()) -> str:
-    """Returns the nft commands that bring a table to ``want`` in place, whatever it contains now. ``present`` has
-    the kind and name of its existing chains, sets and maps, of which the unwanted are deleted.
+    """Returns the nft commands that bring a table to ``want`` in place, whatever rules and elements it contains
+    now. ``present`` has the kind and name of its existing chains, sets and maps, of which the unwanted are
+    deleted. nft may refuse the commands, for example if an existing chain has another hook than the wanted chain
+    of its name.
     """
     lines = [f"add table {want.ref}"]
     lines += [_declare_set(want, name) for name in want.sets]
@@ -147,7 +150,8 @@ def replace(want: NftTable) -> str:
 
 def changes(have: NftTable, want: NftTable) -> str:
     """Returns the nft commands that turn the table ``have`` into ``want``, which has the same name. The result is
-    empty if they are equal. Chains of the same name must have the same hook.
+    empty if they are equal. Chains of the same name must have the same hook, and sets of the same name the same
+    type.
     """
     table = want.ref
     lines = [_declare_set(want, name) for name in want.sets if name not in have.sets]

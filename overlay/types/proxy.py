@@ -6,7 +6,8 @@ import msgspec
 
 from pyswarm.common.types import Domain, DomainOptions
 
-#: The user and group that the proxy runs as. No other user may connect to tasks through the mesh.
+#: The user and group that the proxy runs as. No other user may take the proxy's route to tasks through the routing
+#: mesh.
 PROXY_UID: Final = 65530
 #: The user and group of the IPv6 relays, which must not be able to read the proxy's keys.
 RELAY_UID: Final = 65529
@@ -41,7 +42,8 @@ class ProxyRoute(msgspec.Struct, frozen=True):
     service_name: str
     domains: tuple[Domain, ...]
     servers: tuple[ProxyServer, ...] = ()
-    #: Whether the service is scaled to zero. No request then waits for a task.
+    #: Whether no task is expected, for example because the service is scaled to zero or was removed. No request
+    #: then waits for a task.
     scaled_to_zero: bool = False
     options: DomainOptions = DomainOptions()
     #: The name to which all its domains redirect, instead of having servers.

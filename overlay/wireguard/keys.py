@@ -1,4 +1,4 @@
-"""This host's WireGuard keys. The private ones are only in one file that root can read, and in the device."""
+"""This host's WireGuard keys. On disk, the private keys are only in one file, which only root can read."""
 
 import base64
 import os
@@ -27,7 +27,7 @@ class WireguardKeys:
     """
 
     def __init__(self, path: Path) -> None:
-        """Reads the keys, or makes one if the file is missing or damaged."""
+        """Reads the keys, or makes one if the file is missing or too short to hold a key."""
         self._path = path
         data = path.read_bytes() if path.exists() else b""
         starts = range(0, len(data) - _KEY_BYTES + 1, _KEY_BYTES)
@@ -57,11 +57,10 @@ class WireguardKeys:
         return self._private[-1]
 
     def follow_clock(self, now_s: float) -> None:
-        """Generates a new WireGuard key if the clock is more than five seconds behind the time of the last call,
-        even across a reboot.
+        """Generates a new WireGuard key if the clock is more than five seconds behind the key file's mtime, and
+        then sets the mtime to ``now_s``. The mtime thus keeps the time of the last call, even across a reboot.
 
-        Peers ignore a key's handshakes until their timestamps pass the latest that the peers have seen. The time
-        of the last call is kept as the key file's mtime.
+        Peers ignore a key's handshakes until their timestamps pass the latest that the peers have seen.
         """
         if now_s < self._path.stat().st_mtime - _HARMLESS_STEP_S:
             self.rotate()

@@ -40,8 +40,8 @@ class TunnelReconciler:
 
     def run(self, want: Tunnel | None, keys: WireguardKeys, mtu: int, now_s: float) -> TunnelOutcome:
         """Creates the WireGuard device if necessary, configures it as ``want`` says, and returns the outcome. If
-        ``want`` is None, the device keeps its key and peers, even if it has to be recreated. Raises OSError and
-        OverlayError.
+        ``want`` is None, the device keeps its key and peers, and a recreated device gets those of this object's
+        last run, if there was one. Raises OSError and OverlayError.
         """
         made = self._device.ensure()
         self._device.set_link(mtu, None if want is None else want.addrs)

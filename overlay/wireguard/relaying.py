@@ -1,6 +1,7 @@
-"""Probes the paths to WireGuard peers across NAT, and chooses a relay for each peer that does not answer directly.
+"""Probes the paths to WireGuard peers across NAT, and looks for a relay for each peer that does not answer
+directly.
 
-The probes also open the NAT routers at both ends for each other, and keep them open.
+The probes also open the NAT routers at both ends for each other where the routers allow that, and keep them open.
 """
 
 import asyncio
@@ -42,12 +43,12 @@ def tunnel_probe(namespace: str, device: str) -> Probe:
 
 
 class Relaying:
-    """Probes the WireGuard peers across NAT, and chooses a relay (a manager that forwards the packets) for each
+    """Probes the WireGuard peers across NAT, and looks for a relay (a manager that forwards the packets) for each
     peer that does not answer directly.
 
-    ``relayed`` maps each such peer's node ID to its relay's number in the routing mesh, and is passed to
-    ``on_change`` when it changes. It is saved in ``file``, so that a restarted daemon does not interrupt relayed
-    traffic.
+    ``relayed`` maps the node ID of each peer for which a relay was chosen to that relay's number in the routing
+    mesh, and is passed to ``on_change`` when it changes. It is saved in ``file``, so that a restarted daemon does
+    not interrupt relayed traffic.
     """
 
     def __init__(

@@ -130,8 +130,9 @@ class WireGuard:
         self._loop.wake()
 
     async def attach(self, network_id: str) -> None:
-        """Starts the tunnel for an encrypted network if necessary, and keeps it running until `detach`. Returns
-        once the tunnel runs. Raises OverlayError if this host cannot run it.
+        """Records that an encrypted network needs the tunnel until `detach`, and reconciles the tunnel at once,
+        which starts it if necessary. Raises OverlayError if this host cannot run WireGuard, or if the
+        reconciliation fails.
         """
         self._attached.add(network_id)
         await self._pass()
@@ -262,7 +263,8 @@ class WireGuard:
 
     def _tunnel_mtu(self) -> int:
         """Returns the MTU for the WireGuard device, derived from the data-path interface. While this host lacks
-        its data-path address, it returns the last known MTU, as the tunnel does not depend on that address.
+        its data-path address, it returns the last known MTU, as the tunnel does not depend on that address. It
+        raises OverlayError if no MTU is known yet.
         """
         try:
             with RouteSocket() as route:

@@ -61,8 +61,9 @@ class BaseClient:
     def reading(self, *, stale: bool = False, timeout_s: float | None = None) -> Self:
         """Returns a copy of this client for reads, which shares its connections.
 
-        With ``stale``, a manager answers requests for objects and lists from its own copy of the swarm's state,
-        without asking the leader. ``timeout_s`` replaces the calls' default timeouts.
+        With ``stale``, a manager answers the methods that get or list stored objects, such as services, from its
+        own copy of the swarm's state, without asking the leader. Methods that query nodes, such as that for
+        listing images, are not affected. ``timeout_s`` replaces the calls' default timeouts.
         """
         reader = copy.copy(self)
         reader._stale, reader._timeout_s = stale, timeout_s
@@ -91,7 +92,8 @@ class BaseClient:
         self, since_ns: int, *, with_tasks: bool = False
     ) -> AsyncGenerator[list[ClusterEvent], None]:
         """Yields batches of cluster events from the manager at this client's first address. The first batch, which
-        may be empty, has the past events since ``since_ns``.
+        may be empty, has the past events since ``since_ns`` that the manager still remembers, and none if
+        ``since_ns`` is 0.
         """
         request = events_pb2.WatchEventsRequest(since_ns=since_ns, with_tasks=with_tasks)
         origin = origin_metadata()

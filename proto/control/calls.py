@@ -18,10 +18,10 @@ Reply = TypeVar("Reply", bound=Message)
 SERVICE = pb.DESCRIPTOR.services_by_name["Control"]
 
 _DEFAULT_TIMEOUT_S = 10.0
-#: The timeout for slow removals. Removing a network waits for tasks that are stopping, and removing a secret or
-#: config waits for the end of an update.
+#: The timeout for slow removals, and for starting a recovery of volumes. Removing a network may wait for tasks
+#: that are stopping, and removing a secret or config may wait for the end of an update.
 _REMOVE_TIMEOUT_S = 30.0
-#: The timeout for calls that query all nodes, some of which may be slow.
+#: The usual timeout for calls that may query one or all nodes, some of which may be slow.
 _ALL_NODES_TIMEOUT_S = 30.0
 #: The timeout for calls that test a new backup store or DNS zone.
 _STORE_TIMEOUT_S = 30.0
@@ -38,11 +38,12 @@ _REPORT_TIMEOUT_S = 60.0
 
 
 class Effect(enum.Enum):
-    """Whether a call only reads, is idempotent, or makes any other change. That decides whether it is retried when
-    the leader is lost before it answers.
+    """Whether a call is a read, an idempotent change, or any other change. That decides whether the manager that
+    has received the call retries it when the leader is lost before it answers.
     """
 
-    #: Changes nothing, and is retried.
+    #: A read, which is retried. It may have side effects that can be repeated: ``CheckNetworks``, for example,
+    #: also repairs networks.
     READ = enum.auto()
     #: A change that has the same result when it is made twice, and is retried.
     IDEMPOTENT = enum.auto()
@@ -64,8 +65,8 @@ class Call(Generic[Request, Reply]):
     request: type[Request]
     reply: type[Reply]
     effect: Effect
-    #: The lowest role that a user needs, which the leader checks. With None the call is neither checked nor
-    #: audited: the role of the gateway's route applies, and the handler limits what the user sees.
+    #: The lowest role that a user needs, which the leader checks. With None, the manager requires no role and does
+    #: not audit the call: the role of the gateway's route applies, and any further check is up to the handler.
     role: Literal["operator", "admin"] | None
     timeout_s: float = _DEFAULT_TIMEOUT_S
     _: KW_ONLY
@@ -83,8 +84,8 @@ class Call(Generic[Request, Reply]):
 
     @property
     def fails_over(self) -> bool:
-        """Whether the client retries the call at another manager even if the first manager may have received
-        it.
+        """Whether the client retries the call at another manager after a broken connection, even if the first
+        manager may have received it.
         """
         return self.always_fail_over or (self.effect is Effect.READ and self.role is None)
 

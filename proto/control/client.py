@@ -55,14 +55,12 @@ from pyswarm.proto.v1 import control_pb2 as pb
 
 
 class ControlClient(BaseClient):
-    """A typed client of Control, the managers' gRPC service for users' requests, with a method for each call that
-    several callers need. Other calls are made with ``call``.
+    """A typed client of Control, the managers' gRPC service for users' requests, with methods for many of its
+    calls. Other calls are made with ``call``.
     """
 
     async def get_service(self, ref: str) -> Service:
-        """Returns the service whose ID, name or ID prefix is ``ref``. The other ``get`` methods find their objects
-        in the same way.
-        """
+        """Returns the service whose ID, name or ID prefix is ``ref``."""
         return await self._get("service", ref, Service)
 
     async def list_services(self, filters: Filters | None = None) -> list[Service]:
@@ -76,8 +74,8 @@ class ControlClient(BaseClient):
     async def create_service(
         self, spec: ServiceSpec, registry_auth: str = "", warn: Warn = ignore_warning
     ) -> Service:
-        """Creates a service and returns it. Its networks may be given by name. ``warn`` is called for each setting
-        that is allowed but probably a mistake.
+        """Creates a service and returns it. Its networks may be given by name. ``warn`` is called with each
+        warning, for example about a setting that is allowed but probably a mistake.
         """
         request = pb.CreateRequest(spec=encode_spec(spec), registry_auth=registry_auth)
         return _service(await self.call(calls.CREATE_SERVICE, request), warn)
@@ -98,8 +96,9 @@ class ControlClient(BaseClient):
         the spec was read.
 
         With ``rollback``, the service gets its previous spec instead. Without new registry credentials,
-        ``registry_auth_from`` says which to keep: ``"spec"`` for the present spec's, or ``"previous-spec"``. With
-        ``resolve_image``, a new build of the same image is rolled out. ``restart`` only replaces the tasks.
+        ``registry_auth_from`` says which to keep: ``"spec"`` for the present spec's, or ``"previous-spec"``. They
+        may be dropped if the image changes. With ``resolve_image``, the leader looks on the nodes for a new build
+        of the same image, in order to roll that out. ``restart`` ignores ``spec``, and only replaces the tasks.
         """
         request = pb.UpdateRequest(
             ref=ref,
@@ -128,8 +127,8 @@ class ControlClient(BaseClient):
         self, removed: Sequence[str], networks: Sequence[NetworkSpec], services: Sequence[ServiceSpec]
     ) -> tuple[str, str, str]:
         """Checks whether a stack's networks and services would be accepted, once the services in ``removed`` are
-        gone. For the first that would be refused, returns its kind (``network`` or ``service``), its name and the
-        error's text. Returns three empty texts if all would be accepted.
+        gone. For the first refusal that the check finds, returns the object's kind (``network`` or ``service``),
+        its name and the error's text. Returns three empty texts if the check finds no refusal.
         """
         request = pb.CheckStackRequest(
             removed=removed,
@@ -140,8 +139,8 @@ class ControlClient(BaseClient):
         return reply.kind, reply.name, reply.error
 
     async def check_networks(self, refs: Sequence[str] = ()) -> NetworkCheck:
-        """Makes all hosts check and repair their overlay networks, and returns the findings for the networks
-        ``refs``, or for all networks.
+        """Asks all hosts to check and repair their overlay networks, and returns each host's findings, or the
+        reason why the host did not answer. ``refs`` names the networks of interest; empty means all.
         """
         request = pb.CheckNetworksRequest(networks=refs)
         reply = await self.call(calls.CHECK_NETWORKS, request)
@@ -157,7 +156,8 @@ class ControlClient(BaseClient):
 
     async def create_exec(self, container: str) -> None:
         """Asks the leader whether the user who sent the present API request may start a process in a task's
-        container, and raises PermissionDenied if not. The decision is audited; no process is created.
+        container. If not, raises PermissionDenied, or NotFound for a task that the user cannot see. The decision
+        is audited; no process is created.
         """
         await self.call(calls.CREATE_EXEC, pb.CreateExecRequest(ref=container))
 
@@ -186,8 +186,9 @@ class ControlClient(BaseClient):
 
     async def push_image(self, name: str, node: str = "", key: str = "", push_id: str = "") -> ImagePush:
         """Starts to copy a container image to all nodes, or only to ``node``, and returns each node's progress.
-        With the ``key`` (the hash of the image's content) and ``push_id`` of a previous result, it only returns
-        the progress of that push.
+
+        With the ``key`` (the hash of the image's content) and ``push_id`` of a previous result, it follows that
+        push instead of starting another, and returns its progress.
         """
         request = pb.PushImageRequest(name=name, node=node, key=key, push_id=push_id)
         reply = await self.call(calls.FOLLOW_IMAGE if push_id else calls.PUSH_IMAGE, request)
@@ -195,8 +196,12 @@ class ControlClient(BaseClient):
         return ImagePush(key=reply.key, push_id=reply.push_id, arrivals=arrivals, warnings=tuple(reply.warnings))
 
     async def find_image(self, name: str, key: str) -> list[ImageCopy]:
-        """Returns descriptions of the container images that the nodes have under the name ``name``. ``key`` is the
-        hash of the content that the caller is looking for; empty means any.
+        """Returns descriptions of the container images that nodes have under the name ``name``, with the best
+        source for a transfer first. ``key`` is the hash of the content that the caller is looking for; empty means
+        any.
+
+        Workers are asked only if ``key`` is given and no manager has that content. If the content has lost its
+        name everywhere, the nodes are searched by ``key`` too.
         """
         request = pb.FindImageRequest(name=name, key=key)
         reply = await self.call(calls.FIND_IMAGE, request)
@@ -224,15 +229,19 @@ class ControlClient(BaseClient):
     async def remove_volume(
         self, name: str, node: str = "", force: bool = False, all_nodes: bool = False
     ) -> list[str]:
-        """Removes a volume with its data, and returns warnings. Without ``node``, the call is refused if several
-        nodes have a volume of that name, unless ``all_nodes`` is set.
+        """Removes a volume with its data, and returns warnings. Of a recorded host path, only the record is
+        removed. With ``force``, a volume on a node that does not answer is given up, and its data stays there.
+
+        Without ``node``, the call is refused if several nodes of the swarm have a volume of that name, unless
+        ``all_nodes`` is set.
         """
         request = pb.VolumesRequest(name=name, node=node, force=force, all_nodes=all_nodes)
         return list((await self.call(calls.REMOVE_VOLUME, request)).warnings)
 
     async def adopt_volume(self, name: str, node: str, slot: str) -> list[str]:
-        """Makes ``slot``, a replica of a service such as ``db.1``, keep its data in the volume ``name`` on
-        ``node``. Returns warnings.
+        """Makes the swarm use the data in the volume or host path ``name`` on ``node``, and returns warnings.
+        ``slot``, unless it is empty, names the replica of a service that is to keep its data there, such as
+        ``db.1``.
         """
         request = pb.AdoptVolumeRequest(name=name, node=node, slot=slot)
         return list((await self.call(calls.ADOPT_VOLUME, request)).warnings)
@@ -240,8 +249,8 @@ class ControlClient(BaseClient):
     async def prune_volumes(
         self, filters: Filters | None = None, node: str = "", warn: Warn = ignore_warning
     ) -> list[VolumeInfo]:
-        """Removes the volumes that neither a container nor a service needs, on all nodes or only on ``node``.
-        Returns the removed volumes.
+        """Removes unused volumes that match ``filters``, on all nodes or only on ``node``, and returns the removed
+        volumes. A volume stays if, for example, a container, a service or an unfinished operation needs it.
         """
         request = pb.VolumesRequest(node=node, filters=filter_values(filters))
         return decode_list(await self.call(calls.PRUNE_VOLUMES, request), VolumeInfo, warn)
@@ -260,8 +269,8 @@ class ControlClient(BaseClient):
         return await self._get("task", ref, Task)
 
     async def list_tasks(self, filters: Filters | None = None) -> list[Task]:
-        """Returns the tasks that match ``filters``, including ended tasks that the managers have not deleted
-        yet.
+        """Returns the tasks that match ``filters``, including ended tasks that the managers have not deleted yet.
+        The tasks that stand for standalone containers on networks are listed only with the filter ``_network``.
         """
         return await self._list("task", filters, Task)
 
@@ -331,9 +340,9 @@ class ControlClient(BaseClient):
         """Changes a secret's labels and content, and returns the secret. A spec without content keeps the present
         content, and a different content creates a new version of the secret.
 
-        Services that are set to get each new version are updated at once. If ``stack`` is given, that happens
-        later, as the caller is deploying that stack and updates its services next. Such a deployment keeps the
-        present content if it sends the same content as the stack's last deployment.
+        The leader then updates the services that are set to get each new version. If ``stack`` is given, the
+        leader waits with that, as the caller is deploying that stack and updates its services next. Such a
+        deployment usually keeps the present content if it sends the same content as the stack's last deployment.
         """
         reply = await self.call(calls.UPDATE_SECRET, _update(ref, version, spec, stack))
         for warning in reply.warnings:
@@ -355,12 +364,12 @@ class ControlClient(BaseClient):
         return decode(await self.call(calls.CREATE_CONFIG, _create(spec)), Config)
 
     async def update_config(self, ref: str, version: int, spec: ConfigSpec, stack: str = "") -> Config:
-        """Changes a config's labels and content, and returns the config. A different content creates a new version
-        of the config.
+        """Changes a config's labels and content, and returns the config. A spec without content keeps the present
+        content, and a different content creates a new version of the config.
 
-        Services that are set to get each new version are updated at once. If ``stack`` is given, that happens
-        later, as the caller is deploying that stack and updates its services next. Such a deployment keeps the
-        present content if it sends the same content as the stack's last deployment.
+        The leader then updates the services that are set to get each new version. If ``stack`` is given, the
+        leader waits with that, as the caller is deploying that stack and updates its services next. Such a
+        deployment usually keeps the present content if it sends the same content as the stack's last deployment.
         """
         return decode(await self.call(calls.UPDATE_CONFIG, _update(ref, version, spec, stack)), Config)
 
@@ -404,7 +413,8 @@ class ControlClient(BaseClient):
 
     async def caller(self) -> User:
         """Returns the user on whose behalf the present API request is made, from the manager's own copy of the
-        swarm's state. Raises PermissionDenied if the user's certificate is no longer valid.
+        swarm's state. Raises PermissionDenied if the user was removed or the certificate was replaced, and
+        InvalidArgument if the request did not come with a user's certificate.
         """
         request = pb.GetRequest(kind="caller", stale=True)
         return decode(await self.call(calls.GET, request), User)
@@ -418,8 +428,8 @@ class ControlClient(BaseClient):
         return decode(await self.call(calls.CREATE_USER, _user_request(user, csr_pem)), UserCertificate)
 
     async def update_user(self, user: User, csr_pem: bytes = b"") -> UserCertificate:
-        """Changes a user's role, stacks and permissions. With the signing request ``csr_pem``, also replaces the
-        user's certificate, and returns the new certificate.
+        """Changes a user's role, stacks, permissions, domains and allowance for volumes. With the signing request
+        ``csr_pem``, also replaces the user's certificate, and returns the new certificate.
         """
         return decode(await self.call(calls.UPDATE_USER, _user_request(user, csr_pem)), UserCertificate)
 
@@ -471,8 +481,8 @@ class ControlClient(BaseClient):
         await self.call(calls.AUDIT_REFUSAL, request, timeout_s=timeout_s)
 
     async def read_audit(self, filters: Filters) -> list[ClusterEvent]:
-        """Returns the entries of the audit trail that match ``filters``, the oldest first.
-        ``manager.access.audit`` describes the filters.
+        """Returns the entries of the audit trail that match ``filters``, in the order in which they were stored.
+        ``AuditTrail.read`` in ``manager.access.audit.trail`` describes the filters.
         """
         return await self._list("audit", filters, ClusterEvent)
 

@@ -23,8 +23,8 @@ from pyswarm.proto.control.streams import control_calls
 from pyswarm.proto.errors import answered, error_from_rpc, role_refusal, was_never_sent
 from pyswarm.proto.multiplex.caller import ServiceCalls
 
-#: How long a call is retried while no manager can be reached. The daemon restarts a dead manager process within
-#: this time, even on a busy host.
+#: How long a call is retried at most while no manager can be reached. The time is meant to be enough for the
+#: daemon to restart a dead manager process, even on a busy host.
 RESTART_TIMEOUT_S = 10.0
 RETRY_S = 0.1
 
@@ -58,8 +58,8 @@ class ManagerCalls:
         error.
 
         If no manager can be reached, it retries for a while, as a dead manager is soon restarted. A call that may
-        have arrived is repeated only if ``call.fails_over`` says that this is safe, and not after a timeout, which
-        raises Unavailable. For any other call that may have arrived, OutcomeUnknown is raised.
+        have arrived but got no answer raises OutcomeUnknown, unless ``call.fails_over`` says that it is safe to
+        repeat. Such a safe call is repeated, except after a timeout, which raises Unavailable.
         """
         deadline_s = self._clock.monotonic() + min(self._retry_timeout_s, timeout_s)
         while True:

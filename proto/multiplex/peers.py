@@ -16,14 +16,15 @@ from typing import Protocol
 #: exceeds the limit is ended.
 MAX_IN_FLIGHT = 1000
 #: While this many calls of a node wait to start, or their requests have this size, nothing more is read from the
-#: node. pyswarm's client leaves fewer calls waiting, so its cancellations are always read.
+#: node, not even cancellations. One stream of pyswarm's client stays below the limit on the number of calls.
 MAX_QUEUED = 2 * MAX_IN_FLIGHT
 MAX_QUEUED_BYTES = 16 * 1024 * 1024
-#: No further call of a node starts while its running calls and unread answers are charged with this much.
+#: The limit on the charges for a node's running calls and unread answers. A call that would exceed it waits,
+#: unless its stream has no running call and no unread answer.
 MAX_UNREAD_BYTES = 16 * 1024 * 1024
 #: The least that a running call is charged with.
 MIN_CHARGE_BYTES = 64 * 1024
-#: How much may be charged in one turn of the event loop.
+#: Once this much was charged for a node in one turn of the event loop, its other calls wait for the next turn.
 LOT_BYTES = 1024 * 1024
 #: The most open streams of one node. A node usually has two or three, and more after broken connections that the
 #: server has not noticed yet.
