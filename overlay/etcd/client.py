@@ -51,7 +51,7 @@ class KeyChange(msgspec.Struct, frozen=True):
 
 class WatchBatch(msgspec.Struct, frozen=True):
     """One response of an etcd watch: the changed keys up to and including ``revision``. The first batch of a watch
-    has no changes, and only tells which etcd cluster answered.
+    has no changes, and tells which etcd cluster answered and at which revision its member is.
     """
 
     changes: tuple[KeyChange, ...]

@@ -5,7 +5,7 @@
     <prefix>/endpoints/<network>/<endpoint>  EndpointEntry as JSON
     <prefix>/services/<service>              ServiceEntry as JSON
     <prefix>/fence                           Raft term and index of the last writer, compared as text
-    <prefix>/synced                          the fence, and ``!`` if hosts shall report it; last in every change
+    <prefix>/synced                          the fence, and ``!`` if hosts shall report it; follows the entries
     <prefix>/complete                        written last when etcd is filled: the state is complete
 
 Hosts take no state from an etcd without ``complete``. After a wipe that key is absent until all entries are
@@ -178,7 +178,7 @@ class Mirror:
 
     @property
     def invalid_total(self) -> int:
-        """The number of keys whose present value cannot be decoded."""
+        """The number of nodes, networks, services and endpoints whose present value cannot be decoded."""
         return len(self._invalid)
 
     def load(self, entries: Iterable[tuple[bytes, bytes]]) -> None:

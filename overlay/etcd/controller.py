@@ -130,12 +130,13 @@ class EtcdController:
         await self.client.set_tls(EtcdTLS.of_identity(identity))
 
     async def tick(self, plan: EtcdPlan, managers: EtcdHosts, roles: Mapping[str, str]) -> EtcdStep:
-        """Checks etcd's health and takes the steps that are possible now, such as adding a member. Returns the
-        last step, which is Settled if nothing is left to do.
+        """Checks etcd's health and takes steps that are possible now, such as adding a member. Returns the last
+        step, which is Settled if nothing is left to do, and Wait if etcd has refused a step.
 
-        ``plan`` is the stored list of the managers that run an etcd member. ``roles`` has all nodes of the cluster
-        (node ID -> ``manager`` or ``worker``). Call it again after a second or so, and whenever managers or nodes
-        have changed. An error of the callback ``persist``, which stores a changed plan, is passed on.
+        ``plan`` is the stored list of the managers that run an etcd member. ``roles`` has the role, ``manager`` or
+        ``worker``, of each etcd user that shall exist; each node is a user, named by its ID. Call it again after a
+        second or so, and whenever managers or nodes have changed. An error of the callback ``persist``, which
+        stores a changed plan, is passed on.
         """
         step: EtcdStep = Settled()
         for _ in range(_STEPS_PER_TICK):
@@ -272,8 +273,8 @@ class EtcdController:
         """Carries out one step of etcd's management, such as adding a member, and returns the plan (the stored
         list of etcd's members) as it is afterwards.
 
-        etcd is changed before the plan is stored. If the leader is lost in between, etcd may have a member that is
-        not in the plan, which the next leader removes.
+        When a member is added or removed, etcd is changed before the plan is stored. If the leader is lost in
+        between, the two lists differ, and the next leader removes the member that only one of them has.
         """
         match step:
             case Bootstrap(new, reason):

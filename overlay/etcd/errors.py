@@ -16,7 +16,9 @@ class EtcdError(PyswarmError):
 
 
 class EtcdUnavailable(EtcdError):
-    """Raised when no etcd member answers in time, or the members have no leader. A retry may work."""
+    """Raised when a request to etcd has failed in a way that may pass, for example because no member answers in
+    time, or the members have no leader. A retry may work.
+    """
 
     http_status = 503
     code = "registry_unavailable"
@@ -24,8 +26,8 @@ class EtcdUnavailable(EtcdError):
 
 
 class EtcdRefused(EtcdError):
-    """Raised when etcd understood a request but rejects it in its present state. The message has etcd's own
-    reason.
+    """Raised when etcd rejects a request for a reason that has no error class of its own, for example because a
+    user exists already. The message has etcd's own reason.
     """
 
     code = "registry_refused"
@@ -49,8 +51,8 @@ class EtcdFenced(EtcdError):
 
 
 class EtcdCompacted(EtcdError):
-    """Raised when etcd no longer has the history from the wanted revision on, because it was compacted or etcd was
-    replaced. The caller has to list all keys again, and watch from there.
+    """Raised when the history from the wanted revision on is no longer available, for example because etcd has
+    compacted it or was replaced. The caller has to list all keys again, and watch from there.
     """
 
     code = "registry_compacted"

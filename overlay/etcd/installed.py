@@ -13,8 +13,8 @@ _TIMEOUT_S = 20.0
 
 
 class InstalledEtcd:
-    """Finds the release of the etcd program on this host with ``etcd --version``. The answer is cached until the
-    program's file is replaced.
+    """Finds the release of the etcd program on this host with ``etcd --version``. A release that was found is
+    cached until the program's file is replaced or changed.
     """
 
     def __init__(self, program: str = BINARY) -> None:

@@ -56,7 +56,8 @@ class NodeEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     relay: bool = False
     #: The replication port of each synchronous volume of which the host has a copy.
     replicates: tuple[ReplicatedPort, ...] = ()
-    #: The ports of its tasks in mode ``host`` that are restricted. Written only if there are any.
+    #: The ports of its tasks in mode ``host`` that are restricted, or were when the task was created. Written only
+    #: if there are any.
     restricted: tuple[RestrictedPort, ...] | msgspec.UnsetType = msgspec.UNSET
 
 
@@ -115,8 +116,9 @@ class EndpointEntry(msgspec.Struct, frozen=True):
     #: The container's hostname, if the user chose one, and its short id from its start on. Written only if it has
     #: either.
     hostnames: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
-    #: Whether the task's own names resolve although it is not ready: it is starting, not healthy yet, or paused.
-    #: Written only if true.
+    #: Whether the task has started but is not ready, for example because it is not healthy yet or is paused. Its
+    #: own names then resolve, unless a ready container on the network has the same name. Written only if true, and
+    #: not for a task that is unhealthy, away or told to stop.
     started: bool | msgspec.UnsetType = msgspec.UNSET
     #: As ``ServiceEntry.isolated_stack``. A task keeps its names for a while after its service is removed.
     isolated_stack: str | msgspec.UnsetType = msgspec.UNSET
@@ -160,8 +162,9 @@ class ServiceEntry(msgspec.Struct, frozen=True):
     ports and domains.
 
     ``ports`` are its ports in mode ``ingress``, which reach new tasks on the network ``mesh_network_id``. With
-    ``prefer_local``, which is written only if true, a host forwards only to its own tasks while any of them is
-    ready.
+    ``prefer_local``, which is written only if true, a host sends new connections to these ports only to its own
+    tasks while any of them is ready. The host's HTTPS proxy does the same for the domains, unless their sessions
+    are sticky.
     """
 
     service_id: str
@@ -178,7 +181,7 @@ class ServiceEntry(msgspec.Struct, frozen=True):
     #: These two are written only if ``Endpoint.has_domain_options``, or if one of its names has a protected path.
     domain_options: DomainOptions | msgspec.UnsetType = msgspec.UNSET
     domain_target: DomainTarget | msgspec.UnsetType = msgspec.UNSET
-    #: Whether the service has domains and is scaled to zero tasks. Written only if true.
+    #: Whether the service has domains and is stopped or scaled to zero tasks. Written only if true.
     scaled_to_zero: bool | msgspec.UnsetType = msgspec.UNSET
     #: The subnets of the clients that may reach its published ports. Written only if access is restricted.
     ports_allow: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
@@ -207,9 +210,10 @@ class Synced(msgspec.Struct, frozen=True):
     """Marks that the leader has finished writing a state to etcd. ``fence`` is the leader's Raft term and index of
     that write.
 
-    ``asked`` is the newest fence, up to this one, for which the leader wants every host to confirm that it has
-    applied the state; (0, 0) if there was none. The leader asks for that before it stops a task, to which no host
-    may send new traffic then.
+    ``asked`` is the newest fence, up to this one, for which this host has to confirm that it has applied the
+    state. The leader asks for that, for example, when a write takes a task out of load balancing, as no host may
+    send new traffic to a task that stops. After a host has listed all keys, it counts the present write as asked,
+    since it may have missed a request.
     """
 
     fence: Fence
@@ -230,8 +234,8 @@ class OverlayState(msgspec.Struct, frozen=True):
 
 
 def needs_tunnel(state: OverlayState) -> bool:
-    """Returns whether the swarm or any of its networks is encrypted. Every host then runs the WireGuard tunnel, as
-    every host serves the published ports.
+    """Returns whether the swarm or any of its networks is encrypted. Every host then needs the WireGuard tunnel,
+    as every host serves the published ports.
     """
     return any(node.encrypted for node in state.nodes.values()) or any(
         network.transport is NetworkTransport.ENCRYPTED for network in state.networks.values()
@@ -239,7 +243,7 @@ def needs_tunnel(state: OverlayState) -> bool:
 
 
 def replicates(state: OverlayState) -> bool:
-    """Returns whether the swarm has a synchronously replicated volume. Every host then runs the WireGuard tunnel,
+    """Returns whether the swarm has a synchronously replicated volume. Every host then needs the WireGuard tunnel,
     as any host may get a copy.
     """
     return any(node.replicates for node in state.nodes.values())

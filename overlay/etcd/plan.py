@@ -2,7 +2,7 @@
 
 The plan is kept in the cluster's replicated store. Each node that it names receives its part (``assignment_for``),
 and the node's daemon runs etcd accordingly. The leader compares the plan, the managers and what etcd reports, and
-takes one step at a time (``next_step``):
+takes one step at a time (``next_step``). The main cases are:
 
     no plan ........................ Bootstrap: one member, sealed (authentication is not on yet)
     sealed ......................... Secure: roles, users, authentication on; then StorePlan, unsealed
@@ -185,7 +185,7 @@ class EtcdHosts:
     """Node id -> address; empty where it is not known yet."""
     alive: frozenset[str]
     failed_for_s: Mapping[str, float] = field(default_factory=dict)
-    """Nodes on which etcd did not start in this generation, and how long ago that was."""
+    """Nodes on which this leader has seen etcd fail to start or stop answering, and how long ago that was."""
     ports: Mapping[str, tuple[int, int]] | None = None
     """(client, peer) ports that are not the usual ones; for tests on one machine."""
     releases: Mapping[str, Release] = field(default_factory=dict)
@@ -273,7 +273,8 @@ class Settled:
     """The result when the leader has nothing to change in etcd's membership."""
 
 
-#: The names of these classes are values of the label ``step`` of the metric ``pyswarm_etcd_steps_total``.
+#: The names of these classes, except Wait and Settled, are the values of the label ``step`` of the metric
+#: ``pyswarm_etcd_steps_total``.
 EtcdStep = Bootstrap | Secure | StorePlan | AddLearner | Promote | Remove | Wait | Settled
 
 
@@ -391,8 +392,8 @@ def _bootstrap_on(plan: EtcdPlan, managers: EtcdHosts, node_id: str, reason: str
 
 def _reconcile_list(plan: EtcdPlan, health: EtcdHealth) -> EtcdStep | None:
     """Returns a step that brings the stored list of etcd's members (``plan``) and etcd's own list closer together,
-    or None if they agree. A member that only one of them has is removed from it. They differ if a leader was lost
-    after changing etcd and before storing the plan.
+    or None if they agree. A member that only one of them has is removed from it. They differ, for example, if a
+    leader was lost after changing etcd and before storing the plan.
     """
     planned = {m.peer_url for m in plan.members}
     listed = {m.peer_url for m in health.members}
@@ -438,7 +439,7 @@ def _why_unwanted(planned: EtcdMember, seen: MemberHealth, managers: EtcdHosts, 
         return ""
     if planned.node_id in managers.failed_for_s:
         return "it does not start"
-    # The member of a manager that is down stays: both come back with their data.
+    # The voting member of a manager that is down stays: both come back with their data.
     timeout_s = limits.join_timeout_s if seen.learner else limits.down_timeout_s
     if seen.down_for_s >= timeout_s and (seen.learner or planned.node_id in managers.alive):
         return f"it has not answered for {seen.down_for_s:.0f} s"

@@ -241,8 +241,8 @@ class EtcdRunner:
         self._log_file.with_suffix(".log.1").write_bytes(newest)
 
     def _last_logged_error(self) -> str:
-        """Returns the last error that the latest etcd process has logged, or else its last line, for a message to
-        users.
+        """Returns the last error among the final 2000 bytes that the latest etcd process has logged, or else its
+        last line. The text is shortened for a message to users, and is empty if the log cannot be read.
         """
         try:
             with self._log_file.open("rb") as file:

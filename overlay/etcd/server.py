@@ -96,8 +96,7 @@ def etcd_argv(config: EtcdServerConfig, release: Release | None) -> list[str]:
 
     ``--unsafe-no-fsync`` is not used, although the data could be written again. After a power cut, a member could
     come back without entries that it had acknowledged, and outvote the member that has them. The leader, which
-    writes only differences, would never notice. An etcd that is lost entirely is noticed and refilled, but an etcd
-    that lost some entries is not.
+    usually writes only differences, might not notice that until it next compares all keys.
     """
     client_url = url_of(config.ip, config.client_port)
     peer_url = url_of(config.ip, config.peer_port)

@@ -25,8 +25,9 @@ def roles_of(role: str) -> tuple[str, ...]:
 
 
 class UserDirectory:
-    """Keeps etcd's users equal to the cluster's nodes, each with the etcd roles of a manager or worker. Each
-    leader makes a new instance for each bootstrap of etcd.
+    """Keeps etcd's users equal to the list that the caller gives, each with the etcd roles of a manager or worker.
+    That list has a user for each node, and with autolock a second user for each manager. Each leader makes a new
+    instance for each bootstrap of etcd.
     """
 
     def __init__(self, admin: EtcdAdmin, prefix: str = PREFIX) -> None:
@@ -45,8 +46,9 @@ class UserDirectory:
         await self._admin.enable_auth()
 
     async def ensure(self, roles: Mapping[str, str]) -> None:
-        """Adds, changes and removes etcd users, so that beside root there is exactly one for each node in
-        ``roles`` (node ID -> ``manager`` or ``worker``).
+        """Adds, changes and removes etcd users, so that beside root there are exactly those in ``roles`` (user
+        name, usually a node ID -> ``manager`` or ``worker``). etcd's users are listed only at first, so later
+        changes by others go unnoticed.
         """
         if self._known is None:
             # The roles of existing users are unknown at first; after this only differences cause calls.

@@ -57,9 +57,9 @@ class EtcdWriter:
         """Writes and deletes keys in etcd so that it holds ``state``, and returns how many. ``fence`` is this
         leader's Raft term and index, by which etcd refuses a former leader.
 
-        The first sync, and each sync after an error, reads what etcd really holds. Other syncs compare only the
-        entries in ``changed``, if that is given. With ``ask``, hosts are asked to confirm when they have applied
-        the state, unless nothing has to be written.
+        The first sync, and each sync after an error or `invalidate`, reads what etcd really holds. Other syncs
+        compare only the entries in ``changed``, if that is given. With ``ask``, hosts are asked to confirm when
+        they have applied the state, unless nothing has to be written.
 
         Raises EtcdFenced if a newer leader has written. Other errors are worth a retry.
         """
@@ -126,8 +126,8 @@ class EtcdWriter:
         """Applies the puts and deletes ``ops`` in one etcd transaction, and stores ``fence`` (this leader's Raft
         term and index) with them.
 
-        Raises EtcdError, for example EtcdFenced if a newer leader has written, and EtcdUnavailable if etcd was
-        emptied or changed by somebody else.
+        Raises EtcdError, for example EtcdFenced if a newer leader has written, and EtcdUnavailable if the key
+        ``fence`` has vanished or appeared unexpectedly, as when etcd was emptied.
         """
         term, index = fence
         puts = [(k, v) for k, v in ops if v is not None]

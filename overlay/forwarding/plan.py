@@ -12,8 +12,8 @@ In the kernel, a network consists of:
   containers on it, as the engine does not.
 * The path from that bridge to the containers of other hosts, which the transport plans.
 
-A network that etcd does not list keeps the entries that it has. That happens before the first state and while etcd
-is being refilled, and a lack of information is no reason to cut containers off.
+A network that etcd does not list keeps the entries that it has. That happens, for example, before the first state
+has arrived, and a lack of information is no reason to cut containers off.
 """
 
 import ipaddress
@@ -247,9 +247,10 @@ def repairs_among(
     apply a new desired state. ``before`` is the network's state that the last reconciliation applied; without it,
     the result is empty.
 
-    If something was applied and has to be added again, somebody has removed it. If something was not applied and
-    has to be removed, somebody has added it. Otherwise devices change only with the host's data-path interface. A
-    recreated device counts as one repair, whatever entries it held.
+    If an entry was applied and has to be added again, somebody has removed it. If an entry was not applied and has
+    to be removed, somebody has added it. A change of a device is a repair if the desired VXLAN settings and MTU
+    are the same as before. A recreated device counts as one repair, whatever entries it held. If the entries of
+    ``before`` are unknown, only recreated devices count.
     """
     if before is None:
         return []

@@ -84,8 +84,8 @@ class Reconciler:
         self._underlay = None
 
     def follow(self, state: OverlayState | None, networks: Iterable[LocalNetwork]) -> NetworkOutcome:
-        """Applies a new desired state to ``networks`` by writing only the FDB and neighbour entries that differ
-        from the last reconciliation, and returns the outcome.
+        """Applies a new desired state to ``networks`` by writing the FDB and neighbour entries that differ from
+        the last reconciliation, and returns the outcome. It also updates the nftables tables of routed networks.
 
         It falls back to a full comparison with the kernel (`run`) if the last applied state or a network's desired
         entries are unknown, if more than entries has changed, or if the kernel refuses an entry.

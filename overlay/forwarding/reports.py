@@ -1,4 +1,4 @@
-"""Logs what is wrong with the overlay on this host: each problem once, and again when it is over."""
+"""Logs the problems of this host's networks and published ports, without repeating them at each reconciliation."""
 
 from collections.abc import Iterable
 from typing import Any
@@ -13,8 +13,8 @@ _MESH = "published ports"  # the key of the mesh's problem, beside the networks'
 
 
 class ProblemLog:
-    """Logs the problems of this host's networks and published ports. It logs each problem once, and again when it
-    is over.
+    """Logs the problems of this host's networks and published ports. It logs a problem once while its reason stays
+    the same, and logs when a network or the published ports have recovered.
     """
 
     def __init__(self) -> None:

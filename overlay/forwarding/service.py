@@ -2,8 +2,8 @@
 
 A pass is one reconciliation, and the mesh is the routing mesh, which serves the published ports.
 
-- After a new state, a pass changes only what differs from the last state. Most states only say that another task
-  is ready, which changes nothing here.
+- After a new state, a pass changes only what differs from the last state. Many states only say that another task
+  is ready, which changes nothing here unless the task's service has ingress ports or domains.
 - A pass compares everything with the kernel when the kernel reports a change that contradicts the desired state.
   It also does so at each ``resync``, because a notification can be lost.
 - The conntrack entries of flows to tasks that are gone are deleted by a separate loop and thread, so that no pass
@@ -143,8 +143,8 @@ class Forwarding:
         self._retrying = False
 
     def start(self) -> None:
-        """Starts the listener for kernel notifications, the worker threads and the reconciliation loops. A
-        network's devices are changed only once `attach` was called for it.
+        """Starts the listener for kernel notifications, the worker threads and the reconciliation loops. The loops
+        reconcile a network only once `attach` was called for it.
         """
         self._thread.start()
         self._search_thread.start()
@@ -439,7 +439,8 @@ class Forwarding:
 
     async def _pass_over_all(self, *, compare: bool) -> NetworkOutcome:
         """Applies the newest desired state to all attached networks, and returns the outcome. It records that the
-        state's FDB and neighbour entries are made, so that DNS names may lead to its tasks.
+        state's FDB and neighbour entries are made, so that DNS names may lead to its tasks. It does so even if a
+        network has failed, so that the names do not wait for a retry.
         """
         state = self._desired.state
         outcome = await self._network_pass(self.attached, compare=compare)
@@ -469,7 +470,8 @@ class Forwarding:
 
     async def _mesh_pass(self, state: OverlayState | None, *, compare: bool = True) -> bool:
         """Applies ``state`` to the routing mesh (published ports). Returns False if that failed, and otherwise
-        True. Without ``compare``, it reads the kernel only if something has to be changed.
+        True. Without ``compare``, and if only tasks have changed, it applies the difference without comparing the
+        mesh with the kernel.
         """
         self._followed = None
         started_s = self._clock.monotonic()

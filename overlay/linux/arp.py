@@ -1,7 +1,7 @@
 """Sends ARP: requests to containers on other hosts, each to the one MAC that the container is expected to have,
 announcements to this host's containers, and probes for this host's own address. Blocking.
 
-A container may drop ICMP, but its kernel always answers ARP. The sender's IP address in requests and probes is
+A container may drop ICMP, but its kernel still answers ARP. The sender's IP address in requests and probes is
 0.0.0.0 (RFC 5227), so that no neighbour table anywhere changes. The requests go into the network's bridge, like
 frames of this host's containers, and the answers are read where they leave the tunnel. The container whose MAC was
 used as sender gets the answers too, and ignores them.
@@ -68,7 +68,8 @@ def ask(questions: Collection[ArpRequest], timeout_s: float) -> set[ArpRequest]:
     """Sends all ARP requests at once, each up to three times within ``timeout_s``, and returns the requests that
     were answered.
 
-    Raises OverlayError if nothing can be sent at all.
+    A request that cannot be sent stays unanswered. Raises OverlayError if the packet socket cannot be opened or
+    read.
     """
     waiting = {(q.port, q.addr, q.mac): q for q in questions}
     if not waiting:

@@ -30,7 +30,8 @@ def spare_overlay_bridges(changes: LinkChanges, bridges: Iterable[BridgeLink]) -
     was changed.
 
     Nothing is done if the kernel lacks these settings because its module is not loaded. If the host-wide setting
-    was never on, only the egress bridge, which connects containers to the outside, gets the flag.
+    is off, and docker0 has no flag to show that it was on, only the egress bridge gets the flag. That bridge
+    connects containers to the outside.
     """
     others = [b for b in bridges if not is_overlay_bridge(b.name)]
     values = {table: _read(path) for table, path in _SETTINGS.items()}
@@ -51,9 +52,10 @@ def spare_overlay_bridges(changes: LinkChanges, bridges: Iterable[BridgeLink]) -
 
 
 def give_back(changes: LinkChanges, bridges: Iterable[BridgeLink]) -> None:
-    """Restores the bridge netfilter settings of a host that leaves the swarm. If the overlay had replaced the
-    host-wide ``bridge-nf-call-iptables`` with a flag on each bridge (`spare_overlay_bridges`), turns it on again
-    and clears those flags. Raises OverlayError.
+    """Restores the bridge netfilter settings of a host that leaves the swarm. If the host-wide
+    ``bridge-nf-call-iptables`` is off and docker0 has its own flag, as `spare_overlay_bridges` leaves them, turns
+    the setting on again and clears that flag on all bridges but the overlay's. Does the same for ip6tables. Raises
+    OverlayError.
     """
     others = [b for b in bridges if not is_overlay_bridge(b.name)]
     moved = {table for table in _engine_bridge_flags(others) if _read(_SETTINGS[table]) == "0"}

@@ -67,8 +67,8 @@ class Conntrack(NetfilterSocket):
         """Returns the packet count of a named nftables counter in an ``ip`` table. Raises OverlayError if there is
         no such counter.
 
-        The count can show that a search of the conntrack table is needless. libnftables would read the whole table
-        for it.
+        The count can show that a search of the conntrack table is needless. libnftables would read the whole
+        nftables table to get it.
         """
         body = _IPV4 + attr(OBJECT_TABLE, name(table)) + attr(OBJECT_NAME, name(counter))
         body += attr(OBJECT_TYPE, BE32.pack(OBJECT_COUNTER))
@@ -77,7 +77,7 @@ class Conntrack(NetfilterSocket):
             return int(BE64.unpack(data[COUNTER_PACKETS])[0])
 
     def delete(self, search: FlowSearch) -> list[Flow]:
-        """Deletes the conntrack entries that match the filters of ``search`` and for which ``search.stale``
+        """Deletes the IPv4 conntrack entries that match the filters of ``search`` and for which ``search.stale``
         returns true. Returns the matching flows that were kept.
         """
         kept: list[Flow] = []
@@ -106,8 +106,8 @@ class Conntrack(NetfilterSocket):
 
 
 def delete_flows(search: FlowSearch) -> None:
-    """Deletes the conntrack entries that match the filters of ``search`` and for which ``search.stale`` returns
-    true, using a socket of its own. Raises OverlayError.
+    """Deletes the IPv4 conntrack entries that match the filters of ``search`` and for which ``search.stale``
+    returns true, using a socket of its own. Raises OverlayError.
     """
     with Conntrack() as conntrack:
         conntrack.delete(search)

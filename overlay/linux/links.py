@@ -81,10 +81,11 @@ def bridge_links(route: RouteSocket) -> dict[str, BridgeLink]:
 
 
 def loose_ports(route: RouteSocket) -> dict[str, str]:
-    """Returns the veth pairs of containers whose end on this host is on no bridge: MAC of the container's
-    interface -> name of the host's end.
+    """Returns the veth pairs that lead to another network namespace, such as a container's, and whose end on this
+    host is on no bridge: MAC of the other end -> name of the host's end.
 
-    Such an end has lost its bridge, as the engine puts it on a bridge before the container gets the other end.
+    If the engine has made the pair, the host's end has lost its bridge, as the engine puts it on a bridge before
+    the container gets the other end.
     """
     found = {}
     for name, peer, nsid in route.free_veths():

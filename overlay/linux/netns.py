@@ -15,8 +15,8 @@ _LIBC = ctypes.CDLL(None, use_errno=True)
 @contextmanager
 def entered(path: str) -> Iterator[None]:
     """Moves the calling thread, and no other, into the network namespace at ``path`` (``/proc/PID/ns/net``) for
-    the duration of the block. Sockets opened there stay in that namespace. Raises OverlayError if the namespace is
-    gone.
+    the duration of the block. Sockets opened there stay in that namespace. Raises OverlayError if the namespace
+    cannot be entered, for example because it is gone.
     """
     own = os.open(_OWN, os.O_RDONLY | os.O_CLOEXEC)
     try:

@@ -48,7 +48,7 @@ _FOREIGN = (rtnetlink.NDA_PORT, rtnetlink.NDA_VNI, rtnetlink.NDA_IFINDEX)
 
 class Devices(msgspec.Struct, frozen=True):
     """A snapshot of this host's bridges and VXLAN devices by name, and of the containers' interfaces that are on
-    no bridge.
+    no bridge. ``vxlans`` also has the TAP devices of the forwarder, the process that does VXLAN in userspace.
     """
 
     bridges: dict[str, BridgeLink]
@@ -83,8 +83,8 @@ class Kernel:
         return spare_overlay_bridges(self._changes, devices.bridges.values())
 
     def give_back_bridge_settings(self) -> None:
-        """If the overlay had replaced the host-wide sysctl ``bridge-nf-call-iptables`` with a netfilter flag on
-        each bridge, turns the sysctl on again and clears those flags.
+        """If the host-wide sysctl ``bridge-nf-call-iptables`` is off and docker0 has its own netfilter flag, as
+        `spare_overlay_bridges` leaves them, turns the sysctl on again and clears the bridges' flags.
         """
         give_back(self._changes, self.devices().bridges.values())
 

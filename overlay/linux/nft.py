@@ -1,10 +1,11 @@
 """Runs nftables commands through libnftables, which accepts the language of the ``nft`` command.
 
 Starting ``nft`` takes 20 ms each time, the library 2 ms. But the library waits for its socket with select(), and
-crashes the process if that has a descriptor above 1023. So a process with that many open files starts ``nft``.
+crashes the process if that has a descriptor above 1023. So a process with nearly that many open files starts
+``nft``.
 
-A batch of commands is one transaction: the kernel applies all of it or nothing. Commands apply to the network
-namespace that the calling thread is in.
+A batch of commands is one transaction: the kernel applies all of it or nothing. A thread has to create and use an
+`Nft` in the same network namespace, to which the commands then apply.
 """
 
 import contextlib

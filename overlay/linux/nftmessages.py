@@ -1,7 +1,8 @@
 """Builds and sends netlink messages that change nftables.
 
 libnftables would translate the same commands again for each container, which takes milliseconds. These messages
-are built once for all containers. The numbers are those of the kernel's ``NFT_MSG_*`` and ``NFTA_*``.
+need no translation, and can be reused for several containers. The numbers are those of the kernel's ``NFT_MSG_*``
+and ``NFTA_*``.
 """
 
 import errno

@@ -66,7 +66,8 @@ def ping(addrs: Mapping[str, str], device: str, timeout_s: float) -> dict[str, E
     """Pings all ``addrs`` (name -> address) at once, each up to three times within ``timeout_s``, and returns the
     round-trip time or error for each name. With an empty ``device``, the routes choose the interface.
 
-    Raises OverlayError if nothing can be sent through ``device`` at all.
+    A ping that cannot be sent gets an error in the result. Raises OverlayError if the socket cannot be set up or
+    read, for example because ``device`` does not exist.
     """
     echoes = ping_sizes({(addr, SMALL_BYTES) for addr in addrs.values()}, device, timeout_s)
     return {name: echoes[addr, SMALL_BYTES] for name, addr in addrs.items()}
@@ -76,8 +77,8 @@ def ping_sizes(requests: Collection[Request], device: str, timeout_s: float) -> 
     """Sends a ping of the given size to each address in ``requests``, all at once and without fragmentation, and
     returns the round-trip time or error for each request.
 
-    Each is tried up to three times within ``timeout_s``. Raises OverlayError if nothing can be sent through
-    ``device`` at all.
+    Each is tried up to three times within ``timeout_s``. A ping that cannot be sent gets an error in the result.
+    Raises OverlayError if the socket cannot be set up or read, for example because ``device`` does not exist.
     """
     if not requests:
         return {}

@@ -2,7 +2,7 @@
 dumps and written in batches.
 
 pyroute2 takes some 300 us for each entry, most of it building and decoding general messages. These messages have
-one fixed header and at most four attributes, so they are packed and parsed here directly, about a hundred times
+one fixed header and only a few attributes, so they are packed and parsed here directly, about a hundred times
 faster. Devices are read here too, as every full comparison with the desired state needs them. Changes of devices
 are rare, and mostly go through pyroute2.
 """

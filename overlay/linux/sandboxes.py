@@ -135,7 +135,7 @@ def _mounted_namespaces() -> set[str]:
 
 def _number_of(route: rtnetlink.RouteSocket, path: str) -> int:
     """Returns the ID (nsid) of the network namespace at ``path``. Returns ``nsid.HERE`` (-1) if the namespace has
-    no ID, or was just removed.
+    no ID, or if the ID cannot be read, as when the namespace was just removed.
     """
     try:
         opened = os.open(path, os.O_RDONLY | os.O_CLOEXEC)

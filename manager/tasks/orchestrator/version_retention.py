@@ -1,4 +1,6 @@
-"""Decides which versions of secrets and configs are kept: the newest few, and all that a service still needs."""
+"""Decides which versions of secrets and configs are kept: the newest few, and those that the services which use
+them still need.
+"""
 
 from msgspec.structs import replace
 
@@ -14,8 +16,10 @@ KEPT_VERSIONS = 5
 
 
 def drop_old(tx: Transaction, kind: FileKind, file_id: str) -> None:
-    """Removes the versions of a secret or config beyond the newest ``KEPT_VERSIONS``, unless a service may need
-    them.
+    """Removes the versions of a secret or config beyond the newest ``KEPT_VERSIONS``.
+
+    If a service's current or previous spec uses the secret or config, the versions that these specs or the
+    service's tasks need are kept.
     """
     versions = file_versions(tx.view, kind, file_id)
     old = versions[:-KEPT_VERSIONS]

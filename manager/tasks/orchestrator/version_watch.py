@@ -22,8 +22,8 @@ WATCH_S: Final = 60.0
 
 
 def tries_versions(service: Service) -> bool:
-    """Returns whether the service's last update only brought newer versions of secrets or configs, and has not
-    failed.
+    """Returns whether the service's last update only brought newer versions of secrets or configs, and is under
+    way or completed. Returns False for a job.
     """
     status = service.update_status
     if service.spec.mode.is_job or (status is not None and status.state not in (UPDATING, COMPLETED)):
@@ -33,9 +33,10 @@ def tries_versions(service: Service) -> bool:
 
 def is_watched(service: Service, tasks: Iterable[Task], now: datetime) -> bool:
     """Returns whether the service's last update only brought new versions of secrets or configs, and one of its
-    new tasks is still in its first minute of running.
+    new tasks is serving and still in its first minute of running.
 
-    A crash in that minute can roll the service back.
+    A crash in that minute can roll the service back. Returns False for a job, and once the update is paused or
+    rolled back.
     """
     return tries_versions(service) and any(
         task.is_serving
@@ -61,6 +62,8 @@ def continues_watch(service: Service, spec: ServiceSpec, tasks: Iterable[Task], 
 def crashed(planning: PlanContext, task: Task) -> bool:
     """Returns whether the task belongs to an update that only brought new versions of secrets or configs, and
     failed by itself within its first minute of running.
+
+    Returns False for a job's task, and once the update is paused or rolled back.
     """
     status = task.status
     if status.state is not TaskState.FAILED or status.was_interrupted or not ended_unasked(task):
@@ -76,8 +79,8 @@ def crashed(planning: PlanContext, task: Task) -> bool:
 
 
 def has_new_crash(planning: PlanContext, tasks: Iterable[Task]) -> bool:
-    """Returns whether a task has crashed within a minute after an update that only brought new secret or config
-    versions, and the orchestrator has not handled that crash yet.
+    """Returns whether a task of an update that only brought new secret or config versions has crashed in its first
+    minute of running (see `crashed`), and the orchestrator has not handled that crash yet.
 
     Handling a crash also tells the task to stop, so only tasks that were not told to stop count.
     """
