@@ -18,8 +18,8 @@ _NOBODY = DomainOptions(allow=("0.0.0.0/32",))
 
 def closed_paths_entry(view: View) -> ServiceEntry | None:
     """Returns a pseudo-service's entry for etcd, which makes the hosts' HTTP proxies deny all clients access to
-    the closed URL paths. A path is closed if it was protected, for example by a password, and its service no
-    longer serves it.
+    the closed URL paths. A closed path was protected, for example by a password, and its service no longer serves
+    it.
 
     Returns None if no path is closed, or if no service has a domain.
     """

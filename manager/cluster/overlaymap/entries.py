@@ -42,8 +42,8 @@ from pyswarm.overlay.etcd.model import (
 
 
 def replicated_ports(volumes: Iterable[Volume]) -> dict[str, tuple[ReplicatedPort, ...]]:
-    """Returns, by node ID, the DRBD ports of the node's synchronously replicated volumes, each with the peer node.
-    Nodes without any are left out.
+    """Returns, by node ID, the DRBD ports of the node's synchronously replicated volumes, each with the ID of the
+    peer node, which is empty if the volume has no standby node. Nodes without such ports are left out.
     """
     found: dict[str, list[ReplicatedPort]] = {}
     for port, primary_id, standby_id in sorted(replicated(volumes)):
@@ -190,8 +190,9 @@ def _mesh_ports(
 
 
 def _http_port(task: Task, network_id: str) -> int | msgspec.UnsetType:
-    """Returns the container port to which the hosts' HTTP proxy sends the requests for the task's domains. Returns
-    UNSET if the task has no such port, or if ``network_id`` is not the task's first network.
+    """Returns the container port to which the hosts' HTTP proxy sends the requests for those of the task's domains
+    that name no port of their own. Returns UNSET if the task has no such port, or if ``network_id`` is not the
+    task's first network.
 
     The proxy uses a task's first network, as published ports do.
     """
@@ -222,8 +223,8 @@ def network_entry(network: Network) -> NetworkEntry:
 
 def _marked_away(endpoint: EndpointEntry) -> EndpointEntry:
     """Returns a copy of a task's endpoint (its address on one network) with ``away`` set, ``ready`` False and
-    ``started`` unset. It is used while the task's node does not report to the managers, so that the task gets no
-    new connections.
+    ``started`` unset. It is used while the task's node is down because it has stopped reporting to the managers,
+    so that the task gets no new connections.
     """
     return msgspec.structs.replace(endpoint, ready=False, started=msgspec.UNSET, away=True)
 
@@ -257,7 +258,7 @@ def is_ready(task: Task) -> bool:
     """Returns whether the task should get traffic: it runs, is not unhealthy, paused or stopped, and was not told
     to stop.
 
-    So a task that is told to stop disappears from service discovery before its container stops.
+    So a task that is told to stop can be taken out of service discovery before its container stops.
     """
     return task.is_serving and not task.status.is_stopped
 
@@ -266,8 +267,8 @@ def reached_by(task: Task) -> Hashable:
     """Returns a hashable value that describes how clients reach the task: its networks, its ingress ports, the
     network that the routing mesh uses for it, and whether it has a port for the HTTP proxy.
 
-    A replica with an equal value can take all of the task's connections. An update of the service may change the
-    value.
+    Another replica of the service with an equal value counts as able to take the task's connections. An update of
+    the service may change the value.
     """
     return frozenset(task.network_ids), _ingress(task.ports), task.mesh_network_id, bool(task.http_port)
 
@@ -284,8 +285,8 @@ def endpoints_of(
     (network ID, task ID). The result is empty before the task is assigned to a node and after it has ended.
 
     With ``is_spared``, the endpoints are marked as not ready, so that other replicas get the connections. They are
-    also marked as not ready if the node has stopped reporting to the managers. ``isolated`` are the stacks that
-    have or had an operator who is limited to certain stacks.
+    also marked as not ready if the node is down because it has stopped reporting to the managers. ``isolated`` are
+    the stacks that have or had an operator who is limited to certain stacks.
     """
     if not TaskState.ASSIGNED.rank <= task.status.state.rank <= TaskState.RUNNING.rank:
         return {}

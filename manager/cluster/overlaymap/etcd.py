@@ -37,7 +37,7 @@ from pyswarm.overlay.etcd.writer import EtcdWriter
 log = get_logger("etcd")
 
 TICK_S = 1.0
-#: How often a healthy etcd is checked. Each check makes five calls to its members.
+#: How often a healthy etcd is checked. Each check makes several calls, among them one to each member.
 CHECK_INTERVAL_S = 3.0
 #: The format from which on a manager's release relays the overlay map to workers.
 RELAYS_SINCE = 2
@@ -49,8 +49,8 @@ class Controller(Protocol):
     """
 
     async def tick(self, plan: EtcdPlan, managers: EtcdHosts, roles: Mapping[str, str]) -> EtcdStep:
-        """Takes the next step to make etcd's members match ``managers``, and etcd's users match ``roles``.
-        ``plan`` is the stored list of the nodes that run etcd. Returns Settled if there was nothing to do.
+        """Takes the next steps to make etcd's members match ``managers``, and etcd's users match ``roles``.
+        ``plan`` is the stored list of the nodes that run etcd. Returns Settled if nothing is left to do.
         """
         ...
 

@@ -4,11 +4,11 @@ from which hosts set up overlay networks: nodes, networks, services, and endpoin
 With 100,000 tasks it takes 0.4 s to compute the whole map, which is too long to do for each task that starts.
 
 - A task has endpoints from its assignment on, so that other hosts know the route before its first packet.
-- When a node is away, which means that its daemon no longer reports, its tasks get no new connections but keep
-  their endpoints. Perhaps only the daemon is away, and the containers still send requests. Replacement tasks have
-  other addresses, as the old addresses stay reserved.
+- When a node is away, which means that it is down because its daemon no longer reports, its tasks get no new
+  connections but keep their endpoints. Perhaps only the daemon is away, and the containers still send requests.
+  Replacement tasks have other addresses, as the old addresses stay reserved.
 - The containers of a suspect node, whose heartbeats are overdue, may be frozen like its daemon. Its tasks get
-  connections only if no replica on another node can take them.
+  connections only if no replica can take them on a node that is neither suspect nor away.
 """
 
 from collections.abc import Hashable, Iterable, Iterator, Mapping
@@ -261,7 +261,7 @@ class OverlayMap:
 
     def _served_elsewhere(self, service_id: str) -> set[Hashable]:
         """Returns the ways in which clients can reach the service's tasks that may get traffic, counting only
-        tasks on nodes that send their heartbeats in time.
+        tasks on nodes that are neither suspect (overdue with their heartbeats) nor down for no longer reporting.
 
         Each element is a result of ``reached_by``, which combines a task's networks and ports. The set is cached
         until the next call of ``scan_all`` or ``follow``.

@@ -23,8 +23,9 @@ log = get_logger("overlaysync")
 
 #: How long to wait for further changes, so that a burst, as when a service is scaled, is written together.
 DEBOUNCE_S = 0.01
-#: The ratio of pause to work, so that a continuous stream of changes takes a third of a core at most. If changes
-#: are rare, the credit below spares the next write its pause, even after a write that etcd's disk made slow.
+#: The ratio of pause to work, so that a continuous stream of changes takes a third of a core at most, unless
+#: single writes need a longer pause than ``MAX_PAUSE_S``. If changes are rare, the credit below spares the next
+#: write its pause, even after a write that etcd's disk made slow.
 BUSY_FACTOR = 2.0
 PAUSE_CREDIT_S = 0.2
 MAX_PAUSE_S = 0.5

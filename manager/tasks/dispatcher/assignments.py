@@ -3,7 +3,7 @@ and decides what has to be sent next.
 
 The same comparison produces the first, complete set of assignments and every later change: a change is whatever
 differs between the store and what was sent. A task is sent again only when a field differs that its agent acts on.
-A status that the agent itself reported is not echoed.
+A report of the task's progress, such as the state ``running``, is not echoed to the agent.
 """
 
 from collections.abc import Callable, Iterable

@@ -1,4 +1,4 @@
-"""Batches events: handles the first one after an idle period at once, and later ones together."""
+"""Batches events: handles the first one after an idle period almost at once, and later ones together."""
 
 import asyncio
 

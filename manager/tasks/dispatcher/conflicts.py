@@ -53,8 +53,7 @@ class Conflicts:
         that asks for a new session, whose description is ``newcomer``, is then a clone of that host.
 
         A newcomer whose pyswarm release predates this check cannot handle a refusal, so it is never refused. An
-        agent of such a release does not answer the ping either, because it may itself have taken the node from the
-        original.
+        agent of such a release does not know the ping either, so a newcomer always replaces its session.
         """
         if self._queries is None or read_by(newcomer) < features.NODE_CONFLICTS:
             return

@@ -6,7 +6,7 @@ silent nodes, ``statuses`` writes task statuses, and ``withdrawals`` delays the 
 load balancing.
 
 Sessions are not stored, only what the dispatcher learns about nodes and tasks. A new leader starts from the store,
-and gives every node a grace period in which to open a new session.
+and gives every node that has not been given up a grace period in which to open a new session.
 """
 
 import asyncio
@@ -469,9 +469,7 @@ class Dispatcher:
         self._end(node_id, NodeRemoved(f"node {node_id} was removed from the swarm"))
 
     def _hung_up(self, session: AgentSession) -> None:
-        """Ends a session whose stream was closed, because the agent's process has ended or its host is long
-        gone.
-        """
+        """Ends a session whose stream was closed, for example because the agent's process has ended."""
         if self._sessions.get(session.node_id) is not session:
             return
         del self._sessions[session.node_id]

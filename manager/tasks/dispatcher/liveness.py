@@ -1,16 +1,20 @@
 """Derives the state of each node from its heartbeats, and from probes of its host. The caller passes the time.
 
 A probe is a TCP connection to the host, which its kernel accepts or refuses however slow its processes are. A node
-is *overdue* once it has missed ``GRACE`` heartbeats.
+is *overdue* once it has missed ``GRACE`` heartbeats. The times below are the usual ones. For example, a node that
+has just joined gets more time, and ``silence.py`` gives up the primary of a DRBD-replicated volume sooner if its
+standby has lost it too.
 
-- An overdue node whose host used to answer probes, and has stopped, is down at once.
-- A node whose host never answers probes, because of a firewall or NAT, is down after ``RESTART_GRACE_S`` of
+- An overdue node whose host used to answer probes, and has stopped, is down once the last answer is ``GRACE``
+  heartbeat periods old too. So a host that fails suddenly is down as soon as it is overdue.
+- A worker whose host never answers probes, because of a firewall or NAT, is down after ``RESTART_GRACE_S`` of
   silence.
 - A node whose host still answers is down after ``SLOW_GRACE_S`` of silence.
 - A node whose daemon has exited is down after ``RESTART_GRACE_S``.
-- An overdue node that is not down yet is *suspect*, and users see it as disconnected.
-- A leader that is itself behind with heartbeats suspects no node, and waits twice as long for a host that answers
-  no probes.
+- An overdue node that is not down yet, and whose daemon is not known to have exited, is *suspect*, and users see
+  it as disconnected.
+- A leader that is itself behind with heartbeats suspects no node, and waits twice as long for a worker whose host
+  never answers probes.
 - The heartbeat period grows with the number of nodes, so that the leader answers at most ``MAX_HEARTBEATS_PER_S``.
 """
 
@@ -168,9 +172,9 @@ class Liveness:
     # --- what happens ---
 
     def expect(self, node_id: str, now_s: float, period_s: float, grace_s: float = 0.0, host: str = "") -> None:
-        """Starts waiting for the heartbeats of a node that has not sent anything to this leader yet.
+        """Starts waiting for the heartbeats of a node, and forgets what was heard from the node before.
 
-        Such a node was known to an earlier leader, or has just joined. ``grace_s`` can lengthen the wait, and
+        Usually the node was known to an earlier leader, or has just joined. ``grace_s`` can lengthen the wait, and
         ``host`` is the address at which to test by a TCP connection whether the node's host is up.
         """
         self._peers[node_id] = _Peer(now_s, period_s, max(grace_s, self._restart_grace_s), host, is_expected=True)

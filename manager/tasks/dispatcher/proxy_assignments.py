@@ -1,6 +1,6 @@
 """Decides which settings and certificates of the swarm's HTTPS proxy are sent to one node's agent. Pure.
 
-Private keys and the hashes of passwords go only to hosts that run the proxy.
+Private keys and the hashes of passwords go only to hosts that may run the proxy.
 """
 
 from dataclasses import dataclass, field

@@ -21,7 +21,8 @@ MAX_UPDATES_PER_CALL = 1_000
 class DispatcherServicer(dispatcher_pb2_grpc.DispatcherServicer):
     """The gRPC service that agents call, which passes each call to the ``Dispatcher``.
 
-    Every manager serves it. A manager that does not lead answers with the leader's address.
+    Every manager serves it. A manager that does not lead answers with the error NotLeader, which has the leader's
+    address if that is known.
     """
 
     def __init__(

@@ -94,7 +94,8 @@ class AgentSession:
         """Ends the session, and with it the stream of session messages and the stream of tasks to the agent. Both
         streams raise ``error``.
 
-        ``error`` is None when the agent itself has opened a newer session, and the streams then end normally.
+        ``error`` is None when a newer session of the same node replaces this session, and the streams then end
+        normally.
         """
         self.ended = True
         self.error = error

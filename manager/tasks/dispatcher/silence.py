@@ -22,15 +22,15 @@ from pyswarm.manager.tasks.dispatcher.session import AgentSession
 
 log = get_logger("dispatcher")
 
-#: The longest time between two checks. The next check retries a commit that has failed.
+#: The longest wait between two checks. The next check retries a commit that has failed.
 TICK_S = 1.0
 #: The shortest time between two timed checks, because each check looks at all nodes.
 MIN_TICK_S = 0.05
 #: The delay of a check from which this process counts as having been paused, so that the nodes' silence is not
 #: their fault.
 LATE_TICK_S = 0.5
-#: The port on which workers are probed. Nothing listens there on a worker, but firewalls often open the managers'
-#: port on all hosts.
+#: The port on which workers are probed. Usually nothing listens there on a worker, but firewalls often open the
+#: managers' port on all hosts.
 WORKER_PROBE_PORT = 2377
 
 #: A function that tries to connect to ``ip:port``, with a timeout in seconds.
@@ -53,8 +53,8 @@ class SilenceWatch:
 
     ``sessions`` maps node IDs to sessions. ``end`` is called with the ID of a node that is lost. ``period_s``
     returns the seconds between two heartbeats. ``settled`` is called in each check. ``lost_primaries`` returns the
-    IDs of the nodes with a DRBD-replicated volume whose standby copy has lost its connection to them; such a node
-    counts as lost as soon as its heartbeats are overdue.
+    IDs of the nodes with a DRBD-replicated volume whose up-to-date standby copy has lost its connection to them;
+    such a node counts as lost as soon as its heartbeats are overdue.
     """
 
     def __init__(
@@ -82,7 +82,8 @@ class SilenceWatch:
         self._changed = asyncio.Event()
 
     def take_over(self, grace_s: float) -> None:
-        """Starts waiting for the heartbeats of all nodes that still reported to the previous leader.
+        """Starts waiting for the heartbeats of all nodes, except those that are already down because they have
+        stopped reporting or have left.
 
         Each node gets at least ``grace_s`` seconds, unless there is evidence that its host is lost, such as a
         failed test connection.
@@ -131,8 +132,8 @@ class SilenceWatch:
         """Ends the sessions of the nodes that count as lost because their heartbeats have stopped, and starts
         waiting for the heartbeats of nodes that have just joined.
 
-        A node with overdue heartbeats also counts as lost if the DRBD standby of one of its volumes has lost its
-        connection to it.
+        A node with overdue heartbeats also counts as lost if the up-to-date DRBD standby of one of its volumes has
+        lost its connection to it.
         """
         for node in self._store.view.nodes.values():
             if not (node.status.is_away or self._liveness.knows(node.id)):

@@ -33,7 +33,7 @@ def in_same_address_space(view: View, public: str) -> list[Node]:
 
     ``public`` is the address of the host's router if the host is behind NAT, and otherwise empty. The result is
     all nodes, unless the swarm encrypts its traffic. An encrypted swarm tells hosts apart by their WireGuard keys,
-    so its hosts behind NAT may have any address.
+    so the result is empty for a host behind NAT, and for any other host it has the nodes that are not behind NAT.
     """
     if view.cluster is None or not view.cluster.spec.encrypted:
         return list(view.nodes.values())

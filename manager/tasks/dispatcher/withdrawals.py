@@ -1,7 +1,8 @@
 """Delays stopping a task until every host has removed it from load balancing and DNS.
 
-Clients find a running task on every host by name, by its service's virtual IP and through published ports. So the
-task is *held*: its agent is shown a task that keeps running, until these rules release it.
+Clients find a running task on every host by name, by its service's virtual IP and through published ports. So a
+running task with an address on an overlay network is *held* when it is to stop: its agent is shown a task that
+keeps running, until these rules release it.
 
 - The leader must have written to etcd that the task is not ready (``synced``), and every host whose heartbeats are
   not overdue must have reported that it has applied this write (``applied``).
@@ -43,8 +44,8 @@ RECONNECT_TIMEOUT_S = 15.0
 LINGER_S = 0.2
 #: How often deadlines are checked while tasks are held.
 TICK_S = 0.05
-#: How many writes to etcd are remembered. An agent's stream looks at a task at most 0.1 s after it was changed; no
-#: more writes come in that time.
+#: How many writes to etcd are remembered. An agent's stream usually looks at a task within 0.1 s of its change,
+#: and fewer writes than this come in that time.
 REMEMBERED = 64
 #: The most draining tasks that are taken from one host's report.
 MAX_DRAINING = 10_000
@@ -101,7 +102,8 @@ def _max_awaited_s(task: Task) -> float:
 
 class Withdrawals:
     """Delays telling a task's agent to stop the task until all live hosts have taken the task out of load
-    balancing and DNS, or a timeout has passed.
+    balancing and DNS, or a timeout has passed. The stop also waits, for a limited time, for requests that an HTTPS
+    proxy has in flight to the task.
     """
 
     def __init__(

@@ -134,9 +134,9 @@ class SetJobStatus(msgspec.Struct, frozen=True):
 class RollBack(msgspec.Struct, frozen=True):
     """An action that automatically rolls the service back to its previous spec.
 
-    ``message`` says why. Each version of a secret or config that the service gives up gets a note, so that the
-    service is not updated to it again. ``is_noted`` says that separate ``NoteVersion`` actions have already
-    written these notes.
+    ``message`` says why. Each version of a secret or config that the service gives up for an older version gets a
+    note, so that the service is not updated to it again. ``is_noted`` says that separate ``NoteVersion`` actions
+    have already written these notes.
     """
 
     message: str
@@ -168,8 +168,9 @@ Action = CreateTask | TaskAction | ServiceAction
 
 
 class Step(msgspec.Struct, frozen=True):
-    """A group of planned changes to a service and its tasks, which are stored together, or skipped if the service
-    or the tasks have changed since planning.
+    """A group of planned changes to a service and its tasks, which are stored together if they fit into one
+    transaction. The group is skipped if one of its tasks, or for example the service's spec, has changed since
+    planning.
     """
 
     service: Service | None
@@ -177,7 +178,9 @@ class Step(msgspec.Struct, frozen=True):
 
 
 class SlotState(Enum):
-    """How far a rolling update has come in one slot (replica). Unless the slot is busy, its only task runs."""
+    """How far a rolling update has come in one slot (replica). Unless the slot is busy, exactly one of its tasks
+    is meant to run, and that task runs.
+    """
 
     BUSY = auto()  # the next plan has to cover the slot
     OUTDATED = auto()  # the task waits for its turn

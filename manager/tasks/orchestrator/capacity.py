@@ -10,8 +10,8 @@ from pyswarm.manager.tasks.orchestrator.fitness import Fitness
 class ServiceCapacity:
     """Counts how many more tasks of a service fit on the nodes under its ``--replicas-max-per-node``.
 
-    ``left`` is that number, or None if the service has no such limit. It is negative if some tasks that are to run
-    cannot get a node.
+    ``left`` is that number, or None if the service has no such limit or is global. It is negative if some tasks
+    that are to run cannot get a node.
     """
 
     def __init__(self, left: int | None = None) -> None:

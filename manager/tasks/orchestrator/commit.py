@@ -1,7 +1,7 @@
 """Writes the orchestrator's planned changes of tasks and services to the store, many in one transaction.
 
-The changes come in steps, which are groups that belong together. A step is skipped if its service or one of its
-tasks has changed since the step was planned.
+The changes come in steps, which are groups that belong together. A step is skipped if one of its tasks, or for
+example its service's spec, has changed since the step was planned.
 """
 
 from collections.abc import Iterable, Sequence

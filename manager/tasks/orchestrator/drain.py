@@ -37,7 +37,7 @@ def drains_start_first(node: Node) -> bool:
 
 def stops_last(service: Service, task: Task) -> bool:
     """Returns whether the task is among those that stop last when its node is drained: it is running, keeps data
-    in a volume or host path of the node, and belongs to no job service.
+    in a volume or host path that ties its replica to the node, and belongs to no job service.
     """
     has_data = keeps_data(service) or bool(added_volumes(task.spec))
     return has_data and task.status.state is TaskState.RUNNING and not service.spec.mode.is_job
@@ -47,8 +47,8 @@ def is_leaving(tasks: Iterable[Task], service_of: Callable[[str], Service | None
     """Returns whether the drain of a node still has to wait for one of the node's ``tasks`` before it stops the
     tasks that keep data there.
 
-    The drain waits for each running task without data, and for each running task of a job, until that task has
-    ended or is well past its stop grace period. It does not wait for a task of a removed service, or for a
+    The drain waits for each running task without such data, and for each running task of a job, until that task
+    has ended or is well past its stop grace period. It does not wait for a task of a removed service, or for a
     sidecar, which ends with the task whose network namespace it shares.
     """
     for task in tasks:

@@ -68,7 +68,8 @@ class Fitness:
     def _runs_image(self, node: Node) -> bool:
         """Returns whether the node's platform can run the service's image.
 
-        A node that has not reported its platform passes, and is left to the scheduler.
+        A node that has not reported its platform passes, and is left to the scheduler. So does every node if the
+        service is global and no active node matches its constraints and platforms.
         """
         actual = node.description.platform
         if not self._platforms or not actual.architecture:
@@ -212,7 +213,8 @@ def _may_fit_one_node_only(service: Service) -> bool:
     """Returns whether something in the service's spec, such as a constraint or a volume, may keep a task off other
     nodes.
 
-    Tasks that fit on any node are replaced at once when their node is lost.
+    Tasks that fit on any node are told to stop as soon as their node is down, without waiting for a replacement to
+    be placed.
     """
     template = service.spec.task_template
     reserved = template.resources.reservations

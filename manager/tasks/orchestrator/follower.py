@@ -1,5 +1,5 @@
 """The leader's loop that updates a service when one of its secrets or configs gets a new version, unless the
-service names a fixed version.
+service names a fixed version or is a job.
 
 Each new version becomes a rolling update with the service's own settings. A client that deploys a stack first
 sends the secrets and configs, and then updates one service after the other. So that no service is updated twice,
@@ -55,7 +55,7 @@ def due_for(view: View, service: Service) -> PendingUpdate | None:
 
 class VersionFollower(StoreLoop):
     """The leader's loop that starts a rolling update of a service when one of its secrets or configs gets a new
-    version, unless the service names a fixed version.
+    version, unless the service names a fixed version or is a job.
     """
 
     name = "versions"

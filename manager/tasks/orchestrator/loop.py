@@ -1,8 +1,8 @@
 """The loop that reconciles the tasks of every service with its spec.
 
-A service whose tasks match its spec is *calm*. For a calm service only the slots that change are planned, so that
-one failed task out of ten thousand costs as little as one out of ten. ``update_progress.py`` does the same for
-a rolling update.
+A replicated or global service is *calm* if its last plan found that its tasks match its spec, and had nothing to
+change. For a calm service usually only the slots that change are planned, so that one failed task out of ten
+thousand costs as little as one out of ten. ``update_progress.py`` does the same for a rolling update.
 """
 
 import asyncio
@@ -30,7 +30,8 @@ from pyswarm.manager.tasks.orchestrator.timers import PlanTimers
 from pyswarm.manager.tasks.orchestrator.update_progress import GROUP_WAIT_S, UpdateProgress
 from pyswarm.manager.tasks.orchestrator.version_order import dependency_gone_back, waits_for_versions
 
-#: A service with more tasks than this is planned in a thread, as it would hold up the event loop.
+#: A plan of a whole service, or of its rolling update, is made in a thread if it covers more tasks or slots than
+#: this, as it would hold up the event loop.
 LARGE_SERVICE_TASKS = 1_000
 
 #: The keys of the slots to plan, as an ordered set. None stands for the whole service.
@@ -148,8 +149,8 @@ class Orchestrator(StoreLoop):
     def _mark(self, service_id: str, slot: int | str | None = None) -> None:
         """Queues a service, so that the loop checks whether it needs tasks created or stopped.
 
-        If ``slot`` (a replica's number, or a node's ID for a global service) is given, and the service matched its
-        spec when it was last planned, only that slot is queued.
+        If ``slot`` (a replica's number, or a node's ID for a global service) is given, and the service's last plan
+        was calm (see ``Plan.calm``), only that slot is queued.
         """
         if not service_id:
             return  # a container that a user attached to a network
@@ -471,7 +472,8 @@ def _dependency_fields(task: Task) -> tuple[TaskState, bool, bool]:
 
 
 def _planning_fields(node: Node | None) -> tuple[object, ...]:
-    """Returns the fields of a node that the orchestrator's plans depend on, so that a change can be detected.
+    """Returns the fields of a node that the orchestrator's plans for the node's existing tasks depend on, so that
+    a change can be detected.
 
     These fields decide whether tasks stay on the node, and whether their replacements have to wait for them.
     """

@@ -2,9 +2,10 @@
 
 - New tasks are prepared but not started until all dependencies meet their conditions. Until then the service is
   *gated*.
-- After that its tasks do not wait again, whatever happens to the other services.
-- Only an update still waits while a job that the service depends on runs again, because that job often prepares
-  the update. A rollback does not wait.
+- After that its tasks do not wait again if one of the other services fails or stops. The service can become gated
+  again, for example when it gets other dependencies, is started after a stop, or is a job that runs again.
+- An update of a service that is not gated still waits while a job that the service depends on runs again, because
+  that job often prepares the update. A rollback does not wait.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -2,9 +2,10 @@
 
 - Each node is a slot of its own.
 - A node fits when it is ready and active, meets the service's constraints, and can run its image.
-- A node that is down, drained, removed or no longer meets the constraints loses its task. A task that may still be
-  running on a node that is down stays.
-- A node that is paused, or whose state is not known yet, keeps its task and gets no new task.
+- A node that is down, drained or removed, or that no longer fits the constraints or the image, loses its task. An
+  up-to-date task that may still be running on a node that is down stays, unless it has another reason to leave.
+- A node that is paused, or whose state is not known yet, gets no new task, but does not lose its task for that
+  reason.
 """
 
 from collections.abc import Iterable, Sequence

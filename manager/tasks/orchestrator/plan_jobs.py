@@ -1,8 +1,8 @@
 """Plans a job service, whose tasks run once and complete.
 
-A job without a schedule runs again when it is updated. All tasks of its earlier runs are then removed, and a slot
-(replica) of the new run waits until its task of an earlier run has stopped. The slots of a replicated job are
-numbered from 1 to the number of completions that are wanted, and each completes once.
+A job without a schedule usually runs again when it is updated. All tasks of its earlier runs are then removed, and
+a slot (replica) of the new run waits until its task of an earlier run has stopped. The slots of a replicated job
+are numbered from 1 to the number of completions that are wanted, and each completes once.
 """
 
 from collections.abc import Sequence

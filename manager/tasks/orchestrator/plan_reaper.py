@@ -2,12 +2,13 @@
 
 - A task is deleted only when it has ended, or was never assigned to a node.
 - A task of a removed service or slot (replica) is deleted as soon as the first rule allows.
-- Other ended tasks stay as their slot's history, up to the swarm's task history limit. ``_too_old`` lists the
-  exceptions.
+- Other ended tasks stay as their slot's history, up to the swarm's task history limit. ``_is_obsolete``,
+  ``_of_removed_node`` and ``_too_old`` have the exceptions.
 - A task on a node that is down may still run, so it stays in the store and keeps its address reserved.
 - The task is marked as orphaned when its node is removed, or has been down for a day.
 - Three kinds of task are not orphaned after that day: a container that a user attached to a network, a task that
   keeps running while only its Docker Engine is unreachable, and a task whose data the slot's next task waits for.
+  The first two kinds are spared only until they are told to stop.
 """
 
 from collections.abc import Mapping, Sequence
@@ -71,7 +72,7 @@ def _orphan_reason(task: Task, service: Service | None, nodes: Mapping[str, Node
     A task that has not ended is orphaned if its node was removed or has been down for a day, because the node will
     not report the task's end. The day does not count for a standalone container's network attachment, for a task
     that keeps running by live-restore while only its engine is down, or for a task whose data its replacement
-    would use.
+    would use. The first two exceptions end when the task is told to stop.
     """
     if not task.is_placed or task.status.state.ended:
         return ""

@@ -2,10 +2,10 @@
 
 - Slots are numbered from 1, and as many are alive as the service has replicas.
 - A slot is alive when it has a task that is to run, or a task that ended and is not restarted.
-- Scaling up fills the lowest free slots. Scaling down first removes slots without a node, then slots on the nodes
-  that have the most.
-- All changes of one slot are one step, so that a replacement is never stored without the stop of the task that it
-  replaces.
+- Scaling up first fills the slots that the service had before a user stopped it, then the lowest free slots.
+  Scaling down first removes slots without a node, then slots on the nodes that have the most.
+- All changes that a plan makes to one slot are one step, so that for example the stop of a task and the creation
+  of its replacement are stored together.
 """
 
 from collections import Counter

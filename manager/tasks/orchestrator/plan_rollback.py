@@ -1,7 +1,7 @@
 """The states of a rolling update, and the rules for pausing it and for rolling it back. Pure.
 
-- A failed update pauses. It is rolled back instead if its failure action is ``rollback``, or if it only brings new
-  versions of secrets and configs.
+- A failed update pauses. If the service has a previous spec, the update is rolled back instead when its failure
+  action is ``rollback``, or when it only brings new versions of secrets and configs.
 - A rollback is an update to the previous spec, with its own configuration. A failed rollback pauses, and is never
   rolled back.
 - A paused update or rollback stays paused until the service is changed. Scaling and relabelling do not resume it.
@@ -42,7 +42,9 @@ def is_halted(service: Service) -> bool:
 
 
 def config_of(service: Service) -> UpdateConfig:
-    """Returns the service's rollback configuration during a rollback, and otherwise its update configuration."""
+    """Returns the service's rollback configuration while a rollback is under way and not paused, and otherwise its
+    update configuration.
+    """
     spec = service.spec
     config = spec.rollback_config if _state(service) == ROLLBACK_STARTED else spec.update_config
     return config or UpdateConfig()
@@ -52,7 +54,7 @@ def monitor_s(config: UpdateConfig) -> float:
     """Returns for how many seconds a rolling update watches a new task for failure.
 
     That is the configured monitor period or, if that is not longer than the delay between tasks, the delay plus
-    one second. So a failure is noticed before the next task is replaced.
+    one second. So a new task is watched for the whole delay before the next task is replaced.
     """
     watched_ns = config.monitor_ns if config.delay_ns < config.monitor_ns else config.delay_ns + SECOND_NS
     return watched_ns / SECOND_NS
@@ -77,8 +79,9 @@ def with_new_deadline(service: Service, at: datetime) -> Service:
     progress) restarted at ``at``.
 
     Call it when the service's volumes are available again on a node, because the update may have waited for them.
-    An update or rollback that was paused for missing its deadline is resumed. Any other service is returned
-    unchanged, unless an update that is no rollback is under way.
+    An update that is under way gets the new deadline, and an update or rollback that was paused for missing its
+    deadline is resumed. In every other case, including a rollback that is under way, the service is returned
+    unchanged.
     """
     status = service.update_status
     if status is None or not (status.state == UPDATING or (is_halted(service) and NO_PROGRESS in status.message)):

@@ -20,8 +20,8 @@ def plan_sidecar(service: Service, tasks: Sequence[Task], owners: Sequence[Task]
     service, its owner.
 
     A task is replaced if the owner's task whose namespace it uses is gone, or if it has a slot (replica) number
-    that the owner lacks. ``owners`` are the tasks of every service whose namespace the sidecar's spec or one of
-    its tasks names. There are no steps for a stopped service.
+    that the owner lacks while the owner has a number that the sidecar lacks. ``owners`` are the tasks of every
+    service whose namespace the sidecar's spec or one of its tasks names. There are no steps for a stopped service.
     """
     if service.stopped is not None:
         return ()
@@ -64,7 +64,8 @@ def _is_cut_off(task: Task, alive: set[str]) -> bool:
 
 def _follow_slots(service: Service, tasks: Sequence[Task], owners: Sequence[Task]) -> Iterator[Step]:
     """Yields steps that renumber the slots (replicas) of a sidecar to match those of its owner, the service whose
-    network namespace it uses: a slot that the owner lacks is removed, and one that only the owner has is filled.
+    network namespace it uses: each step removes a slot that the owner lacks, and fills in its place a slot that
+    only the owner has. Jobs and global services get no steps.
 
     Scaling down may remove any slots, so the two services can end up with different slot numbers. ``owners`` are
     the owner's tasks.

@@ -3,15 +3,16 @@
 A slot is one replica, such as ``web.3``, which successive tasks fill. A task is *wanted* until it is told to stop.
 A *held* task has the desired state READY: its node prepares it, but does not start it.
 
-- A task that ends is replaced after the restart delay, unless the restart policy forbids that. A slot whose task
-  is not restarted is *settled*, and still counts as a replica.
-- A task that cannot stay on its node is replaced without a delay, whatever the restart policy says.
-- A task that may still run on a node that is down, and perhaps fits nowhere else, is stopped only once its
-  replacement is placed.
+- A task that ends by itself is usually replaced after the restart delay, unless the restart policy forbids that. A
+  slot whose task is not restarted is *settled*, and still counts as a replica.
+- A task that cannot stay on its node is replaced without a delay, whatever the restart policy says. A global
+  service gets no replacement while that node cannot take one.
+- An up-to-date task that may still run on a node that is down, and perhaps fits nowhere else, is stopped only once
+  its replacement is placed, unless it has another reason to leave.
 - A new task is held until the slot's former task has ended. It does not wait for a node that is down or for a task
   that hangs, unless it uses the same data.
-- In a start-first update or drain, the old task stops once the new task runs. In a stop-first update, the old task
-  stops once the new task, its *successor*, is prepared.
+- In a start-first update or drain, the old task usually stops once the new task runs. In a stop-first update, the
+  old task usually stops once the new task, its *successor*, is prepared.
 - A slot of a job completes only once in each run.
 """
 
@@ -44,7 +45,7 @@ from pyswarm.manager.tasks.orchestrator.move import move_among
 from pyswarm.manager.tasks.orchestrator.plan_dependencies import is_gated
 from pyswarm.manager.tasks.scheduler.requirements import host_ports
 
-#: How many held tasks of one service get a new ``waiting_for`` text each second, at most.
+#: About how many held tasks of one replicated service get a changed ``waiting_for`` text each second, at most.
 HOLD_TEXTS_PER_S = 100
 #: How long after its stop grace period a task that has not ended counts as hanging.
 HANGS_AFTER_S = 60.0
@@ -187,8 +188,8 @@ class PlannedSlot:
     Creating the object already plans the slot's restarts and its reaction to lost nodes. ``tasks`` are all stored
     tasks, oldest first. ``wanted`` are the tasks that are still to run once ``actions`` are carried out, and
     ``created`` is the action that creates a new task, if any. A global service has a slot for each node, with that
-    ``node_id`` and the ``number`` 0. ``former`` are tasks of a job's earlier runs, which must end before a new
-    task starts.
+    ``node_id`` and the ``number`` 0. ``former`` are tasks of a job's earlier runs, for whose end a new task waits
+    as for the slot's own former tasks.
     """
 
     # A plan of a large service makes many slots.
@@ -464,8 +465,8 @@ class PlannedSlot:
         ``leaving`` those among them that run on a drained node until their replacement runs. Tasks that cannot
         stay on their nodes are taken out.
 
-        Returns two things: those of the tasks that have ended, and the reason and details for the last task that
-        cannot stay on its node, or None if there is no such task.
+        Returns two things: those of the tasks that have ended and are now up to the restart policy, and the reason
+        and details for the last task that cannot stay on its node, or None if there is no such task.
         """
         planning = self._planning
         ended: list[Task] = []

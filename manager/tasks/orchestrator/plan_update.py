@@ -1,13 +1,13 @@
 """Plans rolling updates and rollbacks: which slots get the new spec next, and whether the update has failed or is
 complete.
 
-- At most ``parallelism`` slots are in progress at once. A slot is in progress until its new task has run for the
-  ``delay``.
+- At most ``parallelism`` slots are in progress at once; 0 means no limit. A slot is in progress until its new task
+  has run for the ``delay``.
 - Slots that are empty because a task was lost or failed count towards that limit, unless the failure was
   tolerated.
 - Slots without a running task are updated first.
-- The order ``start-first`` becomes ``stop-first`` if the service has a host port, or its maximum per node leaves
-  no room.
+- The order ``start-first`` becomes ``stop-first`` if the service publishes a fixed port in host mode, or its
+  maximum per node leaves no room.
 - A new task has failed if it ends by itself within the ``monitor`` period. The update fails if the share of such
   slots exceeds ``max_failure_ratio``, unless the failure action is ``continue``.
 - The update also fails if it makes no progress within the service's progress deadline. ``plan_rollback.py``

@@ -16,7 +16,8 @@ from pyswarm.manager.tasks.orchestrator.plan_reaper import orphaned_at_s, plan_r
 class TaskReaper(StoreLoop):
     """The leader's loop that deletes old task records, and marks the tasks of lost nodes as orphaned.
 
-    It checks a slot whenever one of its tasks is created, placed, told to stop, or ends.
+    It checks a slot whenever one of its tasks is created, gets a node, is told to stop, or ends, among other
+    occasions.
     """
 
     name = "reaper"

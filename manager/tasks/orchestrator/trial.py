@@ -24,7 +24,8 @@ def is_on_trial(
 
     That is so while its update is under way or paused or, without an update status, until a task with this spec
     has run for the monitor period. ``tasks`` are all stored tasks of the service, because a task that has ended
-    may have run for long enough.
+    may have run for long enough. A job is never on trial, nor is a service without an update status that was only
+    scaled or relabelled.
     """
     before, present = service.previous_spec, service.spec
     if before is None or present.mode.is_job:

@@ -1,9 +1,10 @@
 """Gives a new version of a secret or config to services in the order of their dependencies. Pure.
 
-- A service gets its new spec at once.
+- A service gets its new spec without waiting for its dependencies.
 - Its rolling update then waits for each service that it depends on, directly or indirectly, and that also gets the
-  new versions of this secret or config.
-- If such a dependency is rolled back from the version, so is the service.
+  new versions of this secret or config. Jobs are left out on both sides.
+- If such a dependency is rolled back from the version, so is the service, provided that its update changed nothing
+  but versions, and is still under way or has a new task in its first minute.
 """
 
 from collections.abc import Iterator
