@@ -61,6 +61,7 @@ from pyswarm.common.docker.labels import DOMAIN_SECRET_LABELS, HAS_SIDECARS_LABE
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Network, Service
+    from pyswarm.cli.api.types.specs import ServiceSpec
 
 Spec = dict[str, Any]
 
@@ -392,6 +393,9 @@ class Planner:
             if with_tag(image_of(spec)) in built:
                 # Without its labels, the digest from a time when the image was pulled is not kept.
                 policy, present = "never", present and {**present, "Labels": {}}
+            elif present is not None and not _runs_image(present, image_of(spec)):
+                # After ``service update --image``, the labels still name the image of the Compose files.
+                present = {**present, "Labels": {}}
             auth = registry_auth(image_of(spec)) if choices.with_registry_auth else ""
             # The swarm keeps pyswarm's own options if an update lacks their key, but here the file decides.
             spec = {"Pyswarm": {}, **spec, "TaskTemplate": {"Pyswarm": {}, **spec["TaskTemplate"]}}
@@ -483,6 +487,16 @@ class Planner:
             yield line
         if self._files and not is_compared:
             yield "secrets and configs count as changed, as a manager of an earlier release cannot compare them"
+
+
+def _runs_image(present: ServiceSpec, image: str) -> bool:
+    """Returns whether a service's ``present`` spec has the ``image`` of the Compose files. If ``image`` names no
+    digest, the spec may have any digest.
+    """
+    deployed = image_of(dict(present))
+    if "@" not in image:
+        deployed = deployed.partition("@")[0]
+    return with_tag(deployed) == with_tag(image)
 
 
 def _needed_files(files: list[StackFile], specs: list[Spec], left_out: Collection[str]) -> list[StackFile]:

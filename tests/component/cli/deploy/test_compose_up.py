@@ -363,3 +363,12 @@ async def test_a_database_gets_no_second_replica_on_its_volume_unless_it_has_one
     assert "WARNING: the replicas of app_db share" in await swarm.pyswarm("service", "scale", "-d", "app_db=2")
     assert "standby" not in await swarm.compose("up", "-d", "--scale=db=3")
     assert swarm.service("db").spec.replicas == 3
+
+
+async def test_up_undoes_an_image_that_service_update_has_set(swarm: ComposeSwarm) -> None:
+    swarm.write({"web": service("shop:2")})
+    await swarm.compose("up", "-d")
+    await swarm.pyswarm("service", "update", "-d", "--no-resolve-image", "--image", "shop:3", "app_web")
+    assert "shop:3" in await swarm.compose("diff", "--exit-code", code=1)
+    await swarm.compose("up", "-d")
+    assert [deployed.spec.image for deployed in swarm.store.view.services.values()] == ["shop:2"]
