@@ -90,7 +90,11 @@ def plan_live_edits(
                 raise CliError(f"cannot send to {copy.ref} before it is recorded: run {in_quotes(command)} first")
             continue
         is_on_a_node = any(copy.is_on(hostname) for hostname in hostnames)
-        if copy.is_on(copy.hostname) or (is_on_a_node and not copy.record) or not has_files(copy):
+        if copy.is_on(copy.hostname) or not has_files(copy):
+            continue
+        # If no node is known to have the live path, this copy may be the path that the services mount.
+        must_send = bool(names) and copy.hostname in hostnames
+        if is_on_a_node and not copy.record and not must_send:
             continue
         try:
             plans.append(_plan(client, copy, names, command, is_outdated_copy=is_on_a_node))
