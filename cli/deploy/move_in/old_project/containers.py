@@ -2,8 +2,8 @@
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
-from graphlib import TopologicalSorter
+from contextlib import closing, contextmanager, suppress
+from graphlib import CycleError, TopologicalSorter
 from http import HTTPStatus
 from typing import Any
 from urllib.parse import quote
@@ -236,17 +236,24 @@ def _stale_networks(
 
 
 def _in_start_order(project: Project, containers: Sequence[OldContainer]) -> list[list[OldContainer]]:
-    """Returns the containers in batches, each after the batches that it depends on by ``depends_on``. Loading the
-    Compose files refuses a cycle among the services that no profile disables.
+    """Returns the containers in batches, each after the batches that it depends on by ``depends_on``.
+
+    Loading the Compose files accepts a cycle among services that a profile disables. The containers that are in
+    such a cycle, or depend on it, form the last batch.
     """
     sorter = TopologicalSorter({container.service: () for container in containers})
     for key, service in project.all_services.items():
         sorter.add(key, *service.get("depends_on", ()))
-    sorter.prepare()
+    # The sorter still yields the services that no cycle blocks.
+    with suppress(CycleError):
+        sorter.prepare()
     groups = []
     while ready := sorter.get_ready():
         sorter.done(*ready)
         groups.append([container for container in containers if container.service in ready])
+    ordered_ids = {container.id for group in groups for container in group}
+    if blocked := [container for container in containers if container.id not in ordered_ids]:
+        groups.append(blocked)
     return groups
 
 

@@ -13,9 +13,9 @@ from pyswarm.cli.composefile.cluster.translate import translate
 from pyswarm.cli.composefile.project.model import MovedIn, Project
 from pyswarm.cli.deploy.move_in.guard import require_no_writers
 from pyswarm.cli.deploy.move_in.mounts import match_mounts, with_moved_data
-from pyswarm.cli.deploy.move_in.old_project.containers import OldProject
+from pyswarm.cli.deploy.move_in.old_project.containers import OldProject, _in_start_order
 from pyswarm.cli.deploy.move_in.old_project.way_back import has_left
-from pyswarm.cli.deploy.move_in.record import MoveInRecord
+from pyswarm.cli.deploy.move_in.record import MoveInRecord, OldContainer
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.docker.foreign import (
     COMPOSE_SERVICE_LABEL,
@@ -148,3 +148,15 @@ def test_the_way_back_replaces_a_network_only_if_it_is_the_swarms(
     OldProject(client, with_volumes(shop), MoveInRecord("n1", (), (bridge,), {}, {}, ())).restore()
 
     assert [line for line in requests if not line.startswith("GET")] == changes
+
+
+def test_containers_in_a_cycle_of_disabled_services_start_last(shop: Path) -> None:
+    text = """
+services:
+  web: {image: web}
+  first: {image: tool, profiles: [tools], depends_on: [second]}
+  second: {image: tool, profiles: [tools], depends_on: [first]}
+"""
+    project = loaded({"compose.yaml": text}, {"PWD": str(shop)})
+    first, server = (OldContainer(name, name, name, True, {}, {}) for name in ("first", "web"))
+    assert _in_start_order(project, [first, server]) == [[server], [first]]
