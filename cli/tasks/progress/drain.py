@@ -31,8 +31,8 @@ if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node, Task
 
 _POLL_S = 0.5
-#: How long a drain may make no progress. That is longer than the managers wait for a replacement by default, and
-#: than databases usually take to stop.
+#: How long a drain may make no progress, on top of the limits that its services set. That is longer than the
+#: managers wait for a replacement by default, and than databases usually take to stop.
 STUCK_AFTER_S = 900.0
 
 
@@ -49,6 +49,8 @@ class _Progress(NamedTuple):
     obstacles: dict[str, str]
     #: A rank and a line for each slot that the drain still waits for. The line with the lowest rank is shown.
     awaited: list[tuple[int, str]]
+    #: The longest time that an awaited slot may take by its own progress deadline and stop grace period.
+    allowed_s: float
 
     @property
     def is_final(self) -> bool:
@@ -96,7 +98,7 @@ def follow_drain(client: Client, node_id: str, name: str, before: Sequence[Task]
         display.set("waiting", awaited := min(progress.awaited)[1])
         if len(progress.awaited) < fewest:
             fewest, progressed_at_s = len(progress.awaited), time.monotonic()
-        elif time.monotonic() - progressed_at_s > STUCK_AFTER_S:
+        elif time.monotonic() - progressed_at_s > STUCK_AFTER_S + progress.allowed_s:
             raise CliError(
                 f"the drain of {name} is stuck at {awaited}; see {quoted_command('pyswarm node ps', name)}"
             )
@@ -121,11 +123,12 @@ def _progress(client: Client, drained: Sequence[Task], remaining: Mapping[str, T
     the tasks that are still on the node, by id.
     """
     moved = stopped = 0
+    allowed_s = 0.0
     obstacles: dict[str, str] = {}
     awaited: list[tuple[int, str]] = []
     services = {service_id: _service(client, service_id) for service_id in {t["ServiceID"] for t in drained}}
     for task in drained:
-        service_name, slots = services[task["ServiceID"]]
+        service_name, deadline_ns, slots = services[task["ServiceID"]]
         slot, successors = f"{service_name}.{slot_of(task)}", _successors(task, slots.get(slot_of(task), ()))
         if obstacle := one_line(_obstacle(successors)):
             obstacles[slot] = obstacle
@@ -133,11 +136,13 @@ def _progress(client: Client, drained: Sequence[Task], remaining: Mapping[str, T
         if is_starting or task["ID"] in remaining:
             rank, reason = _reason(remaining.get(task["ID"]), successors, obstacle)
             awaited.append((rank, f"{slot}: {reason}"))
+            grace_ns = task.get("Spec", {}).get("ContainerSpec", {}).get("StopGracePeriod") or 0
+            allowed_s = max(allowed_s, (deadline_ns + grace_ns) / 1e9)
         elif not successors:
             stopped += 1
         elif not obstacle:
             moved += 1
-    return _Progress(moved, stopped, obstacles, awaited)
+    return _Progress(moved, stopped, obstacles, awaited, allowed_s)
 
 
 def _reason(task: Task | None, successors: Sequence[Task], obstacle: str) -> tuple[int, str]:
@@ -155,21 +160,23 @@ def _reason(task: Task | None, successors: Sequence[Task], obstacle: str) -> tup
     return (1, "its replacement is starting") if successors else (3, "its task stops after the others")
 
 
-def _service(client: Client, service_id: str) -> tuple[str, dict[str, list[Task]]]:
-    """Returns a service's name and its tasks by slot. Both are empty if the service was removed."""
+def _service(client: Client, service_id: str) -> tuple[str, int, dict[str, list[Task]]]:
+    """Returns a service's name, its progress deadline in nanoseconds (0 if it sets none), and its tasks by slot.
+    The name and the tasks are empty if the service was removed.
+    """
     if not service_id:
-        return "", {}
+        return "", 0, {}
     try:
-        name = client.one("services", service_id)["Spec"]["Name"]
+        spec = client.one("services", service_id)["Spec"]
         tasks = client.listed("tasks", {"service": [service_id]})
     except DaemonError as exc:
         if exc.status != 404:
             raise
-        return "", {}
+        return "", 0, {}
     slots: dict[str, list[Task]] = {}
     for task in tasks:
         slots.setdefault(slot_of(task), []).append(task)
-    return name, slots
+    return spec["Name"], spec.get("Pyswarm", {}).get("ProgressDeadline") or 0, slots
 
 
 def _successors(task: Task, of_slot: Sequence[Task]) -> list[Task]:

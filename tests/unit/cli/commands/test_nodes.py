@@ -1,7 +1,9 @@
 """``node update`` while the node reports, and the wait for a drained node; the swarm's policy."""
 
+import itertools
 import json
 from collections.abc import Callable
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -423,3 +425,25 @@ def test_the_table_of_nodes_marks_managers_whose_role_or_address_did_not_change(
     found["ManagerStatus"] = {"Addr": "10.0.0.1:2377"}
     assert shown_state(found, in_table=True) == "Ready (address changed)"
     assert shown_state(found, in_table=False) == "Ready"
+
+
+@pytest.mark.parametrize(
+    ("deadline_s", "grace_s", "is_stuck"), [(0, 0, True), (3600, 0, False), (0, 3600, False), (60, 60, True)]
+)
+def test_a_drain_is_not_stuck_within_the_limits_of_its_service(
+    ran: Callable[..., Result], monkeypatch: pytest.MonkeyPatch, deadline_s: int, grace_s: int, is_stuck: bool
+) -> None:
+    class WithDeadline(Daemon):
+        def request(self, method: str, path: str, *rest: Any) -> Any:
+            if path.startswith("/services/"):
+                return {"ID": "s1", "Spec": {"Name": "web", "Pyswarm": {"ProgressDeadline": deadline_s * 10**9}}}
+            return super().request(method, path, *rest)
+
+    # Each poll takes ten minutes, and the task stays for about 50 minutes.
+    clock = SimpleNamespace(monotonic=itertools.count(step=600).__next__, sleep=lambda _s: None)
+    monkeypatch.setattr(drain, "time", clock)
+    slow = {**task("t1"), "Spec": {"ContainerSpec": {"StopGracePeriod": grace_s * 10**9}}}
+    daemon = WithDeadline(looks=[*[[slow]] * 6, []])
+    result = ran(daemon, "node", "update", "--availability", "drain", "--wait", "h2")
+    assert result.exit_code == int(is_stuck)
+    assert ("is stuck" in f"{result.output}{result.exception}") == is_stuck
