@@ -33,8 +33,8 @@ def check_etcd_endpoints(endpoints: Sequence[str]) -> tuple[str, ...]:
     URL has the scheme http or https, a host, and a valid port or none.
     """
     for endpoint in endpoints:
-        parts = urlsplit(endpoint)
         try:
+            parts = urlsplit(endpoint)
             valid = parts.scheme in ("http", "https") and bool(parts.hostname) and (parts.port or 1) > 0
         except ValueError:
             valid = False

@@ -186,7 +186,9 @@ def test_an_invalid_availability_is_refused() -> None:
         check_availability("busy")
 
 
-@pytest.mark.parametrize("url", ["192.0.2.1:2379", "192.0.2.1", "ftp://a:1", "http://", "http://a:x", ""])
+@pytest.mark.parametrize(
+    "url", ["192.0.2.1:2379", "192.0.2.1", "ftp://a:1", "http://", "http://a:x", "http://[::1", ""]
+)
 def test_an_etcd_endpoint_needs_a_scheme_and_a_host(url: str) -> None:
     assert check_etcd_endpoints(["http://a:2379", "https://b"]) == ("http://a:2379", "https://b")
     with pytest.raises(InvalidArgument, match="--etcd-endpoints"):
