@@ -40,7 +40,7 @@ def leave_last_images(client: Client, project: str, service_ids: Collection[str]
     """Points the services' image tags at the images that they last ran, on the hosts where Docker Compose could
     continue: those with data of the project, or else ``origin_id``.
 
-    It warns of the tags that it must keep or fails to change, but skips a host that does not answer. Call it as an
+    It warns of the tags that it must keep or fails to change, and of a host that does not answer. Call it as an
     admin, while the services exist. ``origin_id`` is the node on which Docker Compose ran the project before the
     swarm took it over, or empty.
     """
@@ -56,8 +56,8 @@ def leave_last_images(client: Client, project: str, service_ids: Collection[str]
 
 def _plan(client: Client, project: str, service_ids: Collection[str], origin_id: str) -> list[TagChange]:
     """Returns what to do with the image tags that do not point at the images that their services last ran, on the
-    hosts that have data of the project, or else on the node ``origin_id``. Hosts that list no images, and services
-    whose last image cannot be identified, are left out.
+    hosts that have data of the project, or else on the node ``origin_id``. Hosts that list no images are left out
+    with a warning. Services whose last image cannot be identified are left out too.
     """
     snapshot = take_snapshot(client, project)
     node_ids = _data_node_ids(client, snapshot) or {origin_id}
@@ -76,6 +76,10 @@ def _plan(client: Client, project: str, service_ids: Collection[str], origin_id:
     ]
     # A host that has not answered lists no images.
     answering_ids = sorted(node_ids & {image.node_id for image in images})
+    for node_id in sorted(node_ids.intersection(snapshot.nodes).difference(answering_ids)):
+        hostname = snapshot.nodes[node_id]["Description"]["Hostname"]
+        problem = f"the image tags of {project} on {hostname} were not checked, as that host has listed no images"
+        warn(None, [f"{problem}; Docker Compose may find earlier images there than those that last ran"])
     if not answering_ids:
         return []
     last_images: dict[str, LastImage] = {}
