@@ -32,8 +32,8 @@ from pyswarm.overlay.leftovers import (
     remove_saved_rules,
 )
 from pyswarm.overlay.linux.address import own_addrs, remove_local_addr
-from pyswarm.overlay.linux.listeners import tcp_listeners
 from pyswarm.overlay.linux.netns import entered
+from pyswarm.overlay.linux.tcp_sockets import tcp_listeners
 from pyswarm.overlay.netmap import network_map
 from pyswarm.overlay.parts import OverlayParts
 from pyswarm.overlay.proxy.process import proxy_runs

@@ -11,7 +11,7 @@ The rules:
   client's, or with HTTP/2's REFUSED_STREAM, and clients would then retry a request that has already run.
 - Each request has its own connection between the two frontends, as haproxy answers with 502 only if a connection
   is new.
-- With haproxy 2.6.12, most GET requests skip ``tasks``: see `direct`.
+- Most GET requests skip ``tasks``: see `direct`.
 """
 
 from collections.abc import Iterator, Sequence
@@ -39,7 +39,6 @@ _MAX_TRUSTED_HOPS = 4
 #: The socket of the frontend ``tasks``. After a reload the new worker listens here, so old workers need not learn
 #: of new tasks. Workers of release 0.3 use this name too.
 _TASKS_SOCKET = f"unix@{SOCKETS_DIR}/handover"
-_TO_TASKS_SOCKET = f"unix@{SOCKETS_DIR}/to-tasks"
 _DIRECT = ".direct"
 _NO_ANSWER_FILE = "no-answer.http"
 
@@ -159,8 +158,10 @@ _POOL = "pool-max-conn -1 pool-purge-delay 500ms"
 _PASSIVE_CHECK = "check observe layer4 error-limit 1 on-error mark-down inter 24h fastinter 1s downinter 1s rise 1"
 
 
-def files(state: ProxyState) -> dict[str, str]:
-    """Returns the text of each file that haproxy needs, by file name, except for the certificates' PEM files."""
+def files(state: ProxyState, *, can_abort: bool) -> dict[str, str]:
+    """Returns the text of each file that haproxy needs, by file name, except for the certificates' PEM files.
+    ``can_abort`` says whether the kernel can abort connections, which decides about the direct path.
+    """
     excluded = exclusions(state.certificates)
     map_files = {}
     for file, entries in maps(state).items():
@@ -174,7 +175,7 @@ def files(state: ProxyState) -> dict[str, str]:
         ),
         _NO_ANSWER_FILE: _no_answer(),
         hold.SCRIPT_FILE: hold.SCRIPT,
-        CONFIG_FILE: "\n".join(_configuration(state)) + "\n",
+        CONFIG_FILE: "\n".join(_configuration(state, can_abort)) + "\n",
     }
 
 
@@ -276,22 +277,23 @@ def _route(number: int, backend: ProxyBackend) -> str:
     return f"{backend_name(number)}:{backend.service_name}"
 
 
-def _configuration(state: ProxyState) -> Iterator[str]:
+def _configuration(state: ProxyState, can_abort: bool) -> Iterator[str]:
     yield _GLOBAL
     yield from (f"  {line}" for line in uploads.GLOBAL_LINES)
     yield from _section("defaults", *_CLIENT_DEFAULTS, *map(_error, _ERRORS))
-    yield from _section("frontend web", *_web_frontend(state.settings))
-    yield from _section(
-        "listen to_tasks",
-        f"bind {_TO_TASKS_SOCKET} mode 600",
-        "timeout client 24d",
+    yield from _section("frontend web", *_web_frontend(state.settings, can_abort))
+    to_tasks = (
         "option http-server-close",
         *_RETRY_ONCE,
         "http-request disable-l7-retry unless { method GET HEAD OPTIONS TRACE PUT DELETE }",
         f"server tasks {_TASKS_SOCKET}",
     )
+    yield from _section("backend to_tasks", *to_tasks)
+    yield from _section(
+        "listen retry", *direct.retry_lines(), "timeout client 24d", f"errorfile 502 {_NO_ANSWER_FILE}", *to_tasks
+    )
     yield from _section("defaults", *_BACKEND_DEFAULTS, *_RETRY_ONCE, *map(_error, _ERRORS))
-    second_pass = tuple(direct.backend_lines(_TASKS_SOCKET, _TO_TASKS_SOCKET))
+    second_pass = tuple(direct.backend_lines(can_abort=can_abort))
     for number in range(state.backend_count):
         _, name = backend_names(number)
         yield from _section(f"backend {name}", *second_pass, *_servers(state, number, name))
@@ -302,7 +304,7 @@ def _configuration(state: ProxyState) -> Iterator[str]:
         f"errorfile 502 {_NO_ANSWER_FILE}",
         *(f"{_error(status)} hdr {_FAILURE_HEADER} {ended}" for status, ended in _FAILURES.items()),
     )
-    yield from _section("frontend tasks", *_tasks_frontend(state.settings))
+    yield from _section("frontend tasks", *_tasks_frontend(state.settings, can_abort))
     yield from _section(
         f"backend {WEBSOCKETS_TABLE}", "stick-table type string len 80 size 100k expire 1s store conn_cur"
     )
@@ -337,7 +339,7 @@ def _section(title: str, *lines: str) -> Iterator[str]:
     yield from (f"  {line}" for line in lines)
 
 
-def _web_frontend(settings: ProxySettings) -> Iterator[str]:
+def _web_frontend(settings: ProxySettings, can_abort: bool) -> Iterator[str]:
     """Yields the configuration lines of the frontend ``web``, which accepts clients' connections."""
     yield f"bind {HTTP_BIND}"
     yield f"bind {HTTPS_BIND} ssl crt-list {CERTIFICATE_LIST} strict-sni alpn h2,http/1.1"
@@ -366,7 +368,7 @@ def _web_frontend(settings: ProxySettings) -> Iterator[str]:
     yield from _FORWARDING_HEADERS
     yield from grpc.CLIENT_RULES
     yield from uploads.CLIENT_RULES
-    yield from direct.CLIENT_RULES
+    yield from direct.client_rules(can_abort=can_abort)
     yield from hold.client_rules(unless=direct.IS_DIRECT)
     yield f"http-response set-var(txn.failure) res.hdr({_FAILURE_HEADER})"
     yield f"http-response del-header {_FAILURE_HEADER}"
@@ -375,7 +377,7 @@ def _web_frontend(settings: ProxySettings) -> Iterator[str]:
     yield "default_backend to_tasks"
 
 
-def _tasks_frontend(settings: ProxySettings) -> Iterator[str]:
+def _tasks_frontend(settings: ProxySettings, can_abort: bool) -> Iterator[str]:
     """Yields the configuration lines of haproxy's second frontend, ``tasks``, which receives requests from the
     clients' frontend. It applies a domain's allowlist, password and sticky sessions, and chooses the backend.
     """
@@ -383,7 +385,7 @@ def _tasks_frontend(settings: ProxySettings) -> Iterator[str]:
     yield from _FIND_ROUTE
     yield f"http-response track-sc0 srv_name table {WEBSOCKETS_TABLE} if {{ status 101 }}"
     yield from options.task_rules()
-    yield from direct.TASK_RULES
+    yield from direct.task_rules(can_abort=can_abort)
     yield from hold.TASK_RULES
     yield grpc.TASK_RULE
     yield from task_log_lines(settings.access_log)

@@ -1,8 +1,9 @@
 """Generates haproxy's configuration for the direct path, on which a GET or HEAD request goes from the clients'
 frontend straight to a task. Other requests pass a second frontend, ``tasks``. Pure.
 
-- Only haproxy 2.6.12 uses the direct path, and only for requests without a body to domains without an allowlist,
-  password, sticky sessions or timeout.
+- The direct path is only for requests without a body to domains without an allowlist, password, sticky sessions
+  or timeout.
+- It needs a kernel that can abort connections (see `lost_tasks`). On other kernels, only haproxy 2.6.12 uses it.
 - Each service has a second backend for the direct path, in which a rule chooses the task.
 - The single retry takes the regular path through the frontend ``tasks``, as does each request whose task is down
   or gets no new requests.
@@ -13,6 +14,8 @@ from collections.abc import Iterator, Mapping
 from msgspec.structs import replace
 
 from pyswarm.common.types import DomainOptions
+from pyswarm.overlay.proxy import hold
+from pyswarm.overlay.proxy.names import SOCKETS_DIR
 from pyswarm.overlay.proxy.state import ProxyBackend
 
 #: Maps a route to the number of its tasks, and ``ROUTE/INDEX`` to a task's server. The key is the route's whole
@@ -21,12 +24,18 @@ TASKS_FILE = "direct.map"
 #: The stick table that counts each route's requests, for round robin.
 TABLE = "round_robin"
 TABLE_LINE = "stick-table type string size 100k expire 24h store gpc0"
-#: The condition, after `CLIENT_RULES`, that a request takes the direct path.
+#: The condition, after `client_rules`, that a request takes the direct path.
 IS_DIRECT = "{ var(txn.server) -m found }"
 
-# The condition for the haproxy release of Debian 12. Later releases close the client's connection, and do not
-# retry, when the sessions of a lost task are shut down.
-_IF_RELEASE_RETRIES = ".if version_atleast(2.6.12) && version_before(2.6.13)"
+#: The condition for the releases that retry a request whose connection the kernel has aborted.
+_IF_RETRIES_AFTER_ABORT = ".if version_atleast(2.6.12)"
+#: The condition for the release that also retries a request after ``shutdown sessions``. Later releases close the
+#: client's connection instead.
+_IF_RETRIES_AFTER_SHUTDOWN = ".if version_atleast(2.6.12) && version_before(2.6.13)"
+#: The sockets of the section ``listen retry``, which retries only the requests from the second socket. Workers
+#: of release 0.5 use the second name too.
+_LAST_RUN_SOCKET = f"unix@{SOCKETS_DIR}/last-run"
+_FIRST_RUN_SOCKET = f"unix@{SOCKETS_DIR}/to-tasks"
 _HAS_TASKS = "{ var(txn.tasks) -m found }"
 _COUNT_TASKS = f"http-request set-var(txn.tasks) var(txn.route),map_str({TASKS_FILE}) if METH_GET"
 _CHOOSE_TASK = (
@@ -34,33 +43,45 @@ _CHOOSE_TASK = (
     f"http-request set-var(txn.index) sc1_inc_gpc0,mod(txn.tasks) if {_HAS_TASKS}",
     f"http-request set-var(txn.server) var(txn.route),concat(/,txn.index),map_str({TASKS_FILE}) if {_HAS_TASKS}",
 )
-#: The rules for the clients' frontend. A stopping worker from before a reload does not take the direct path, as it
-#: is not told of changes.
-CLIENT_RULES = (
-    _IF_RELEASE_RETRIES,
-    f"{_COUNT_TASKS} !{{ stopping }} !{{ req.hdr(upgrade) -m found }} !{{ req.hdr(transfer-encoding) -m found }}"
-    " !{ req.hdr_val(content-length) gt 0 }",
+
+
+def client_rules(*, can_abort: bool) -> Iterator[str]:
+    """Yields the rules by which the clients' frontend chooses the task of a request that can take the direct path.
+    ``can_abort`` says whether the kernel can abort connections.
+    """
+    yield _if_usable(can_abort)
+    # A stopping worker from before a reload does not take the direct path, as it is not told of changes.
+    yield (
+        f"{_COUNT_TASKS} !{{ stopping }} !{{ req.hdr(upgrade) -m found }}"
+        " !{ req.hdr(transfer-encoding) -m found } !{ req.hdr_val(content-length) gt 0 }"
+    )
     # haproxy cannot retry a request whose body is still coming, and HTTP/2 need not announce one.
-    f"http-request wait-for-body time 60s at-least 1 if {_HAS_TASKS}",
-    "http-request unset-var(txn.tasks) if { req.body_len gt 0 }",
-    *_CHOOSE_TASK,
-    ".endif",
-)
-#: The rules for the frontend ``tasks``. It continues the same count, so a retry gets the next task. Every release
-#: loads the map, or it would refuse the commands that change the map.
-TASK_RULES = (_COUNT_TASKS, _IF_RELEASE_RETRIES, *_CHOOSE_TASK, ".endif")
+    yield f"http-request wait-for-body time 60s at-least 1 if {_HAS_TASKS}"
+    yield "http-request unset-var(txn.tasks) if { req.body_len gt 0 }"
+    yield from _CHOOSE_TASK
+    yield ".endif"
 
 
-def backend_lines(tasks_socket: str, retrying_socket: str) -> Iterator[str]:
+def task_rules(*, can_abort: bool) -> Iterator[str]:
+    """Yields the rules by which the frontend ``tasks`` continues the clients' frontend's count of a route's
+    requests, so that a retry gets the next task.
+    """
+    # Every release loads the map, or it would refuse the commands that change the map.
+    yield _COUNT_TASKS
+    yield _if_usable(can_abort)
+    yield from _CHOOSE_TASK
+    yield ".endif"
+
+
+def backend_lines(*, can_abort: bool) -> Iterator[str]:
     """Yields the configuration lines that precede the tasks' servers in a ``.direct`` backend of haproxy, which
     takes GET and HEAD requests from the clients' frontend straight to a task. The tasks' servers have no weight,
     so only a rule can choose them.
 
-    A request is retried once, through the second frontend at ``tasks_socket``. If the connection to the task has
-    failed, the request has not run yet, so it goes to ``retrying_socket`` instead, where it gets another retry.
+    A request is retried once, through the section ``listen retry``. A request whose task is down goes there too.
     """
     new_connection = "pool-max-conn 0 max-reuse 0"
-    yield _IF_RELEASE_RETRIES
+    yield _if_usable(can_abort)
     yield f"use-server %[var(txn.server)] if {IS_DIRECT}"
     # haproxy skips this rule after an unknown name, so `TASKS_FILE` must only name servers that exist.
     yield "use-server tasks if TRUE"
@@ -68,10 +89,24 @@ def backend_lines(tasks_socket: str, retrying_socket: str) -> Iterator[str]:
     # With these ids, each key hashes to the server of its name. Only this hash type lets servers be added.
     yield "balance hash cur_server_timeout,iif(connected,failed)"
     yield "hash-type consistent"
-    yield f"server connected {tasks_socket} id 1 {new_connection}"
-    yield f"server failed {retrying_socket} id 2 {new_connection}"
-    yield f"server tasks {tasks_socket} weight 0 {new_connection}"
+    yield f"server connected {_LAST_RUN_SOCKET} id 1 {new_connection}"
+    yield f"server failed {_FIRST_RUN_SOCKET} id 2 {new_connection}"
+    yield f"server tasks {_LAST_RUN_SOCKET} weight 0 {new_connection}"
     yield ".endif"
+
+
+def retry_lines() -> Iterator[str]:
+    """Yields the lines by which the section ``listen retry`` accepts the retries of the direct path, which it
+    passes to the frontend ``tasks``. A request whose connection to the task has failed has not run yet, so it can
+    be retried once more there.
+
+    The section answers if ``tasks`` closes the connection without an answer, as it does from haproxy 3.0 on. The
+    clients' frontend would close the client's connection then, if the first attempt had a used connection.
+    """
+    yield f"bind {_FIRST_RUN_SOCKET} mode 600"
+    yield f"bind {_LAST_RUN_SOCKET} mode 600 name last_run"
+    yield "http-request disable-l7-retry if { so_name last_run }"
+    yield from hold.client_rules()
 
 
 def tasks_map(backends: Mapping[str, ProxyBackend]) -> dict[str, str]:
@@ -90,3 +125,8 @@ def tasks_map(backends: Mapping[str, ProxyBackend]) -> dict[str, str]:
             entries[route] = str(len(backend.servers))
             entries |= {f"{route}/{index}": name for index, name in enumerate(sorted(backend.servers))}
     return entries
+
+
+def _if_usable(can_abort: bool) -> str:
+    """Returns the line that opens a block of configuration for the haproxy releases that use the direct path."""
+    return _IF_RETRIES_AFTER_ABORT if can_abort else _IF_RETRIES_AFTER_SHUTDOWN

@@ -21,8 +21,9 @@ IS_HOLDING = "{ be_conn_free gt 0 }"
 
 _SOCKET = f"unix@{SOCKETS_DIR}/hold"
 
-# A client's close reaches ``listen hold`` only behind the whole body, which is not read there. So the clients'
-# frontend gives each request a number, and counts it in this table until it ends.
+# A client's close reaches ``listen hold`` only behind the whole body, which is not read there. From haproxy
+# 3.0 on, a close may go unnoticed there even without a body. So the frontend before ``tasks`` gives each request a
+# number, and counts it in this table until it ends.
 CLIENTS_TABLE = "clients"
 CLIENTS_TABLE_LINE = "stick-table type integer size 100k expire 10s store conn_cur"
 _NUMBER_HEADER = "pyswarm-request"
@@ -58,11 +59,12 @@ end)
 """
 
 
-def client_rules(*, unless: str) -> Iterator[str]:
-    """Yields the haproxy rules for the clients' frontend that give each request a random number and track it in a
-    stick table. A request that is delayed until a task is ready can then be ended when its client leaves.
+def client_rules(*, unless: str = "FALSE") -> Iterator[str]:
+    """Yields the haproxy rules that give each request a random number and track it in a stick table, for a
+    frontend that passes requests to the frontend ``tasks``. A request that is delayed until a task is ready can
+    then be ended when its client leaves.
 
-    ``unless`` is the haproxy condition for requests that have no body and need no number.
+    ``unless`` is the haproxy condition for requests that go elsewhere and need no number.
     """
     yield f"http-request del-header {_NUMBER_HEADER}"
     yield f"http-request add-header {_NUMBER_HEADER} %[rand(2147483647)] unless {unless}"

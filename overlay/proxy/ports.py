@@ -11,7 +11,7 @@ from pathlib import Path
 
 from pyswarm.common.domains.labels import PROXY_LABEL
 from pyswarm.overlay.errors import OverlayError
-from pyswarm.overlay.linux.listeners import tcp_listeners
+from pyswarm.overlay.linux.tcp_sockets import tcp_listeners
 from pyswarm.overlay.types.proxy import PROXY_UID
 
 #: The kernel lowers this to ``net.core.somaxconn``.

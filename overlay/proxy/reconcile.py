@@ -10,7 +10,9 @@ import msgspec
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import DomainOptions
 from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.linux.tcp_sockets import can_abort_connections
 from pyswarm.overlay.proxy import config, hold, plan
+from pyswarm.overlay.proxy.lost_tasks import abort_direct_requests
 from pyswarm.overlay.proxy.options import route_options
 from pyswarm.overlay.proxy.process import HaproxyProcess
 from pyswarm.overlay.proxy.runtime_api import busy_servers, connect, connections
@@ -50,6 +52,8 @@ class ProxyReconciler:
 
     def __init__(self, process: HaproxyProcess) -> None:
         self._process = process
+        #: Whether the kernel can abort connections, on which the direct path depends with most haproxy releases.
+        self._can_abort = can_abort_connections()
         #: The state that haproxy's files describe; None if there are no files.
         self.state: ProxyState | None = None
         self._in_sync = False
@@ -71,9 +75,8 @@ class ProxyReconciler:
             self._protected = _protected(self.state)
             self._removed_certificates = int(removed or 0)  # release 0.3 leaves it empty
         # Another release may have written other files for the same state.
-        self._in_sync = removed is not None and all(
-            self._process.read(name) == text for name, text in config.files(self.state).items()
-        )
+        files = config.files(self.state, can_abort=self._can_abort)
+        self._in_sync = removed is not None and all(self._process.read(name) == files[name] for name in files)
 
     @property
     def is_in_sync(self) -> bool:
@@ -129,12 +132,16 @@ class ProxyReconciler:
 
     async def delete(self, keys: Collection[ServerKey]) -> set[ServerKey]:
         """Deletes the servers ``keys`` (backend number and server name), which must already be disabled, from the
-        running haproxy. Returns those that are gone, or none if haproxy does not answer.
+        running haproxy, and cuts off their requests. Returns the servers that are gone, or none if haproxy does
+        not answer.
         """
-        if not keys:
+        if not keys or self.state is None:
             return set()
+        servers = {(number, name): self.state.withdrawn[number][name].server for number, name in keys}
         try:
             async with connect(self._process.admin_socket) as api:
+                if self._can_abort:
+                    await abort_direct_requests(api, servers)
                 return {key for key in keys if await api.delete(key)}
         except OverlayError:
             return set()
@@ -171,7 +178,7 @@ class ProxyReconciler:
         for name, version in desired.certificates.items():
             if written.get(name) != version:
                 self._process.write(config.certificate_file(name), pems[name])
-        for name, text in config.files(desired).items():
+        for name, text in config.files(desired, can_abort=self._can_abort).items():
             self._process.write(name, text)
         has_options = any(backend.options != DomainOptions() for backend in desired.backends.values())
         self._process.write(

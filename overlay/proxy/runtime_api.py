@@ -18,6 +18,9 @@ _TIMEOUT_S = 5.0
 _MAX_ANSWER_BYTES = 16 * 2**20
 _SERVERS_ONLY = 4
 _WEBSOCKETS = re.compile(r" key=(\S+) .* conn_cur=(\d+)")
+#: Matches the local port and ``BACKEND/SERVER`` in a line of ``show fd`` about a connection to a server.
+_SERVER_CONNECTION = re.compile(rb" lport=(\d+) .*? sv=(\S+)")
+_CHUNK_BYTES = 2**16
 
 
 class RuntimeApi:
@@ -49,6 +52,14 @@ class RuntimeApi:
             answers.append(await self.ask(f"del server {server}"))
         return all(answer.startswith(("Server deleted", "No such server")) for answer in answers)
 
+    async def local_ports(self) -> dict[str, set[int]]:
+        """Returns the local ports of haproxy's connections to each server, by ``BACKEND/SERVER``."""
+        ports: dict[str, set[int]] = {}
+        async for line in self._answer_lines("show fd"):
+            if found := _SERVER_CONNECTION.search(line):
+                ports.setdefault(found[2].decode(), set()).add(int(found[1]))
+        return ports
+
     async def ask(self, line: str, payload: str = "") -> str:
         """Sends a command to haproxy and returns the answer. ``payload`` must not contain an empty line, which
         would end it.
@@ -60,6 +71,22 @@ class RuntimeApi:
         except (OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError) as exc:
             raise OverlayError(f"haproxy did not answer `{line}`") from exc
         return answer.removesuffix(_PROMPT).decode(errors="replace").strip()
+
+    async def _answer_lines(self, line: str) -> AsyncIterator[bytes]:
+        """Sends a command to haproxy, and yields the lines of an answer that may be too long for `ask`."""
+        self._writer.write(f"{line}\n".encode())
+        rest = b""
+        while b"\n" + rest != _PROMPT:
+            try:
+                async with asyncio.timeout(_TIMEOUT_S):
+                    chunk = await self._reader.read(_CHUNK_BYTES)
+            except OSError as exc:
+                raise OverlayError(f"haproxy did not answer `{line}`") from exc
+            if not chunk:
+                raise OverlayError(f"haproxy did not finish its answer to `{line}`")
+            *answer_lines, rest = (rest + chunk).split(b"\n")
+            for answer_line in answer_lines:
+                yield answer_line
 
 
 async def busy_servers(ask: Callable[[str], Awaitable[str]], keys: Collection[ServerKey]) -> set[ServerKey]:
@@ -82,10 +109,17 @@ async def connections(ask: Callable[[str], Awaitable[str]], number: int) -> dict
     """
     counts: Counter[str] = Counter()
     for backend in config.backend_names(number):
-        table = await ask(f"show stat {backend} {_SERVERS_ONLY} -1")
-        rows = csv.DictReader(table.removeprefix("# ").splitlines())
-        counts.update({row["svname"]: int(row["scur"]) for row in rows if row.get("scur")})
+        counts.update(await backend_connections(ask, backend))
     return dict(counts)
+
+
+async def backend_connections(ask: Callable[[str], Awaitable[str]], backend: str) -> dict[str, int]:
+    """Returns the number of connections in use for each server of one backend section, such as ``b3.direct``, by
+    server name.
+    """
+    table = await ask(f"show stat {backend} {_SERVERS_ONLY} -1")
+    rows = csv.DictReader(table.removeprefix("# ").splitlines())
+    return {row["svname"]: int(row["scur"]) for row in rows if row.get("scur")}
 
 
 @asynccontextmanager

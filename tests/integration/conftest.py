@@ -1,18 +1,15 @@
 """Fixtures that several files share. An engine and hosts with overlays take long to make, so a worker makes each
 once, and tests begin with it in order."""
 
-import os
 import secrets
-import shutil
 import subprocess
-import tempfile
 from collections.abc import AsyncIterator, Iterator
-from pathlib import Path
 
 import pytest
 from lab import programs
 from support.dockerd import Dockerd, real_engine
 from support.env import require_binary, require_root
+from support.haproxy_releases import haproxy_on_path
 from support.mesh_world import World, mesh_world
 from support.names import own
 from support.vips import Container
@@ -92,11 +89,5 @@ def haproxy_release(request: pytest.FixtureRequest) -> Iterator[None]:
     """Puts each release that hosts have first on PATH in turn."""
     require_root()
     require_binary("haproxy")
-    (folder,) = programs.chosen(programs.HAPROXY, request.param)
-    with tempfile.TemporaryDirectory(prefix="haproxy-") as copy, pytest.MonkeyPatch.context() as patch:
-        if folder is not None:
-            # The proxy's user may be unable to enter the checkout.
-            shutil.copytree(folder, copy, symlinks=True, dirs_exist_ok=True)
-            Path(copy).chmod(0o755)
-            patch.setenv("PATH", copy, prepend=os.pathsep)
+    with haproxy_on_path(request.param):
         yield

@@ -14,32 +14,31 @@ from contextlib import asynccontextmanager
 import aiohttp
 import msgspec
 import pytest
-from support.proxy_bench import LOOPBACK, App, ProxyBench, certificate, der, exchange, proxy_bench, route, until
+from support.proxy_bench import (
+    LOOPBACK,
+    App,
+    ProxyBench,
+    SteppedClock,
+    certificate,
+    der,
+    exchange,
+    proxy_bench,
+    route,
+    until,
+    withdraw,
+)
 
-from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import DomainOptions
 from pyswarm.common.types.proxy import AWAITED_MARK, URGENT_MARK, ProxySettings
 from pyswarm.overlay.proxy import config, reconcile
-from pyswarm.overlay.proxy.drain import SHORT_DRAIN_S
 from pyswarm.overlay.proxy.hold import MAX_HELD_PER_SERVICE
 from pyswarm.overlay.proxy.plan import DELETE_AFTER_S, MIN_BACKENDS
+from pyswarm.overlay.proxy.state import server_name
 from pyswarm.overlay.types.proxy import ProxyRoute, ProxyServer
 
 pytestmark = pytest.mark.usefixtures("haproxy_release")
 
 SHOP, BLOG = "shop.test", "blog.test"
-
-
-class SteppedClock(SystemClock):
-    """Timeouts pass only when a test says so, and pauses are short."""
-
-    now_s = 1.0
-
-    def monotonic(self) -> float:
-        return self.now_s
-
-    async def sleep(self, delay_s: float) -> None:
-        await asyncio.sleep(min(delay_s, 0.02))
 
 
 @pytest.fixture
@@ -145,14 +144,6 @@ async def test_a_request_that_never_ends_is_cut_off_after_its_task(bench: ProxyB
     assert "hung" not in await bench.ask("show stat -1 4 -1")
 
 
-async def withdraw(bench: ProxyBench, clock: SteppedClock, *routes: ProxyRoute) -> None:
-    """Returns once the routes are reported, for which the short drain has to pass."""
-    fence = bench.update(*routes)
-    while bench.applied < fence:
-        clock.now_s += SHORT_DRAIN_S / 10
-        await asyncio.sleep(0.03)
-
-
 async def test_a_task_drains_until_its_requests_have_ended_but_not_its_websockets(
     bench: ProxyBench, clock: SteppedClock
 ) -> None:
@@ -206,32 +197,6 @@ async def test_the_last_service_finishes_its_requests_after_its_removal(
     assert await request == "200"
     await bench.session.close()
     await until(lambda: not bench.process.directory.exists(), "the proxy ends")
-
-
-async def test_a_request_that_waits_for_a_lost_task_ends_in_502(bench: ProxyBench, clock: SteppedClock) -> None:
-    lost, new = await bench.app("lost"), await bench.app("new")
-    await bench.serve(route("shop", SHOP, lost))
-    request = asyncio.ensure_future(bench.curl(SHOP, "/slow", "--http2", "-d", "x"))
-    await until(lambda: lost.requests, "the task has the request")
-    await withdraw(bench, clock, route("shop", SHOP, new))
-    new.release.set()
-    clock.now_s += DELETE_AFTER_S
-    assert (await request, new.requests) == ("502 Bad Gateway\n", [])
-
-
-@pytest.mark.parametrize("version", ["--http1.1", "--http2"])
-async def test_a_get_that_waits_for_a_lost_task_is_repeated(
-    bench: ProxyBench, clock: SteppedClock, version: str
-) -> None:
-    lost, new = await bench.app("lost"), await bench.app("new")
-    await bench.serve(route("shop", SHOP, lost))
-    request = asyncio.ensure_future(bench.curl(SHOP, "/slow", version, "--stderr", "-", "-v"))
-    await until(lambda: lost.requests, "the task has the request")
-    await withdraw(bench, clock, route("shop", SHOP, new))
-    new.release.set()
-    clock.now_s += DELETE_AFTER_S
-    output = await request
-    assert (output.count("> GET /slow"), '"task": "new"' in output, new.requests) == (1, True, ["GET /slow"])
 
 
 async def held(bench: ProxyBench, count: int, timeout_s: float = 60) -> None:
@@ -298,13 +263,19 @@ async def test_a_held_request_does_not_run_after_its_client_has_left(
 
 @pytest.mark.long
 @pytest.mark.parametrize("version", ["--http1.1", "--http2"])
-@pytest.mark.parametrize("body", [(), ("-d", "x" * 100_000)], ids=["GET", "POST"])
+@pytest.mark.parametrize(
+    ("body", "is_marked_down"),
+    [((), False), ((), True), (("-d", "x" * 100_000), False)],
+    ids=["GET", "GET for a task that is marked down", "POST"],
+)
 async def test_a_held_retry_does_not_run_after_its_client_has_left(
-    bench: ProxyBench, clock: SteppedClock, version: str, body: tuple[str, ...]
+    bench: ProxyBench, clock: SteppedClock, version: str, body: tuple[str, ...], is_marked_down: bool
 ) -> None:
     old, new = await bench.app("old"), await bench.app("new")
     await bench.serve(route("shop", SHOP, old))
     old.kill()
+    if is_marked_down:
+        await bench.ask(f"set server b0.direct/{server_name(old.server)} health down")
     request = asyncio.ensure_future(bench.curl(SHOP, "/left", version, "-m", "3", *body))
     while ",DOWN," not in await bench.ask("show stat b0 4 -1"):
         assert not request.done()

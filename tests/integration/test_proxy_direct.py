@@ -10,18 +10,19 @@ from msgspec.structs import replace
 from support.proxy_bench import LOOPBACK, ProxyBench, proxy_bench, route
 
 from pyswarm.common.types import DomainOptions
-from pyswarm.overlay.proxy import config, direct
+from pyswarm.overlay.linux.tcp_sockets import can_abort_connections
+from pyswarm.overlay.proxy import config, direct, reconcile
 from pyswarm.overlay.types.proxy import ProxyServer
 
 SHOP, BLOG = "shop.test", "blog.test"
 
 
 @pytest.fixture
-async def bench() -> AsyncIterator[ProxyBench]:
+async def bench(haproxy_release: None) -> AsyncIterator[ProxyBench]:
     async with proxy_bench() as running:
         await running.serve()
-        if "\nVersion: 2.6.12" not in await running.ask("show info"):
-            pytest.skip("this release of haproxy has no direct path")
+        if not can_abort_connections() and "\nVersion: 2.6.12" not in await running.ask("show info"):
+            pytest.skip("this release of haproxy has no direct path on this kernel")
         yield running
 
 
@@ -47,6 +48,19 @@ async def test_only_a_get_or_head_without_body_and_upgrade_goes_directly(bench: 
             await bench.curl(SHOP, "/api", version, *options)
     async with bench.websocket(f"a.{SHOP}"):
         assert (len(app.requests), await second_passes(bench)) == (14, 7)
+
+
+async def test_without_the_kernel_s_support_only_haproxy_2_6_12_goes_directly(
+    bench: ProxyBench, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shop = route("shop", SHOP, await bench.app("app"))
+    await bench.serve(shop)
+    await bench.service.stop()
+    monkeypatch.setattr(reconcile, "can_abort_connections", lambda: False)
+    bench.new_service()
+    await bench.serve(shop)
+    expected_passes = 0 if "\nVersion: 2.6.12" in await bench.ask("show info") else 1
+    assert (await bench.task_of(SHOP), await second_passes(bench)) == ("app", expected_passes)
 
 
 async def test_a_route_with_an_option_or_h2c_takes_the_second_pass(bench: ProxyBench) -> None:

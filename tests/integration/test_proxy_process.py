@@ -17,7 +17,7 @@ from pyswarm.agent.host.listening import read_sockets
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.leftovers import remove_leftover_proxy
-from pyswarm.overlay.linux.listeners import tcp_listeners
+from pyswarm.overlay.linux.tcp_sockets import tcp_listeners
 from pyswarm.overlay.proxy.names import CONFIG_FILE, HTTP_BIND, HTTPS_BIND
 from pyswarm.overlay.proxy.process import HaproxyProcess
 from pyswarm.overlay.types.proxy import PROXY_UID

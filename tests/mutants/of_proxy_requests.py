@@ -4,6 +4,7 @@ from safeguard import Mutant, safeguard
 
 _REQUESTS, _CHANGES = "integration/test_proxy_requests.py", "integration/test_proxy_changes.py"
 _REPEATS = "integration/test_proxy_repeats.py"
+_LOST = "integration/test_proxy_lost_tasks.py"
 _PLANS = "unit/overlay/test_proxy_plan.py"
 
 MUTANTS: tuple[Mutant, ...] = (
@@ -62,6 +63,30 @@ MUTANTS: tuple[Mutant, ...] = (
         '"option http-server-close",',
         '"http-reuse always",',
         f"{_REPEATS}::test_a_request_without_an_answer_ends_in_502",
+    ),
+    safeguard(
+        "another-user-s-connection-is-aborted",
+        "only connections of the proxy's user are aborted",
+        "tcp_connections",
+        "if owner == uid:",
+        "if True:",
+        f"{_LOST}::test_only_the_connections_of_the_proxy_s_user_to_the_task_are_aborted",
+    ),
+    safeguard(
+        "connection-to-another-task-is-aborted",
+        "only connections to the lost task's address and port are aborted",
+        "connections_to",
+        "(connection.peer_addr, connection.peer_port) == (server.addr, server.port)",
+        "True",
+        f"{_LOST}::test_only_the_connections_of_the_proxy_s_user_to_the_task_are_aborted",
+    ),
+    safeguard(
+        "new-task-with-the-address-is-cut-off",
+        "a new task that has a lost task's address keeps its connections",
+        "connections_to",
+        "connection.local_port in local_ports",
+        "True",
+        f"{_LOST}::test_a_new_task_with_the_same_address_keeps_its_requests",
     ),
     safeguard(
         "websocket-extends-the-drain",

@@ -23,6 +23,7 @@ from pyswarm.common.domains.labels import parse_domains
 from pyswarm.common.runtime.clock import Clock, SystemClock
 from pyswarm.common.types.proxy import ProxySettings
 from pyswarm.overlay.etcd.model import Synced
+from pyswarm.overlay.proxy.drain import SHORT_DRAIN_S
 from pyswarm.overlay.proxy.process import HaproxyProcess
 from pyswarm.overlay.proxy.runtime_api import connect
 from pyswarm.overlay.proxy.service import ProxyService
@@ -70,6 +71,18 @@ async def until(condition: Callable[[], object], what: str, timeout_s: float = 1
         if deadline.is_over:
             pytest.fail(f"not within {timeout_s:g} s: {what}")
         await asyncio.sleep(0.01)
+
+
+class SteppedClock(SystemClock):
+    """Timeouts pass only when a test says so, and pauses are short."""
+
+    now_s = 1.0
+
+    def monotonic(self) -> float:
+        return self.now_s
+
+    async def sleep(self, delay_s: float) -> None:
+        await asyncio.sleep(min(delay_s, 0.02))
 
 
 class App:
@@ -273,6 +286,14 @@ class ProxyBench:
     def _applied(self, synced: Synced | None) -> None:
         assert synced is not None
         self.applied = synced.fence[1]
+
+
+async def withdraw(bench: ProxyBench, clock: SteppedClock, *routes: ProxyRoute) -> None:
+    """Returns once the routes are reported, for which the short drain has to pass."""
+    fence = bench.update(*routes)
+    while bench.applied < fence:
+        clock.now_s += SHORT_DRAIN_S / 10
+        await asyncio.sleep(0.03)
 
 
 async def exchange(

@@ -152,7 +152,7 @@ def test_the_commands_lead_to_what_the_files_say(steps: list[list[ProxyRoute]]) 
                     routes[file, key] = value
                 case ["del", "map", file, key]:
                     del routes[file, key]
-        files = config.files(state)
+        files = config.files(state, can_abort=True)
         assert routes == {
             (file, key): value
             for file in config.maps(state)
@@ -179,7 +179,7 @@ def test_writes_are_reported_in_order_and_in_time() -> None:
 
 def test_no_rule_for_requests_follows_the_choice_of_a_backend() -> None:
     """haproxy warns of that order at every start and reload."""
-    text = config.files(after(EMPTY, route("web", "", TASK)))[CONFIG_FILE]
+    text = config.files(after(EMPTY, route("web", "", TASK)), can_abort=True)[CONFIG_FILE]
     frontends = [section for section in text.split("\n\n") if section.startswith("frontend")]
     assert len(frontends) == 2
     for frontend in frontends:
