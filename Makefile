@@ -111,10 +111,10 @@ bench: setup
 bench-network: setup
 	@$(PY) benchmarks/network.py $(if $(ONLY),--only $(ONLY)) $(if $(REPEAT),--repeat $(REPEAT))
 
-# make bench-https [ONLY=requests,first,domains,address] [REPEAT=3]: beside a hand-configured haproxy and Traefik.
+# make bench-https [ONLY=requests,first,domains,address] [REPEAT=3] [HAPROXY=3.0] [RELEASE=0.5]: beside a hand-configured haproxy and Traefik.
 bench-https:
 	@deploy/setup.sh bench-https
-	@$(PY) benchmarks/https.py $(if $(ONLY),--only $(ONLY)) $(if $(REPEAT),--repeat $(REPEAT))
+	@$(PY) benchmarks/https.py $(if $(ONLY),--only $(ONLY)) $(if $(REPEAT),--repeat $(REPEAT)) $(if $(HAPROXY),--haproxy $(HAPROXY)) $(if $(RELEASE),--release $(RELEASE))
 
 # make bench-monitoring [ONLY=failure,usage,idle,scrape,views,dashboards,memory] [REPEAT=3] [NODES=100]
 bench-monitoring: setup

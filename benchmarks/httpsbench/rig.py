@@ -106,7 +106,13 @@ class Rig:
 
 
 def _program(pid: int) -> str:
+    """Returns the name of the program that a process runs, or an empty string if the process has ended."""
     try:
-        return Path(f"/proc/{pid}/comm").read_text().strip()
+        name = Path(f"/proc/{pid}/comm").read_text().strip()
+        if not name.startswith("ld-linux"):
+            return name
+        # A program of another Debian release is started through that release's loader.
+        _, _, arguments = Path(f"/proc/{pid}/cmdline").read_text().partition("\0--argv0\0")
+        return Path(arguments.partition("\0")[0]).name
     except OSError:
         return ""
