@@ -10,7 +10,7 @@ from contextlib import ExitStack
 import pytest
 from msgspec.structs import replace
 from support.env import require_root
-from support.proxy_bench import LOOPBACK, App, ProxyBench, SteppedClock, proxy_bench, route, until, withdraw
+from support.proxy_bench import LOOPBACK, App, ProxyBench, Reply, SteppedClock, proxy_bench, route, until, withdraw
 
 from pyswarm.overlay.linux.tcp_sockets import abort_connections, tcp_connections
 from pyswarm.overlay.proxy import lost_tasks, reconcile
@@ -106,14 +106,17 @@ async def test_many_gets_are_retried_by_a_restarted_daemon(bench: ProxyBench, cl
     new.release.set()
     await bench.serve(route("shop", SHOP, lost))
     worker = await bench.worker()
-    requests = asyncio.gather(*(bench.raw(SHOP, SHOP, "/slow") for _ in range(300)))
-    await until(lambda: len(lost.requests) == 300, "the task has the requests", 30)
+    requests: list[asyncio.Future[Reply]] = []
+    # The requests stay below the 100 connections that a task's listening socket can queue.
+    for _ in range(80):
+        requests.append(asyncio.ensure_future(bench.raw(SHOP, SHOP, "/slow")))
+    await until(lambda: len(lost.requests) == len(requests), "the task has the requests", 30)
     await withdraw(bench, clock, route("shop", SHOP, new))
     await bench.service.stop()
     clock.now_s += DELETE_AFTER_S
     bench.new_service()
-    assert {reply.status for reply in await requests} == {200}
-    assert (len(new.requests), await bench.worker()) == (300, worker)
+    assert {reply.status for reply in await asyncio.gather(*requests)} == {200}
+    assert (len(new.requests), await bench.worker()) == (len(requests), worker)
 
 
 @pytest.mark.long
