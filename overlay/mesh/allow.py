@@ -5,8 +5,8 @@ Pure.
   Docker Engine's rules for ports in mode ``host``, and IPv6 clients, whom pyswarm's IPv6 relay and
   ``docker-proxy`` serve.
 - Established connections are not exempt, so a client that is removed from an allowlist is cut off.
-- A port that is published on ``[::]`` alone gets an allowlist that holds all of IPv6, which keeps IPv4 clients
-  out.
+- A port of the routing mesh that is published on ``[::]`` alone gets an allowlist that holds all of IPv6, which
+  keeps IPv4 clients out.
 """
 
 import hashlib
@@ -40,10 +40,11 @@ _NOT_FOR_HERE = "fib daddr type != { local, broadcast, anycast, multicast } acce
 
 def restricted_ports(state: OverlayState, node_id: str) -> frozenset[RestrictedPort]:
     """Returns the published ports that only clients in certain subnets may reach, each with this allowlist: ports
-    of the routing mesh, and ports in mode ``host`` of the tasks on the node ``node_id``.
+    of the routing mesh, and ports in mode ``host`` of the tasks on the node ``node_id``. A port in mode ``host``
+    whose allowlist was lifted after its task was created is returned with an empty list, which restricts nothing.
 
-    A port that is published for IPv6 alone gets the allowlist ``::/0``. If a port has two allowlists, a client has
-    to be on both.
+    A port of the mesh that is published for IPv6 alone gets the allowlist ``::/0``. If a port has two allowlists,
+    a client has to be on both.
     """
     of_mesh = []
     for service in state.services.values():
@@ -60,8 +61,8 @@ def restricted_ports(state: OverlayState, node_id: str) -> frozenset[RestrictedP
 
 
 def allow_table(ports: Iterable[RestrictedPort]) -> NftTable | None:
-    """Returns the nftables table that drops clients which are not on a port's allowlist, or None if the table
-    would drop nothing.
+    """Returns the nftables table that drops clients which are not on a port's allowlist, or None if none of the
+    ``ports`` has a non-empty allowlist.
     """
     rules: dict[tuple[str, int], set[str]] = {}
     sets: dict[str, NftSet] = {}

@@ -40,8 +40,9 @@ def let_pass(wanted: bool, *, encrypted: bool = False) -> tuple[int, bool]:
     if ``wanted`` is false. Uses the engine's nftables table if there is one, and iptables otherwise. ``encrypted``
     adds rules for the mesh's encrypted network device.
 
-    Returns the number of commands that this took, and whether another program had removed pyswarm's rules, which
-    is detected for iptables only. Blocking. Raises OverlayError.
+    Returns the number of commands that this took, and whether wanted rules were missing from iptables' chain
+    DOCKER-USER, as `iptables.is_damaged` judges it. With the engine's nftables table, the second value is always
+    False. Blocking. Raises OverlayError.
     """
     with Nft() as nft:
         chain = _listed(nft, f"list chain ip {TABLE} {FORWARD}")

@@ -2,7 +2,8 @@
 It also keeps the kernel routes that these flows use until the searches have run.
 
 A search can take seconds on a busy host, and the next update of the routing mesh, which may stop forwarding to
-another task, must not wait that long. So updates only queue searches, and another thread runs them.
+another task, must not wait that long. So an update usually only queues searches, and another thread runs them. An
+update that deletes a device of the mesh, or leaves the mesh without its nftables table, runs them itself.
 """
 
 import threading

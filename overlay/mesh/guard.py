@@ -4,10 +4,10 @@ ports are published. Pure.
 - Tunnel packets (VXLAN) of the cluster's networks are accepted only from the cluster's hosts. The `Transport`,
   which carries packets between hosts, supplies these rules.
 - The guard decides who may open connections between this host's bridges. The Docker Engine has rules for that too,
-  but creates them only when it starts. Reloading the firewall removes the engine's rules, and the cluster's
-  networks would no longer be isolated from each other.
-- As the only nftables table of pyswarm that always exists, the guard also clamps the MSS of forwarded TCP
-  connections to the MTU of their route.
+  but does not keep them in place. Reloading the firewall can remove the engine's rules, and the cluster's networks
+  would no longer be isolated from each other.
+- As the guard exists even while no port is published, it also clamps the MSS of forwarded TCP connections to the
+  MTU of their route.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -38,8 +38,8 @@ _NAMES_ONLY: Final = NftChain((f"ip daddr {RESOLVER_ADDR} {_NAMES} accept", "dro
 _NAMES_TO_RESOLVER: Final = (
     f'iifname "pswb*" iifname @internal fib daddr type local {_NAMES} dnat to {RESOLVER_ADDR}'
 )
-#: Containers of all networks are on the egress bridge. Connections to them through it are accepted only for ports
-#: that the cluster or the engine publishes.
+#: Containers of different networks share the egress bridge. Connections to them through it are accepted only for
+#: ports that the cluster or the engine publishes.
 THROUGH_EGRESS_BRIDGE: Final = f'ct state new oifname "{EGRESS_DEVICE}" ct status & dnat == 0 drop'
 #: Drops packets from an egress bridge that pose as traffic of routed networks. A routed network accepts packets
 #: from the wire by their addresses. A container of another network could forge these addresses, and its host's
@@ -68,11 +68,12 @@ def guard_table(
     - ``members`` are the data-path addresses of all hosts, and ``here`` is this host's data-path address and
       interface.
     - ``networks`` maps the VNI of each network to whether the network is internal.
-    - ``attached`` has the VNIs of the networks that have a VXLAN device on this host.
+    - ``attached`` has the VNIs of the networks that have a VXLAN device on this host, or are about to get one.
     - ``transport`` supplies the rules that accept tunnel packets only from ``members``.
     - ``closed`` means that the routing mesh has no nftables table, so nothing that arrives on the mesh's
       ``devices`` is forwarded.
-    - ``routed`` has the subnets of the networks whose packets travel between hosts without a tunnel.
+    - ``routed`` has the subnets of the networks whose packets travel between hosts without a tunnel where
+      possible.
     """
     arrives = f"iifname {names.matching(devices)}"
     probes = (f"ip saddr {names.ADDRS[device]} {_PROBES}" for device in devices)

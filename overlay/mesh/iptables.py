@@ -3,15 +3,16 @@ DOCKER-USER and FORWARD.
 
 - The engine drops forwarded packets that it does not expect, so three rules (five with encryption) accept the
   mesh's packets. The mesh's own nftables table decides what may come in through the mesh.
-- The rules are last in DOCKER-USER, so that the admin's rules there go first.
+- The rules are added at the end of DOCKER-USER, before its RETURN if it has one, so that the admin's rules there
+  go first. They are not moved behind a rule that the admin appends later.
 - The jump to DOCKER-USER is kept first in FORWARD. An engine that is restarted while containers run puts its own
   drop rules before that jump.
 - The same rules also follow right behind the jump, because the engine removes the jump for a moment whenever it
   creates a network. A connection whose first packet is lost retries only after a second, and may then meet the
   same gap on another host.
 - Rules are deleted by their text and never by their number, because engines and firewalls may change the chains at
-  the same time. The changes to both chains are one transaction. If iptables refuses it because the rules have
-  changed meanwhile, they are read again.
+  the same time. The changes to both chains are one transaction. If iptables refuses it, for example because the
+  rules have changed meanwhile, they are read again, for up to five attempts.
 
 The ``iptables`` program is used, as the engine does, because only that program knows which of its two backends the
 host uses.
@@ -97,8 +98,9 @@ def keep_user_chain(wanted: bool, *, encrypted: bool = False) -> tuple[int, bool
     """Adds the iptables rules that accept the routing mesh's packets to DOCKER-USER and FORWARD, or removes them
     if ``wanted`` is false. ``encrypted`` adds rules for the mesh's encrypted network device.
 
-    Returns the number of iptables commands that this took, and whether another program had removed pyswarm's rules
-    from DOCKER-USER. Blocking. Raises OverlayError.
+    Returns the number of iptables commands that this took, and whether wanted rules were missing from DOCKER-USER,
+    as `is_damaged` judges it. If the rules had been added before, that means that another program has removed
+    them. Blocking. Raises OverlayError.
     """
     if not wanted and shutil.which(_PROGRAM) is None:
         return 0, False
@@ -145,8 +147,9 @@ def is_unreadable(table: str, program: str = _PROGRAM) -> bool:
 
 
 def restore_rules(batch: str, program: str = _PROGRAM) -> None:
-    """Runs ``iptables-restore`` with ``batch``, keeping the present rules. Blocking. Raises OverlayError; then
-    nothing was changed in the table in question."""
+    """Runs ``iptables-restore`` with ``batch``, without flushing the present rules. Blocking. Raises OverlayError
+    if the program fails; a table whose rules it has refused is unchanged.
+    """
     done = _run(f"{program}-restore", "--noflush", stdin=batch)
     if done.returncode:
         raise OverlayError(f"{program} refused the rules: {done.stderr.strip()[:200]}")

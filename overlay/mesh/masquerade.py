@@ -1,8 +1,8 @@
 """Masquerades the egress traffic of containers while the Docker Engine's own rule for that is missing.
 
-The engine creates its rule only when it starts, and reloading the firewall removes it. Our rule exists only while
-the engine's is missing. The admin may have rules before the engine's that exempt some destinations, such as
-another site that knows the route back, and a second masquerade rule would not respect them.
+The engine creates its rule when it starts or creates the bridge, and reloading the firewall can remove it. Our
+rule is kept only while the engine's is missing. The admin may have rules before the engine's that exempt some
+destinations, such as another site that knows the route back, and a second masquerade rule would not respect them.
 """
 
 from collections.abc import Iterable
@@ -34,7 +34,8 @@ class Masquerade:
         updates or removes pyswarm's nftables table that masquerades this traffic instead.
 
         Returns a `Finding` (a description of a repaired fault) for each bridge that newly lacks the engine's rule,
-        compared with the previous call. The first call returns none. Raises OverlayError.
+        compared with the previous call. The first call returns none, and so does the first call after `remove` or
+        after a failure to write the table. Raises OverlayError.
         """
         before, lacking = (
             self._bridges_without_rule,

@@ -62,7 +62,7 @@ FIRST_ORIGIN_PRIORITY: Final = 110
 END_PRIORITY: Final = 4500
 #: The priority of the first of the three routing rules for the HTTPS proxy's connections.
 PROXY_PRIORITY: Final = 4510
-#: The priority of the rule that looks up ``BLACKHOLE_TABLE``. It comes after the rules of routed networks.
+#: The priority of the rule that looks up ``BLACKHOLE_TABLE``. It comes after the mesh's other rules.
 BLACKHOLE_PRIORITY: Final = 4900
 MAIN_TABLE: Final = 254
 #: The routing table with a route to each task on another host. The table with the route back to host N has this
@@ -80,8 +80,8 @@ _FIRST_ADDRS: Final = {device: IPv4Address(addrs.partition("/")[0]) for device, 
 
 def mesh_addr(index: int, device: str = DEVICE) -> str:
     """Returns the IPv4 address that a host has on a network device of the routing mesh. ``index`` is the host's
-    number in the mesh. The address is link-local, so that it cannot collide with a network of the cluster or of
-    the site.
+    number in the mesh. The address is link-local, to avoid collisions with the networks of the cluster and of the
+    site.
     """
     return str(_FIRST_ADDRS[device] + index)
 

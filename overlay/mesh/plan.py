@@ -6,13 +6,14 @@ The rules:
 - The entry host, at which a connection to a published port arrives, forwards it (DNAT) to a ready task and sets a
   firewall mark. The mark chooses the route: through the mesh's VXLAN device, or straight to a local task.
 - On the task's host, the mark names the entry host, and replies are routed back there whatever the client's
-  address is. So the task sees the client's address, and the entry host undoes the DNAT.
+  address is. So the task sees the address of a client outside the cluster, and the entry host undoes the DNAT.
+  Clients on the cluster's own hosts and networks are usually masqueraded.
 - Between hosts, packets carry the task's address on its overlay network. The task's host forwards them to the
   task's address on the egress bridge (the counterpart of ``docker_gwbridge``), through which its replies leave. A
   server that does not choose the source address of its answers, as is common over UDP, then answers from the
   address at which it was asked.
-- A task on an encrypted network, and any task of an encrypted swarm, is reached only through a second VXLAN
-  device, whose packets WireGuard encrypts.
+- From other hosts, a task on an encrypted network, and any task of an encrypted swarm, is reached only through a
+  second VXLAN device, whose packets WireGuard encrypts.
 - During an update, a task keeps the target ports that it was created with.
 - If two hosts have the same number in the mesh, two tasks one address, or two services one port, a fixed order
   decides between them, so that the hosts agree.
@@ -234,8 +235,8 @@ def _forwarded_tasks(
 
 
 def _local_targets(tasks: _ForwardedTasks) -> list[tuple[str, str, int]]:
-    """Returns the address, protocol and port of everything that other hosts may reach on this host through the
-    mesh: the target ports of published ports, and the HTTP ports that their proxies use.
+    """Returns the overlay address, protocol and port of everything that other hosts may reach in this host's tasks
+    through the mesh: the target ports of published ports, and the HTTP ports that the HTTPS proxies use.
     """
     targets: set[tuple[str, str, int]] = set()
     for addr in tasks.local:
@@ -503,9 +504,9 @@ def _mark_rules(peers: Iterable[int]) -> frozenset[MeshRule]:
     """Returns the routing rules (``ip rule``) that route the routing mesh's packets by their firewall mark.
     ``peers`` are the other hosts' numbers in the mesh.
 
-    Packets that arrive on the mesh's VXLAN device skip these rules. Packets for a task use the routing table with
-    the routes to tasks. Replies use the routing table that leads back to the host at which the client's connection
-    arrived. Packets whose mark names no host pass at most three rules, however many hosts there are.
+    Packets that arrive on the mesh's unencrypted VXLAN device skip these rules. Packets for a task use the routing
+    table with the routes to tasks. Replies use the routing table that leads back to the host at which the client's
+    connection arrived. There is one such rule for each host, and packets without ``ORIGIN_MARK`` skip them all.
     """
     end = names.END_PRIORITY
     return frozenset(
@@ -562,12 +563,11 @@ def _encryption_rules(peers: Iterable[int], *, is_only_device: bool) -> frozense
 
 def _routes(peers: Mapping[str, _Peers], remote: Mapping[str, tuple[str, int]]) -> frozenset[MeshRoute]:
     """Returns the routing mesh's kernel routes: a route to each other host for replies to the connections which
-    that host has forwarded here, a route to each task on another host, and a blackhole route for each of these
-    tasks whose traffic is encrypted.
+    that host has forwarded here, a route to each task in ``remote``, and a blackhole route for each of these tasks
+    whose traffic is encrypted.
 
     ``remote`` maps the address of each task on another host to the VXLAN device that reaches the task, and that
-    host's number in the mesh. The blackholes stop packets to and from an encrypted task that have lost their
-    firewall mark.
+    host's number in the mesh. The blackholes stop packets to an encrypted task that have lost their firewall mark.
     """
     # Each host's address is computed once, as there are many more tasks than hosts.
     vias = {(device, index): names.mesh_addr(index, device) for device, hosts in peers.items() for index in hosts}

@@ -40,8 +40,9 @@ log = get_logger("overlay")
 class MeshOutcome(msgspec.Struct):
     """The result of one pass that brings the routing mesh in the kernel to its desired state.
 
-    ``operations`` counts the changes made in the kernel, where a changed nftables table counts as one. ``repairs``
-    counts the repairs of changes by other programs, and ``repaired`` describes them.
+    ``operations`` counts the changes made in the kernel, where a changed nftables table counts as one; changes to
+    the tables for allowlists and for masquerading are not counted. ``repairs`` counts the repairs of changes by
+    other programs, and ``repaired`` describes them.
     """
 
     operations: int = 0
@@ -242,7 +243,7 @@ class MeshReconciler:
             self.flows.changed(in_doubt=known is None or bool(self._table.damage))
             if not has_no_table:
                 changed += self._guard.keep(want.guard)
-            # Without published ports, now and before, the engine's chains need no check.
+            # If the mesh has no table, now and before, the engine's chains need no check.
             idle = has_no_table and known is not None and known.table is None
             engine_changes, engine_rules_damaged = 0, False
             if not idle:

@@ -142,7 +142,8 @@ def change_routing(
     """Adds and deletes routes and routing rules in the kernel, as ``ops`` say. ``indexes`` maps device names to
     interface indexes.
 
-    Raises OverlayError if the kernel refuses an operation, but only after all operations were tried.
+    Raises OverlayError if the kernel refuses an operation, but only after all operations were tried. It is no
+    error if a rule to add already exists, or if a rule or route to delete is already gone.
     """
     refused = [
         (ops[at], code)

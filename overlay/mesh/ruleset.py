@@ -141,8 +141,9 @@ def _task_maps(publications: Iterable[Publication]) -> dict[str, NftSet]:
     port. That takes one lookup for any number of tasks.
 
     A port's first map has local tasks by their address on the egress bridge, through which containers reach the
-    outside. A port with ready local tasks gets a second map, for packets from containers on that bridge. Such
-    packets go to the task's overlay address, because a bridge does not send a packet out of the port it came from.
+    outside, and other tasks by their overlay address. A port with ready local tasks gets a second map, for packets
+    from containers on that bridge. Such packets go to the overlay address of a local task too, because a bridge
+    does not send a packet out of the port it came from.
     """
     found = {}
     for p in publications:

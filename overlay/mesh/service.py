@@ -27,7 +27,7 @@ class MeshService:
         self._egress_addrs: dict[str, str] = {}  # local task -> egress address; empty once it has ended
         self._guarded: set[int] = set()  # VNIs
         self._leaving = False
-        #: The result of the last pass.
+        #: The result of the last pass that succeeded.
         self.last = MeshOutcome()
 
     def set_egress_addr(self, client_id: str, egress_addr: str) -> bool:
@@ -115,7 +115,9 @@ class MeshService:
         self._reconciler = None
 
     def restricts(self, task_id: str) -> bool:
-        """Returns whether an allowlist for the task's ports in mode ``host`` is applied in the kernel."""
+        """Returns whether the allowlists that were last applied in the kernel cover the task's ports in mode
+        ``host``. That is also true if the task's allowlist is empty by now, and so restricts nothing.
+        """
         ports = self._reconciler.restricted if self._reconciler is not None else None
         return any(port.task_id == task_id for port in ports or ())
 

@@ -4,13 +4,15 @@ follow the new rules. Pure.
 The kernel forwards every packet of a flow like the first. A UDP client that keeps its source port has one flow for
 ever, even if its task is gone, or if the flow began before the port was forwarded at all. So:
 
-- A TCP flow is stale once its task is gone. Until then the connection may finish.
+- A TCP flow is stale once its task is gone or no longer behind the published port. While the task is merely not
+  ready, the connection may finish.
 - A UDP flow is stale as soon as its task gets no new connections.
 - A UDP flow that began before its port was forwarded is stale.
-- A flow from another host to a local task that is gone is stale, as the next task may get the address.
+- A TCP or UDP flow from another host to a local task that is gone is stale, as the next task may get the address.
 
 A search takes the kernel 10 ms and more, and each flow that it returns takes us 20 microseconds. So flows are
-searched only after such a change, and where possible only the flows to the lost target.
+searched only after such a change, or when the previous content of the mesh's nftables table is in doubt. Where
+possible, only the flows to the lost target are searched.
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping
@@ -189,12 +191,14 @@ def engine_search(ports: Collection[int], here: Collection[str]) -> FlowSearch:
 
 
 def ended_searches(addrs: Iterable[str]) -> list[FlowSearch]:
-    """Returns one conntrack search for each address, which finds the closed TCP connections to that address. The
-    kernel would remember them for two more minutes.
+    """Returns one conntrack search for each address, which finds the closed TCP connections to that address. By
+    default, the kernel would remember them for up to two more minutes.
     """
     return [FlowSearch(partial(has_ended, addr=addr), IPPROTO_TCP, addr) for addr in addrs]
 
 
 def has_ended(flow: Flow, addr: str) -> bool:
-    """Returns whether ``flow`` is a connection to ``addr`` that both ends have closed."""
+    """Returns whether ``flow`` is a TCP connection to ``addr`` (after NAT) that was reset, or closed by both
+    ends.
+    """
     return flow.closed and flow.routed_to == addr

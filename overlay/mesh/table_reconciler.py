@@ -25,7 +25,7 @@ class TableReconciler:
         self._loaded: NftTable | None = None
         #: The table as it was loaded when it was last listed, and the text of each object in that listing.
         self._seen: tuple[NftTable, Mapping[str, str]] | None = None
-        #: The changes by other programs that the last `keep` found.
+        #: The changes by other programs that the last `keep` found. `change` empties the list.
         self.damage: list[Finding] = []
 
     def change(self, want: NftTable) -> int:
@@ -87,9 +87,12 @@ class TableReconciler:
             return 1
 
     def _compare(self, nft: Nft, loaded: NftTable, listing: str | None) -> list[Finding]:
-        """Returns descriptions of the differences between ``listing``, the nftables table as the kernel lists it
-        now, and ``loaded``, the content that was last written. The list is empty if nothing differs. If
-        ``listing`` is None, or there is no previous listing to compare with, the table is reported as missing.
+        """Returns descriptions of differences between ``listing``, the nftables table as the kernel lists it now,
+        and ``loaded``, the content that was last written. The list is empty if nothing differs. If ``listing`` is
+        None, or there is no previous listing to compare with, the table is reported as missing.
+
+        Chains and sets that were changed since the previous listing may be written to the kernel again, to learn
+        how nftables lists them.
         """
         if self._seen is None or listing is None:
             return listing_findings(self._name, "", None)
@@ -125,8 +128,8 @@ class TableReconciler:
         return plain | {name: again.get(name, f"{name} {{\nall of it") for name in rest}
 
     def _write_over(self, nft: Nft, want: NftTable) -> None:
-        """Overwrites the existing table with ``want``. It is used when an earlier process made the table, or
-        another program has changed it.
+        """Overwrites the existing table with ``want``. It is used when another program has changed the table, or
+        when its content is not known, for example because an earlier process made it or the last `keep` failed.
         """
         present = [
             (kind, str(entry[kind]["name"]))

@@ -1,6 +1,6 @@
 """Updates, in a batch of containers, the nftables table that translates services' virtual IPs to task addresses.
-Then deletes the containers' conntrack flows to tasks that were removed from the table. Blocking, for one worker
-thread.
+Then deletes the containers' stale conntrack flows, such as flows to tasks that have ended. Blocking, for one
+worker thread.
 """
 
 from collections.abc import Callable, Sequence
@@ -174,8 +174,8 @@ def _reconcile_table(
 
 def _forget_flows(job: TableJob, exit_stack: ExitStack) -> None:
     """Deletes the conntrack flows in the container of ``job`` that are stale after the update of its nftables
-    table for virtual IPs: flows to tasks that were removed and, if the table was loaded whole, flows that began
-    without the table. Does nothing if the update has failed.
+    table for virtual IPs: those flows to removed tasks that `plan.is_stale` selects and, if the table was loaded
+    whole, flows that began without the table. Does nothing if the update has failed.
     """
     if job.namespace is None or job.error:
         return

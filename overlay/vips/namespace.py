@@ -34,14 +34,15 @@ class Namespace:
     The namespace is opened by its path for each use, and checked to be still the same, because one open descriptor
     for each container would be more than libnftables can work with.
 
-    Methods that change something leave their sockets open in ``exit_stack``. Closing a socket waits some 15 ms
-    until the kernel has cleaned up after the change, and closing the sockets of many namespaces together takes no
-    longer.
+    Methods that change something leave their nftables and conntrack sockets open in ``exit_stack``. Closing such a
+    socket waits some 15 ms until the kernel has cleaned up after the change, and closing the sockets of many
+    namespaces together takes no longer.
     """
 
     def __init__(self, path: str, addrs: Collection[str]) -> None:
-        """Opens the namespace at ``path``, and sets its conntrack timeout for half-closed connections. Raises
-        OverlayError if the namespace is gone, is the host's own, or has none of ``addrs``.
+        """Opens the namespace at ``path``, and raises its conntrack timeout for half-closed connections if that
+        still has the kernel's default. Raises OverlayError, for example if the namespace is gone, is the host's
+        own, or has none of ``addrs``.
         """
         self._path = path
         self._inode = 0
@@ -195,9 +196,10 @@ class Namespace:
             return None if any(flow.sent_to in want for flow in staying) else counted
 
     def forget_early(self, want: VipTable, exit_stack: ExitStack) -> None:
-        """Deletes the container's conntrack flows to the virtual IPs in ``want`` that began while the nftables
-        table that translates these addresses was missing or damaged, so that retransmitted packets are translated.
-        Also drops the packets to these addresses that wait for an ARP reply. Raises OverlayError.
+        """Deletes the container's UDP, ICMP and unanswered conntrack flows that go to a virtual IP in ``want`` but
+        do not lead to one of its tasks. Such flows usually began while the nftables table that translates these
+        addresses was missing or damaged; their next packets are now translated. Also drops the packets to these
+        addresses that wait for an ARP reply. Raises OverlayError.
         """
         with self._entered():
             conntrack = exit_stack.enter_context(Conntrack())

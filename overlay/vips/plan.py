@@ -2,13 +2,13 @@
 
 The rules:
 
-- Each container has an nftables table in its own network namespace. For each new connection that the container
-  opens, the table turns a service's virtual IP into the address of a random ready task. So the client's address
-  stays unchanged, no proxy is involved, and a task can connect to its own service.
+- Each container whose networks have virtual IPs has an nftables table in its own network namespace. For each new
+  connection that the container opens, the table turns a service's virtual IP into the address of a random ready
+  task. So the client's address stays unchanged, no proxy is involved, and a task can connect to its own service.
 - The virtual IP of a service without ready tasks refuses connections at once.
-- A table is loaded whole into a container that has none, and afterwards changed only where it differs, each time
-  in one transaction. So one more task costs the same, however many there are.
-- Open connections stay with their task until the task is gone.
+- A table is loaded whole if it is missing or malformed, or if the kernel refuses a change. Otherwise it is changed
+  only where it differs, each time in one transaction. So one more task costs the same, however many there are.
+- Established connections stay with their task until the task is gone, or its host has stopped reporting.
 - UDP and ICMP flows move to another task as soon as their task is withdrawn, as the kernel cannot tell when they
   end.
 

@@ -43,7 +43,7 @@ CHECK_PAUSE_S = 1.0
 
 #: The processor time that adding tasks to one table takes.
 _ADDITION_S = 0.0004
-#: Limits the work of adding tasks to one percent of a core.
+#: Limits the work of adding tasks to about one percent of a core, as far as pauses of ``_MAX_PAUSE_S`` allow.
 _BUSY_FACTOR = 100.0
 _PAUSE_CREDIT_S = 1.0
 _MAX_PAUSE_S = 5.0
@@ -87,7 +87,8 @@ class VipService:
             debounce_s=0.0, busy_factor=_BUSY_FACTOR, credit_s=_PAUSE_CREDIT_S, max_pause_s=_MAX_PAUSE_S
         )
         self._clients: dict[str, ClientContainer] = {}
-        #: The containers that the next pass looks at. A container stays here until its table is up to date.
+        #: The containers that the next pass looks at. A running container stays here until its table is up to
+        #: date.
         self._due: set[str] = set()
         #: The sets of networks whose containers' tables lack only additional tasks, which can wait.
         self._pending_additions: set[frozenset[str]] = set()
@@ -98,7 +99,8 @@ class VipService:
         self._state: OverlayState | None = None
         #: Network and address of the tasks of lost hosts.
         self._away: frozenset[tuple[str, str]] = frozenset()
-        #: The addresses of tasks that ran at the last pass but were not ready, as on a suspect host.
+        #: The addresses of the tasks that were marked as ``started`` at the last pass: not ready, as on a suspect
+        #: host, but neither unhealthy nor told to stop.
         self._unready: dict[EndpointKey, str] = {}
         self._starts = EarlyLoader(self._loaded_early)
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -291,11 +293,11 @@ class VipService:
 
     def _note_losses(self, state: OverlayState) -> None:
         """Marks for deletion, in each container on their networks, the conntrack flows to tasks that have just
-        been lost: tasks that were not ready and have now vanished from ``state``, and tasks whose host has stopped
-        reporting.
+        been lost: tasks whose host has stopped reporting, and tasks that were marked as ``started`` (not ready,
+        but neither unhealthy nor told to stop) and have now vanished from ``state``.
 
-        This is needed even if no nftables table changes, because a task is already removed from its virtual IP
-        while its host's heartbeats are overdue, or when it is told to stop.
+        This is needed even if no nftables table changes, because such a task may already have been removed from
+        its virtual IP, for example while its host's heartbeats were overdue.
         """
         vanished = {(key[0], addr) for key, addr in self._unready.items() if key not in state.endpoints}
         self._unready = {
@@ -330,8 +332,9 @@ class VipService:
         return {client_id for client_id, client in self._clients.items() if client.networks in network_sets}
 
     def _jobs(self) -> list[TableJob]:
-        """Returns a work item for each container that is queued for an update and needs one: its nftables table
-        for virtual IPs is unknown or outdated, or stale conntrack flows remain.
+        """Returns a work item for each container that is queued for an update and needs one: its process or
+        network namespace is known, and its nftables table for virtual IPs is unknown or outdated, or stale
+        conntrack flows remain.
 
         The other containers are removed from the queue, and those with a correct table are reported to
         ``on_loaded``.

@@ -2,8 +2,9 @@
 
 Containers that are about to start are registered here by their addresses. When the kernel reports that an
 interface was given such an address, the table is loaded at once, in a thread that does nothing else. This races
-with the engine, which still has to start the runtime, and nearly always wins. Otherwise the table is loaded as
-soon as the engine reports that the container runs; until then the resolver holds back answers with virtual IPs.
+with the engine, which still has to start the runtime, and nearly always wins. If this loading does not happen, the
+table is loaded as soon as the engine reports that the container runs. Until the table is loaded, the resolver
+holds back answers with virtual IPs, but only for a short time.
 """
 
 import threading

@@ -17,11 +17,11 @@ _DISPATCH_CHAINS = ("filter_INPUT_ZONES", "filter_INPUT_POLICIES")
 
 
 def trust_device(device: str) -> None:
-    """Puts a network device into firewalld's zone ``trusted`` until firewalld stops, unless the admin has chosen a
-    zone for the device. Raises OverlayError.
+    """Puts a network device into firewalld's zone ``trusted``, unless firewalld's rules already assign the device
+    to a zone. Only firewalld's runtime configuration is changed, not its permanent one. Raises OverlayError.
 
-    Does nothing unless firewalld runs with its nftables backend. With the iptables backend, pyswarm inserts accept
-    rules into the iptables chains, as for any other firewall.
+    Does nothing unless ``firewall-cmd`` is installed and firewalld runs with its nftables backend. With the
+    iptables backend, pyswarm inserts accept rules into the iptables chains, as for any other firewall.
     """
     program = find_program("firewall-cmd")
     if program is None or not (rules := _dispatch_rules()) or f'"{device}"' in rules:

@@ -62,8 +62,8 @@ def read_firewalls(*, with_sets: bool = False) -> Firewalls:
     sets are read only ``with_sets``, as blocklists can be huge.
     """
     found = Firewalls()
-    # Chains that iptables has made are taken from iptables, as most of their matches have no details in nftables'
-    # JSON.
+    # The chains that iptables has made in its table filter are taken from iptables, as most of their matches have
+    # no details in nftables' JSON.
     of_iptables = set()
     for program in _iptables_programs():
         with found.attempt():
@@ -102,7 +102,8 @@ def _iptables_programs() -> Iterator[str]:
 def _read_nft_table(table: str, with_sets: bool) -> list[BaseChain]:
     """Reads one nftables table and returns its base chains that filter IPv4. Raises OverlayError.
 
-    It runs the ``nft`` program, because libnftables would keep the other threads of this process waiting.
+    It runs the ``nft`` program, because a long call of libnftables would block the other threads that use the
+    library.
     """
 
     def listed(*options: str) -> str:
@@ -121,8 +122,9 @@ def _read_nft_table(table: str, with_sets: bool) -> list[BaseChain]:
 
 
 def outer_interfaces() -> tuple[str, ...]:
-    """Returns the names of the interfaces on which packets from other hosts may arrive: all except loopback and
-    the devices of containers, Docker and pyswarm.
+    """Returns the names of the interfaces on which packets from other hosts may arrive: all except ``lo`` and
+    those whose names begin like the devices of pyswarm, Docker and containers (``psw``, ``docker``, ``br-`` and
+    ``veth``).
     """
     names = (name for _, name in socket.if_nameindex())
     return tuple(name for name in names if name != "lo" and not name.startswith(_CONTAINER_DEVICES))

@@ -1,11 +1,13 @@
 """Computes the rules that pyswarm needs in the host's firewall, and the traffic that the firewall still blocks.
 Pure.
 
-- A packet has to pass every base chain, so a table of our own cannot undo a drop in another table. Traffic between
-  the host and its containers therefore gets accept rules in each chain that may drop it.
+- A packet has to pass every base chain at its hook, so a table of our own cannot undo a drop in another table. The
+  traffic that pyswarm needs to and from the host itself, such as containers' DNS queries, therefore gets accept
+  rules in each chain that may drop it.
 - These rules are inserted at the top of the chain and never moved. A rule that the admin puts before them wins
   until the firewall is reloaded.
-- Traffic that the host forwards is left to the admin. If it is blocked, that is only reported.
+- This module adds no rules for traffic that the host forwards, or for the ports that other hosts must reach. If
+  such traffic is blocked, that is only reported.
 """
 
 from collections.abc import Iterator, Sequence
@@ -278,11 +280,11 @@ class RequiredPort(NamedTuple):
 def port_blocks(
     chains: Sequence[BaseChain], ports: Sequence[RequiredPort], interfaces: Sequence[str]
 ) -> Iterator[BlockedTraffic]:
-    """Yields a finding for each input chain that closes some of the required ``ports``, with the commands that
-    open them.
+    """Yields a finding for each input chain that closes some of the required ``ports``, with advice on how to open
+    them, which usually is a command.
 
-    A port counts as closed if the chain drops the packets of one of its sources or, if no source is known, of
-    everybody.
+    A port counts as closed if the chain certainly drops the packets of one of its sources or, if no source is
+    known, of everybody.
     """
 
     def closed_in(chain: BaseChain) -> list[RequiredPort]:
@@ -309,10 +311,10 @@ def _packets(port: RequiredPort, interfaces: Sequence[str]) -> list[Packet]:
 
 
 def _with_ufw_rule(chain: BaseChain) -> Iterator[tuple[str, BaseChain]]:
-    """Yields each ufw subcommand that adds an allow rule, with the chain as it would be afterwards. Yields nothing
-    if ufw has no rules in this table.
+    """Yields the ufw subcommands ``allow`` and ``prepend allow``, each with the chain as it would be after the
+    subcommand has added an accept rule. Yields nothing if the table lacks ufw's chain ``ufw-user-input``.
 
-    The caller uses this to test whether the subcommand would help, as it does not help against rules of other
+    The caller uses this to test whether the subcommand would help, as it may not help against rules of other
     programs.
     """
     if (rules := chain.chains.get(_UFW_RULES)) is not None:

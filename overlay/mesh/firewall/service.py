@@ -30,7 +30,8 @@ class HostFirewall:
         self._thread = KernelThread("overlay-firewall")
         self._passes = PassLoop("firewall", self._pass, on_failure)
         self._errors: list[str] = []
-        #: What the firewall drops although containers need it, as of the last pass.
+        #: The firewall's faults as of the last pass: necessary traffic that it drops, or that iptables cannot read
+        #: its table ``filter``.
         self.faults: tuple[str, ...] = ()
 
     def start(self) -> None:
@@ -56,7 +57,7 @@ class HostFirewall:
         """Adds missing firewall rules now, for the command ``network check``.
 
         Returns the number of compared kernel entries, which that command sums up and which is always 0 here, and a
-        `Finding` for each firewall problem that remains.
+        `Finding` for each entry that remains in ``faults``.
         """
         await self._reconcile()
         advice = "'pyswarm doctor' on this host says what to allow"
