@@ -118,7 +118,7 @@ class Orchestrator(StoreLoop):
             return
         progress = self._updates.get(task.service_id)
         if progress is not None and _is_expected_step(old, new):
-            progress.mark_ready(task.slot)
+            progress.mark_step_finished(task.slot)
             if progress.waits_for_group:
                 self._timers.set(task.service_id, [task.slot], self.clock.monotonic() + GROUP_WAIT_S)
                 return

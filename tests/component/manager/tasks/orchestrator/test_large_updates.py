@@ -76,11 +76,11 @@ async def updating(parallelism: int, replicas: int = 20) -> tuple[Swarm, Service
 
 
 async def report_running(swarm: Swarm, service: Service, slot: int) -> None:
-    """Stores that the slot's new task runs, and lets a tenth of a second pass."""
+    """Stores that the slot's new task runs, and lets 50 ms pass."""
     task = next(task for task in swarm.tasks(service) if task.slot == slot and task.reason == "update")
     status = replace(task.status, state=TaskState.RUNNING)
     await swarm.store.update(lambda tx: tx.update(replace(task, status=status)))
-    await swarm.clock.advance(0.1)
+    await swarm.clock.advance(0.05)
 
 
 def stopped_slots(swarm: Swarm, service: Service) -> list[int]:
@@ -88,26 +88,26 @@ def stopped_slots(swarm: Swarm, service: Service) -> list[int]:
 
 
 async def test_slots_advance_together_once_half_of_the_parallelism_is_ready() -> None:
-    swarm, web = await updating(parallelism=6)
-    for slot in (1, 2):
+    swarm, web = await updating(parallelism=10)
+    for slot in (1, 2, 3, 4):
         await report_running(swarm, web, slot)
     assert stopped_slots(swarm, web) == []
-    await report_running(swarm, web, 3)
-    assert stopped_slots(swarm, web) == [1, 2, 3]
+    await report_running(swarm, web, 5)
+    assert stopped_slots(swarm, web) == [1, 2, 3, 4, 5]
     await swarm.stop()
 
 
-async def test_a_slot_waits_for_others_only_for_a_second() -> None:
-    swarm, web = await updating(parallelism=6)
+async def test_a_slot_waits_for_others_only_for_a_quarter_of_a_second() -> None:
+    swarm, web = await updating(parallelism=10)
     await report_running(swarm, web, 1)
-    await swarm.clock.advance(0.5)
+    await swarm.clock.advance(0.1)
     await report_running(swarm, web, 2)
-    await swarm.clock.advance(0.4)
+    await swarm.clock.advance(0.1)
     assert stopped_slots(swarm, web) == [1, 2]
     await swarm.stop()
 
 
-@pytest.mark.parametrize(("parallelism", "replicas"), [(2, 6), (3, 20), (6, 6), (0, 20)])
+@pytest.mark.parametrize(("parallelism", "replicas"), [(2, 6), (4, 6), (5, 6), (9, 20), (12, 12), (0, 20)])
 async def test_no_slot_waits_in_a_small_update_or_among_the_last(parallelism: int, replicas: int) -> None:
     swarm, web = await updating(parallelism, replicas)
     await report_running(swarm, web, 1)
@@ -116,7 +116,7 @@ async def test_no_slot_waits_in_a_small_update_or_among_the_last(parallelism: in
 
 
 async def test_a_failure_does_not_wait_for_other_slots() -> None:
-    swarm, web = await updating(parallelism=6)
+    swarm, web = await updating(parallelism=10)
     await swarm.agents.fail(swarm.running(web)[-1].id)
     await swarm.clock.advance(0.1)
     assert stopped_slots(swarm, web) == [20]
