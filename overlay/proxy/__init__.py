@@ -1,1 +1,1 @@
-"""The HTTPS proxy: haproxy on every host, for the services that have a domain."""
+"""The HTTPS proxy for the services that have a domain: haproxy, which by default runs on every host."""

@@ -34,10 +34,12 @@ class CertificateFilter:
         self, offered: Mapping[str, str], present: Mapping[str, str]
     ) -> tuple[dict[str, str], dict[str, str]]:
         """Validates the new certificates among ``offered``, which maps domain names to PEM texts. ``present`` maps
-        names to the digests of the certificates that are served now.
+        names to the versions of the certificates that are served now. A version is a digest of the PEM text,
+        followed by ``-rsa`` for an RSA key.
 
-        Returns the digest of the certificate to serve for each name, and the PEM texts of the certificates that
-        change. A name whose new certificate is refused keeps its present certificate.
+        Returns the version of the certificate to serve for each offered name, and the PEM texts of the
+        certificates that change. A name whose new certificate is refused keeps its present certificate, or is left
+        out if it has none. A name that haproxy could read as syntax gets no new certificate.
         """
         versions = {name: present[name] for name in offered if name in present}
         pems = {}

@@ -1,17 +1,18 @@
-"""Generates haproxy's files from a `ProxyState`: its configuration, its maps, its Lua scripts and the list of
-certificates. Pure.
+"""Generates haproxy's files from a `ProxyState`: its configuration, its maps, its Lua scripts, an error page and
+the list of certificates. Pure.
 
 The rules:
 
-- The files always include what the running haproxy was told at runtime, so it can be restarted from them at any
-  time.
+- The files describe the whole state, including the parts that a running haproxy is told through its runtime API.
+  So haproxy can be restarted from the files.
 - Directives that haproxy 2.6, 3.0 and 3.2 do not all support are inside a condition on the version.
-- A request passes two frontends: ``web``, which accepts clients, and then, through a Unix socket, ``tasks``, which
-  chooses the task. With a single frontend, haproxy would answer a task's closed connection by closing the
-  client's, or with HTTP/2's REFUSED_STREAM, and clients would then retry a request that has already run.
-- Each request has its own connection between the two frontends, as haproxy answers with 502 only if a connection
-  is new.
-- Most GET requests skip ``tasks``: see `direct`.
+- On the regular path to a task, a request passes two frontends: ``web``, which accepts clients, and then, through
+  a Unix socket, ``tasks``, which chooses the task. With a single frontend, haproxy could answer a task's closed
+  connection by closing the client's, or with HTTP/2's REFUSED_STREAM, and clients would then retry a request that
+  has already run.
+- Each such request has its own connection between the two frontends, as haproxy reliably answers with 502 only if
+  a connection is new.
+- GET and HEAD requests can skip ``tasks``, under the conditions that `direct` describes.
 """
 
 from collections.abc import Iterator, Sequence
@@ -34,7 +35,8 @@ HEALTH_PATH = "/.well-known/pyswarm/health"
 
 #: The value in the map of routes for the root of a name whose services all have a path.
 _NO_SERVICE = "-"
-#: How many trusted load balancers in a row are skipped in ``X-Forwarded-For``.
+#: The most addresses that are read from the end of ``X-Forwarded-For``. So the client's address is found behind at
+#: most this many trusted load balancers in a row.
 _MAX_TRUSTED_HOPS = 4
 #: The socket of the frontend ``tasks``. After a reload the new worker listens here, so old workers need not learn
 #: of new tasks. Workers of release 0.3 use this name too.
@@ -109,8 +111,8 @@ _ERRORS = {
     503: "Service Unavailable",
     504: "Gateway Timeout",
 }
-#: The header that marks the errors of the frontend ``tasks``. Its value is haproxy's termination state for such a
-#: request.
+#: The header that marks the errors 502, 503 and 504 of the frontend ``tasks``. Its value is fixed for each status:
+#: the termination state that haproxy typically has for that error.
 _FAILURE_HEADER = "pyswarm-failure"
 _NO_ANSWER, _FAILURES = "SH", {503: "SC", 504: "sH"}
 #: The status that stands for 502 between the frontends. haproxy decides on a retry by the status alone, and a
@@ -147,20 +149,22 @@ _FORWARDING_HEADERS = (
     "http-request add-header X-Forwarded-Host %[req.fhdr(host)]",
 )
 
-#: Matches the path segment "..", in each spelling that some server resolves. With that segment, a request could
-#: leave its route's path.
+#: Matches the path segment "..", also in spellings that only some servers resolve, such as ``%2e%2e``. With that
+#: segment, a request could leave its route's path.
 _PARENT_SEGMENT = r"(/|\\|%2f|%5c)(\.|%2e){2}($|/|\\|;|%2f|%5c|%3b)"
 
 # Without the two options, haproxy 2.6 keeps no connections to a server that was added at runtime. Idle ones are
 # closed within about a second, before common servers do it: a POST that met such a close would fail.
 _POOL = "pool-max-conn -1 pool-purge-delay 500ms"
-# A task is checked only after a connection to it has failed, and gets no requests until a check succeeds.
+# A server is rarely checked until a connection to it has failed. It is then marked down and checked every second,
+# until a check succeeds.
 _PASSIVE_CHECK = "check observe layer4 error-limit 1 on-error mark-down inter 24h fastinter 1s downinter 1s rise 1"
 
 
 def files(state: ProxyState, *, can_abort: bool) -> dict[str, str]:
     """Returns the text of each file that haproxy needs, by file name, except for the certificates' PEM files.
-    ``can_abort`` says whether the kernel can abort connections, which decides about the direct path.
+    ``can_abort`` says whether the kernel can abort connections. Most haproxy releases need that to send GET and
+    HEAD requests from the clients' frontend straight to a task (see `direct`).
     """
     excluded = exclusions(state.certificates)
     map_files = {}

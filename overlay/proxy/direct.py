@@ -1,12 +1,14 @@
 """Generates haproxy's configuration for the direct path, on which a GET or HEAD request goes from the clients'
-frontend straight to a task. Other requests pass a second frontend, ``tasks``. Pure.
+frontend straight to a task. Other requests for a task pass a second frontend, ``tasks``. Pure.
 
-- The direct path is only for requests without a body to domains without an allowlist, password, sticky sessions
-  or timeout.
-- It needs a kernel that can abort connections (see `lost_tasks`). On other kernels, only haproxy 2.6.12 uses it.
-- Each service has a second backend for the direct path, in which a rule chooses the task.
-- The single retry takes the regular path through the frontend ``tasks``, as does each request whose task is down
-  or gets no new requests.
+- The direct path is not used for requests with a body or an ``Upgrade`` header, for h2c tasks, or for domains with
+  an allowlist, password, sticky sessions or a timeout of their own. An old worker from before a reload does not
+  use the path either.
+- If the kernel can abort connections (see `lost_tasks`), haproxy 2.6.12 and later releases use the direct path. On
+  other kernels, only haproxy 2.6.12 does.
+- Each regular backend has a second backend for the direct path, in which a rule chooses the task.
+- A retry takes the regular path through the frontend ``tasks``, as does each request whose task is down or gets no
+  new requests.
 """
 
 from collections.abc import Iterator, Mapping
@@ -21,7 +23,7 @@ from pyswarm.overlay.proxy.state import ProxyBackend
 #: Maps a route to the number of its tasks, and ``ROUTE/INDEX`` to a task's server. The key is the route's whole
 #: value, so a route stops matching at the moment that it gets an option.
 TASKS_FILE = "direct.map"
-#: The stick table that counts each route's requests, for round robin.
+#: The stick table that counts the GET and HEAD requests of each route in `TASKS_FILE`, for round robin.
 TABLE = "round_robin"
 TABLE_LINE = "stick-table type string size 100k expire 24h store gpc0"
 #: The condition, after `client_rules`, that a request takes the direct path.
@@ -29,8 +31,8 @@ IS_DIRECT = "{ var(txn.server) -m found }"
 
 #: The condition for the releases that retry a request whose connection the kernel has aborted.
 _IF_RETRIES_AFTER_ABORT = ".if version_atleast(2.6.12)"
-#: The condition for the release that also retries a request after ``shutdown sessions``. Later releases close the
-#: client's connection instead.
+#: The condition for the release that also retries a request after ``shutdown sessions``. haproxy 3.0 and 3.2 close
+#: the client's connection instead, and later releases of 2.6 may do so too.
 _IF_RETRIES_AFTER_SHUTDOWN = ".if version_atleast(2.6.12) && version_before(2.6.13)"
 #: The sockets of the section ``listen retry``, which retries only the requests from the second socket. Workers
 #: of release 0.5 use the second name too.
@@ -78,7 +80,8 @@ def backend_lines(*, can_abort: bool) -> Iterator[str]:
     takes GET and HEAD requests from the clients' frontend straight to a task. The tasks' servers have no weight,
     so only a rule can choose them.
 
-    A request is retried once, through the section ``listen retry``. A request whose task is down goes there too.
+    This backend retries a request at most once, by passing it to the section ``listen retry``. A request whose
+    task is down goes there too.
     """
     new_connection = "pool-max-conn 0 max-reuse 0"
     yield _if_usable(can_abort)
@@ -97,11 +100,11 @@ def backend_lines(*, can_abort: bool) -> Iterator[str]:
 
 def retry_lines() -> Iterator[str]:
     """Yields the lines by which the section ``listen retry`` accepts the retries of the direct path, which it
-    passes to the frontend ``tasks``. A request whose connection to the task has failed has not run yet, so it can
-    be retried once more there.
+    passes to the frontend ``tasks``. A request for which no connection to the task could be made has not run yet,
+    so the section may retry that request once more.
 
-    The section answers if ``tasks`` closes the connection without an answer, as it does from haproxy 3.0 on. The
-    clients' frontend would close the client's connection then, if the first attempt had a used connection.
+    The section answers if ``tasks`` closes the connection without an answer, as ``tasks`` can do from haproxy 3.0
+    on. The clients' frontend would close the client's connection then, if the first attempt had a used connection.
     """
     yield f"bind {_FIRST_RUN_SOCKET} mode 600"
     yield f"bind {_LAST_RUN_SOCKET} mode 600 name last_run"

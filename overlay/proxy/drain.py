@@ -1,8 +1,9 @@
 """Decides what this host reports to the leader about withdrawn tasks, to which the HTTPS proxy sends no new
 requests, while they still have requests in flight. Pure.
 
-- The leader stops a task once all hosts have reported its withdrawal as applied, and no host names it as draining
-  (still finishing requests).
+- Before the leader stops a task, it waits until the live hosts have reported the task's withdrawal as applied, and
+  until no host names the task as draining (still finishing requests). Both waits are limited in time, and requests
+  that wait for the task's replacement can shorten the second wait.
 - The report of the withdrawal itself waits up to `SHORT_DRAIN_S` for the task's requests, as a leader of release
   0.3 knows nothing of draining tasks.
 """
@@ -16,10 +17,10 @@ from pyswarm.overlay.etcd.model import Synced
 from pyswarm.overlay.proxy import hold
 from pyswarm.overlay.proxy.state import ProxyState, ServerKey, holding
 
-#: How long a report waits for requests in flight. The leader waits 5 s for the reports of all hosts.
+#: How long a report waits for requests in flight. The leader usually waits at most 5 s for the hosts' reports.
 SHORT_DRAIN_S = 3.0
-#: From this many held requests on, replacing a service's task is urgent. The value leaves room for the requests
-#: that come while the next task starts.
+#: From this many requests held for one backend on, replacing the backend's task is urgent. The value leaves room
+#: for the requests that come while the next task starts.
 URGENT_HELD = hold.MAX_HELD_PER_SERVICE // 2
 
 

@@ -4,8 +4,9 @@ from pyswarm.overlay.proxy.options import DEFAULT_TIMEOUT, option_of_route
 
 SCRIPT_FILE = "grpc.lua"
 
-# An error of gRPC is a response that ends with its headers. HTTP/1.1 between the frontends would give it an empty
-# body in chunks, and clients would then miss the trailers. From 3.0 on, no rule can set a Content-Length instead.
+# An error of gRPC can be a response that ends with its headers. HTTP/1.1 between the frontends would give it an
+# empty body in chunks, and clients would then miss the trailers. From 3.0 on, no rule can set a Content-Length
+# instead.
 SCRIPT = """\
 core.register_action("grpc_error", {"http-res"}, function(txn)
   local reply = txn:reply({status = txn.f:status()})
@@ -17,12 +18,12 @@ core.register_action("grpc_error", {"http-res"}, function(txn)
   txn:done(reply)
 end)
 """
-#: The rule that runs the script on a gRPC error. It goes into the frontend that chooses the task, after its other
-#: rules.
+#: The rule that runs the script on a gRPC response that has its status in the headers. It goes into the frontend
+#: that chooses the task, after that frontend's other ``http-response`` rules.
 TASK_RULE = "http-response lua.grpc_error if { res.ver -m str 2.0 } { res.hdr(grpc-status) -m found }"
 
-#: The rules that extend the client timeout of gRPC requests, for the clients' frontend. Releases after 2.6 would
-#: end a silent stream like an upload that pauses.
+#: The rules that set the client timeout of a gRPC request to its domain's timeout, for the clients' frontend. They
+#: apply from haproxy 2.9 on, which would otherwise end a silent stream like an upload that pauses.
 CLIENT_RULES = (
     ".if version_atleast(2.9)",
     "acl grpc req.hdr(content-type) -m beg application/grpc",

@@ -1,9 +1,10 @@
-"""Generates the haproxy configuration that holds (delays) the requests of a service while its only tasks are being
-replaced. Pure.
+"""Generates the haproxy configuration that holds (delays) the requests of a service that has lost its last ready
+task, for example while its only task is being replaced. Pure.
 
-Each backend has a backup server that leads to ``listen hold``, and that is enabled only during the replacement. So
-a request that is still retrying a crashed task gets there too. A held request waits until that server is disabled,
-at most `HOLD_S`, and is then routed again or, after the timeout, answered with 503.
+Each regular backend has a backup server that leads to ``listen hold``, and that is enabled only while the backend
+waits for a new task. So a request that is still retrying a crashed task gets there too. A held request is routed
+again once that server is disabled, or after a reload. It is answered with 503 after `HOLD_S`, or at once if too
+many requests are held, and is dropped if its client leaves.
 """
 
 from collections.abc import Iterable, Iterator
@@ -13,7 +14,8 @@ from pyswarm.overlay.proxy.names import SOCKETS_DIR
 SERVER = "hold"
 SCRIPT_FILE = "hold.lua"
 HOLD_S = 30
-#: The limits on held requests, for one service and in all. A held request takes about 100 KB.
+#: The limits on held requests, for one backend and in all. A service usually has one backend with tasks. A held
+#: request takes about 100 KB.
 MAX_HELD_PER_SERVICE, MAX_HELD = 500, 2000
 
 #: The condition, in a backend, that it holds new requests.

@@ -1,9 +1,10 @@
 """Defines and parses the line that haproxy logs for each request, from which the metrics and the access log are
 made. Pure.
 
-A line begins with a summary: service, status, duration, and haproxy's termination states in the two frontends that
-a request passes. With the access log on, a tab and the details follow. haproxy's own statistics would not do: they
-have no histogram, and each reload resets them.
+A line begins with a summary: service, status, duration, and haproxy's termination state in the clients' frontend.
+If the second frontend, which chooses the task, has reported a failure, its termination state comes next. With the
+access log on, a tab and the details follow. haproxy's own statistics would not do: they have no histogram, and
+each reload resets them.
 """
 
 import re

@@ -25,9 +25,9 @@ class LoginVerdict(StrEnum):
 
     RIGHT = "right"
     WRONG = "wrong"
-    #: Too many checks wait.
+    #: Too many checks wait or were asked for within one second, or the check has timed out.
     BUSY = "busy"
-    #: This host lacks the secret.
+    #: This host knows no users of the secret. haproxy's script also uses this value if the daemon does not answer.
     UNKNOWN = "unknown"
 
 

@@ -35,7 +35,7 @@ class RequestMetrics(Collector):
     def __init__(self, collectors: CollectorRegistry | None) -> None:
         self._codes: Counter[str] = Counter()
         self._services: dict[str, _Requests] = {}
-        #: Lines that the access log has lost, because the disk was full or too slow.
+        #: Lines that the access log has lost, because writing has failed or was too slow.
         self.dropped_lines = 0
         if collectors is not None:
             collectors.register(self)

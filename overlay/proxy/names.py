@@ -5,7 +5,7 @@ Paths are relative to the proxy's directory, which is haproxy's working director
 """
 
 CONFIG_FILE = "haproxy.cfg"
-#: The only directory that haproxy can write to.
+#: The only part of the proxy's directory that haproxy can write to.
 SOCKETS_DIR = "sockets"
 ADMIN_SOCKET = f"{SOCKETS_DIR}/admin"
 MASTER_SOCKET = f"{SOCKETS_DIR}/master"

@@ -14,12 +14,13 @@ from pyswarm.overlay.proxy import hold
 from pyswarm.overlay.proxy.logins import LOGIN_RULES
 from pyswarm.overlay.proxy.state import ProxyBackend, digest
 
-#: The map of allowlists. It has ``LIST:LENGTH:PREFIX`` for each allowed network, with the address in hexadecimal
-#: digits.
+#: The map of allowlists. It has one or more keys ``LIST:LENGTH:PREFIX`` for each allowed network, with the
+#: beginning of the address in hexadecimal digits.
 ALLOWED_FILE = "allowed.map"
 #: Maps ``TASK:BACKEND`` to the task's server, for sticky services.
 STICKY_FILE = "sticky.map"
-#: The routes, in lower case, of each name that has a protected path. Those without protection have no value.
+#: The routes, in lower case, of each name that has both a protected route and a route with a path. Routes without
+#: protection have the value ``-``.
 PROTECTED_PATHS_FILE = "protected-paths.map"
 
 #: How long a task may be silent, unless its service says so.
@@ -65,8 +66,8 @@ _STICKY = (
     ' "%[var(txn.cookie)]=%[srv_name,field(1,.)]; Path=/; Secure; HttpOnly; SameSite=None"'
     " if { var(txn.cookie) -m found } { srv_name -m sub . } !{ srv_name,field(1,.),strcmp(txn.task) eq 0 }",
 )
-#: The rules that apply sticky sessions and timeouts in each backend. A server that is down or withdrawn is not
-#: used.
+#: The rules that apply sticky sessions and timeouts in each regular backend. A sticky client's server is not used
+#: if it is down or withdrawn.
 BACKEND_RULES = (
     "use-server %[var(txn.server)] if { var(txn.server) -m found }",
     "http-request set-timeout server var(txn.timeout_s),mul(1000) if { var(txn.timeout_s) -m found }",

@@ -1,10 +1,10 @@
 """Checks the passwords of HTTP basic authentication for haproxy, which asks over a Unix socket (see
 `overlay.proxy.logins`).
 
-Each protected domain has a swarm secret with its users' password hashes. One thread computes all hashes. The
+A password-protected domain has a swarm secret with its users' password hashes. One thread computes all hashes. The
 checks for different secrets take turns in that thread, and so do the clients of each secret. So a client that
-guesses passwords delays another client's login by about one hash. The thread has normal priority: with a lower
-one, it could starve while it holds the GIL.
+guesses one secret's passwords delays a login from another address by about one hash. The thread has normal
+priority: with a lower one, it could starve while it holds the GIL.
 """
 
 import asyncio
@@ -25,7 +25,7 @@ from pyswarm.overlay.proxy.logins import ANSWER_TIMEOUT_S, PASSWORDS_SOCKET, Log
 from pyswarm.overlay.proxy.state import digest
 from pyswarm.overlay.types.proxy import PROXY_UID
 
-#: How many checks may wait, for one client and for one secret.
+#: How many checks of one secret may wait: for one client, and for all clients together.
 MAX_OF_CLIENT, MAX_OF_SECRET = 128, 512
 #: The longest password that is checked, as the time of SHA-crypt grows with the password's length.
 _MAX_PASSWORD_BYTES = 256

@@ -3,15 +3,17 @@ that lead there. Pure.
 
 The rules:
 
-- A service keeps its backend. A new service gets a spare backend, as haproxy cannot add one without a reload.
-- A task that is no longer ready is withdrawn: it gets no new requests, and its server is deleted `DELETE_AFTER_S`
-  after the task has ended.
-- When a service loses its last ready task, its requests are held (delayed) for a new one, unless it was scaled to
-  zero. Holding ends after `STOP_HOLDING_AFTER_S`.
-- Everything new is added before anything is removed, so that each request in between finds a certificate, a route
-  and a task.
-- The runtime API can make every change except those of the settings other than passwords, the number of backends,
-  and the names excluded from a wildcard's certificate. These need a reload.
+- Each route has a backend, and keeps it. A service can have several routes, for example for redirects. A new route
+  gets a spare backend, as haproxy cannot add one without a reload.
+- A task that is no longer ready is withdrawn: it gets no new requests. Its server is due for deletion
+  `DELETE_AFTER_S` after the task has ended, which shows in that no route lists the task any more.
+- When a route loses its last ready task, its requests are held (delayed) for a new one, unless no task is
+  expected, as for a service that was scaled to zero, stopped or removed. Holding ends after `STOP_HOLDING_AFTER_S`
+  at the latest.
+- The commands add everything new before they remove anything, so that each request in between finds a certificate,
+  a route and a task.
+- The runtime API cannot change the number of backends, the names excluded from a wildcard's certificate, or any
+  setting but the passwords. These changes need a reload.
 - A route with text that haproxy could read as syntax is left out.
 """
 
@@ -58,7 +60,7 @@ def next_state(
     """Returns the state in which haproxy serves ``routes`` (each service's domains and tasks) with these settings
     and certificates. If ``routes`` is None, they are not known yet, and the backends of ``present`` stay.
 
-    A service keeps its backend number. The servers of tasks that are no longer ready get no new requests, and are
+    A route keeps its backend number. The servers of tasks that are no longer ready get no new requests, and are
     kept in ``withdrawn`` until they can be deleted. Routes and settings with text that haproxy could read as
     syntax are left out.
     """
@@ -161,8 +163,8 @@ def _backend(route: ProxyRoute, before: ProxyBackend | None, now_s: float) -> Pr
     """Returns the haproxy backend that serves the domains of ``route`` with the route's ready tasks. ``before`` is
     the backend's previous state.
 
-    If the backend has just lost its last ready task, and the service was not scaled to zero, the backend delays
-    new requests for up to `STOP_HOLDING_AFTER_S` to wait for another task.
+    If the backend has just lost its last ready task, it delays new requests during the next `STOP_HOLDING_AFTER_S`
+    at most, to wait for another task. It does not if ``route.scaled_to_zero`` says that no task is expected.
     """
     servers = {server_name(server): server for server in route.servers if server.ready}
     until_s = None

@@ -1,4 +1,6 @@
-"""Opens the proxy's listening sockets. If a port is in use, the error names the program that holds it."""
+"""Opens the proxy's listening sockets. If a port is in use, the error names the program that holds it, if that
+program can be found.
+"""
 
 import errno
 import functools

@@ -27,7 +27,7 @@ from pyswarm.overlay.proxy.ports import listeners
 from pyswarm.overlay.proxy.request_pipe import open_request_pipe
 from pyswarm.overlay.types.proxy import PROXY_UID
 
-#: How long haproxy may take to start or reload. Reading many thousand certificates on a busy host takes this long.
+#: How long haproxy may take to start or reload. Reading many thousand certificates on a busy host is slow.
 _LOAD_TIMEOUT_S = 60.0
 _ANSWER_TIMEOUT_S = 5.0
 _POLL_S = 0.01
@@ -121,8 +121,9 @@ class HaproxyProcess:
         return proxy_runs(self.directory.parent)
 
     async def start(self) -> None:
-        """Starts haproxy with the files that were written, and returns once it serves. Does nothing if it runs
-        already. Raises OverlayError; the ports are free again then.
+        """Starts haproxy with the files that were written, and returns once it serves. Does nothing if haproxy's
+        supervisor runs already. Raises OverlayError, or ProgramMissing if ``setpriv`` is not installed; the proxy
+        holds no ports then.
         """
         if self.running:
             return
@@ -137,8 +138,8 @@ class HaproxyProcess:
     async def reload(self) -> None:
         """Reloads haproxy, so that a new worker reads the files, and returns once that worker serves.
 
-        Raises OverlayError if haproxy does not run, is still starting, or refuses the files, and if its earlier
-        alerts cannot be cleared. After a refusal the previous worker keeps serving.
+        Raises OverlayError if the reload fails, for example because haproxy does not run, is still starting, takes
+        too long, or refuses the files. After a refusal the previous worker keeps serving.
         """
         before = await self._status()
         with _translated("cannot clear the proxy's alerts"):
@@ -151,7 +152,7 @@ class HaproxyProcess:
 
     async def workers(self) -> Workers:
         """Returns the process IDs of haproxy's current and old workers. Waits for a haproxy that is being
-        restarted. Raises OverlayError if haproxy does not run.
+        restarted. Raises OverlayError if haproxy does not run, or does not answer in time.
         """
         return (await self._status()).workers
 
@@ -163,8 +164,9 @@ class HaproxyProcess:
         return () if status is None else status.workers.old
 
     async def ask_worker(self, worker: int, line: str) -> str:
-        """Sends a runtime API command to the worker with this process ID, and returns its answer. It goes through
-        haproxy's master, which also reaches old workers.
+        """Sends a runtime API command to the worker with this process ID, and returns its answer. The command goes
+        through haproxy's master, which also reaches old workers. Returns an empty string if the master does not
+        answer.
         """
         return await self._ask_master(f"@!{worker} {line}")
 

@@ -28,8 +28,8 @@ _NOT_FOR_0_3 = "options:"
 #: The file that exists while the running haproxy is known to match its files. It holds the count of removed
 #: certificates.
 _IN_SYNC_FILE = "in-sync"
-#: haproxy 2.6.12, which Debian 12 has, leaks 20 KB for each certificate that is removed at runtime. After so many,
-#: it is reloaded.
+#: haproxy 2.6.12, which Debian 12 has, leaks 20 KB for each certificate that is removed at runtime. After more
+#: than this many removals, haproxy is reloaded, whatever its release.
 MAX_REMOVED_CERTIFICATES = 250
 
 
@@ -54,7 +54,7 @@ class ProxyReconciler:
         self._process = process
         #: Whether the kernel can abort connections, on which the direct path depends with most haproxy releases.
         self._can_abort = can_abort_connections()
-        #: The state that haproxy's files describe; None if there are no files.
+        #: The state that haproxy's files describe; None until a state was written or read, and after `stop`.
         self.state: ProxyState | None = None
         self._in_sync = False
         #: The protected routes that the running haproxy is known to hold.
@@ -131,9 +131,9 @@ class ProxyReconciler:
             return {}
 
     async def delete(self, keys: Collection[ServerKey]) -> set[ServerKey]:
-        """Deletes the servers ``keys`` (backend number and server name), which must already be disabled, from the
-        running haproxy, and cuts off their requests. Returns the servers that are gone, or none if haproxy does
-        not answer.
+        """Deletes the servers ``keys`` (backend number and server name), which must already be disabled, from
+        haproxy's current worker, and cuts off their requests there. Old workers from before a reload are left
+        alone. Returns the servers that are gone, or none if haproxy does not answer.
         """
         if not keys or self.state is None:
             return set()
@@ -154,9 +154,9 @@ class ProxyReconciler:
     async def _reload(self, desired: ProxyState) -> None:
         """Reloads haproxy. Raises OverlayError if that fails.
 
-        If ``desired`` adds a domain with an allowlist or password, or changes such a domain's options, a failed
-        reload first stops haproxy. Otherwise the previous worker would go on serving clients who should be shut
-        out.
+        A failed reload also stops haproxy if ``desired`` has a domain with an allowlist or password that the
+        running haproxy is not known to serve with the same options and users. Otherwise the previous worker could
+        go on serving clients who should be shut out.
         """
         try:
             await self._process.reload()

@@ -15,7 +15,8 @@ from pyswarm.overlay.proxy.request_pipe import PIPE_BYTES, open_request_pipe
 
 log = get_logger("proxy")
 
-#: The pause between reads. Most lines of a batch are equal and are parsed once, so a request costs very little.
+#: The pause between reads. Equal summaries in a batch of lines are parsed only once for the metrics, so a request
+#: costs little.
 _BATCH_S = 0.1
 #: How many batches wait for a slow disk. Further ones are dropped, so that the metrics go on.
 _MAX_WAITING_BATCHES = 32

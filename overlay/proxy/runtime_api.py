@@ -14,7 +14,7 @@ from pyswarm.overlay.proxy.state import ServerKey
 
 _PROMPT = b"\n> "
 _TIMEOUT_S = 5.0
-#: The longest answer that is read. ``show stat`` takes about 400 bytes for each server.
+#: The longest answer that `RuntimeApi.ask` reads. ``show stat`` takes about 400 bytes for each server.
 _MAX_ANSWER_BYTES = 16 * 2**20
 _SERVERS_ONLY = 4
 _WEBSOCKETS = re.compile(r" key=(\S+) .* conn_cur=(\d+)")

@@ -34,14 +34,15 @@ class ProxyService:
     settings and certificates to haproxy, and reports the progress through callbacks.
 
     - ``on_applied`` receives the ``synced`` value of an `update` once the update is applied, and the tasks that it
-      took out of load balancing have finished their requests or had a short time for that. It does not wait for a
-      proxy that does not run.
+      took out of load balancing have finished their requests or had a short time for that. It is also called if
+      the proxy does not run, or if applying the update has failed.
     - ``on_draining`` receives the IDs of such tasks that still have requests, or for whose replacement requests
       wait (see `draining_tasks`). It is called whenever these IDs change, and before ``on_applied``.
-    - ``on_error`` receives the reason why the proxy does not run or cannot be changed, and an empty text once it
-      works again.
+    - ``on_error`` receives the reason why the proxy cannot be started, changed or stopped, and an empty text once
+      that problem is gone.
 
-    Until `configure` is called, the settings and certificates from the daemon's previous run stay.
+    Until `configure` is called, the settings and certificates from the daemon's previous run stay, if the proxy's
+    files still exist.
     """
 
     def __init__(
@@ -141,8 +142,11 @@ class ProxyService:
             await wait_at_most(self._wake, self._clock, self._pause_s())
 
     async def _is_needed(self) -> bool:
-        """Returns False if the proxy's settings were removed and it has no requests left to finish, so that it can
-        be stopped. Returns True otherwise.
+        """Returns False if the proxy's settings were removed and it has no requests left to wait for, so that it
+        can be stopped. Returns True otherwise.
+
+        The proxy waits for the requests of tasks that were taken out of load balancing. It waits for those of
+        other tasks only during the first `SHORT_DRAIN_S`, and never for WebSockets.
         """
         if self._ending_since_s is None:
             return True

@@ -15,11 +15,11 @@ RSA_MARK = "-rsa"
 
 
 class ProxyBackend(msgspec.Struct, frozen=True):
-    """One of haproxy's backends, with the service that it serves.
+    """One of haproxy's backends, with the route that it serves: some or all of a service's domains.
 
-    ``servers`` are the service's ready tasks, by their server names in haproxy. After the last ready task has
-    gone, new requests wait for another task. The backend stops delaying requests at ``holds_until_s``, a time of
-    the monotonic clock, which is None while it delays none.
+    ``servers`` are the tasks that get new requests, by their server names in haproxy. After the last such task has
+    gone, new requests wait for another task, if one is expected. The backend stops delaying requests at
+    ``holds_until_s``, a time of the monotonic clock, which is None while it delays none.
     """
 
     service_id: str
@@ -33,7 +33,8 @@ class ProxyBackend(msgspec.Struct, frozen=True):
 
 class Withdrawn(msgspec.Struct, frozen=True):
     """A haproxy server that gets no new requests, but may still have requests in flight. ``delete_at_s`` is the
-    time of the monotonic clock at which it is deleted, and None as long as its task may run.
+    time of the monotonic clock from which it is due for deletion, and None as long as a route still lists its
+    task.
     """
 
     server: ProxyServer

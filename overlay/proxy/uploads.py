@@ -2,8 +2,8 @@
 whole body. They keep the client from hanging, and the upload from running twice. Pure.
 """
 
-#: Without this option, the client's HTTP/2 connection can hang after such a reset. Earlier releases do not know
-#: the option.
+#: Without this option, the client's HTTP/2 connection can hang after a task has reset an upload. Releases before
+#: 2.9 do not know the option.
 GLOBAL_LINES = (".if version_atleast(2.9)", "tune.disable-zero-copy-forwarding", ".endif")
 
 TABLE = "uploads"
@@ -12,10 +12,10 @@ TABLE_LINE = "stick-table type binary len 20 size 100k expire 2s store conn_cur,
 
 _IS_RETRY = "{ var(txn.repeated) -m found }"
 _CLEAR_MARK = "set-var(txn.unanswered) sc2_clr_gpc0"
-#: The rules for the clients' frontend. haproxy 2.6 ends such an upload with HTTP/2's REFUSED_STREAM, on which
-#: clients retry it automatically. That retry gets a 502 and clears the mark, so a deliberate retry passes. Only
-#: large bodies with a length are tracked: a small body is sent in one piece, and a client cannot retry a body that
-#: it streams without a length.
+#: The rules for the clients' frontend. haproxy 2.6 can end an upload that the task has reset with HTTP/2's
+#: REFUSED_STREAM, on which clients retry it automatically. That retry gets a 502 and clears the mark, so a
+#: deliberate retry passes. Only large HTTP/2 bodies with a length are tracked: a small body is sent in one piece,
+#: and a client cannot retry a body that it streams without a length.
 CLIENT_RULES = (
     ".if version_before(2.8)",
     "http-request set-var-fmt(txn.upload)"

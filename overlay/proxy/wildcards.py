@@ -11,8 +11,9 @@ from pyswarm.overlay.proxy.state import RSA_MARK, ProxyBackend
 
 def with_inherited_paths(backends: dict[int, ProxyBackend]) -> dict[int, ProxyBackend]:
     """Returns haproxy's backends with additional domains. A backend that serves a path of a wildcard, such as
-    ``*.example.com/api``, also gets that path on each exact name below the wildcard that some backend serves, such
-    as ``www.example.com``. The exception is a path that one of the exact name's own paths covers.
+    ``*.example.com/api``, also gets that path on each exact name that some backend serves and that has one label
+    in place of the star, such as ``www.example.com``. The exception is a path that one of the exact name's own
+    paths covers.
 
     So haproxy has to look up a request's path under a single name only, also when it checks for other spellings of
     a password-protected path.

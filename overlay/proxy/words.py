@@ -24,8 +24,9 @@ def is_plain(text: str) -> bool:
 
 
 def is_plain_route(route: ProxyRoute) -> bool:
-    """Returns whether a route (a service's domains and tasks) is safe to give to haproxy: its names, IDs and
-    addresses have no characters that haproxy could read as syntax, and its allowlist has only valid networks.
+    """Returns whether a route (a service's domains and tasks) is safe to give to haproxy. Its service name,
+    domains, redirect, secret ID, and its tasks' IDs and addresses must have no characters that haproxy could read
+    as syntax, and its allowlist must have only valid networks.
     """
     servers = (server.task_id + server.addr + server.source_addr for server in route.servers)
     options = route.options
