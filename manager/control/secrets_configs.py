@@ -268,8 +268,9 @@ class FileControl:
     @contextmanager
     def _keeping_deployed(self, tx: Transaction, kind: FileKind, file_id: str) -> Iterator[None]:
         """Wraps the removal of versions of a secret or config, so that it stays known which content a stack last
-        deployed. If the removal loses that content's digest, the digest is stored in the newest version, provided
-        that all managers can read it there.
+        deployed. If the removal loses that content's digest, the digest is stored in the field ``deployed_digest``
+        of the newest version. That is done only if every manager runs a release of pyswarm that supports this
+        field. Otherwise the digest is lost.
         """
         digest = last_deployed(tx.view, kind, file_id)
         yield

@@ -185,8 +185,12 @@ def _daily_problem(view: View, node: Node, volume: Volume) -> Problem:
 
 
 def _size_command(ref: str, volume: Volume) -> str:
-    """Returns the command that gives the volume a size with room for twice the data that it had when a backup's
-    pause was too short.
+    """Returns the command that gives a size to a volume whose files could not be copied for a backup within the
+    time for which its tasks may be paused. The size has room for twice the data that the volume had at that
+    attempt.
+
+    A size helps because the volume then gets a btrfs file system of its own, and is backed up from snapshots, so
+    that no files have to be copied during a pause.
     """
     size = f"{2 * volume.exceeded_pause.size_bytes // _GIB + 1}G"
     return command_line("pyswarm volume update", ref, option("--size", size))

@@ -41,7 +41,8 @@ from pyswarm.manager.resources.domains.pem import certified_key, load_key
 _UNRESOLVED = "could not resolve"
 _DIALED_ADDRESS = re.compile(r"dial tcp \[?([0-9a-f.:]+?)\]?:\d+: ")
 
-#: The timeout that connecting, the TLS handshake and the whole response each have.
+#: The timeout that connecting to one address, the TLS handshake and the whole response each have. It does not
+#: cover resolving the server's name.
 REQUEST_TIMEOUT_S = 30
 MAX_RESPONSE_BYTES = 1024**2
 _MAX_URL_CHARS = 2048
@@ -90,7 +91,7 @@ class AcmeClient:
         for prefix in ("http://", "https://"):
             self._net.session.mount(prefix, _LimitedAdapter())
         self._net.session.headers["Accept-Encoding"] = "identity"
-        # The library's exceptions have neither the status nor Retry-After.
+        # The library's exception for an ACME error has neither the response's status nor its Retry-After.
         self._net.session.hooks["response"].append(self._remember)
         self._response: requests.Response | None = None
         self._has_answered = False
@@ -126,7 +127,7 @@ class AcmeClient:
             return 0
 
     def connect(self) -> None:
-        """Fetches the CA's ACME directory, which has the URLs for all further requests."""
+        """Fetches the CA's ACME directory, which has the URLs for creating accounts and orders, among others."""
         with self._step(AcmeStep.DIRECTORY):
             directory = client.ClientV2.get_directory(self._server.directory, self._net)
             for resource in ("newNonce", "newAccount", "newOrder"):
@@ -134,7 +135,9 @@ class AcmeClient:
             self._client = client.ClientV2(directory, self._net)
 
     def log_in(self) -> None:
-        """Creates the ACME account or finds it by its key, and updates its contact address if that has changed."""
+        """Creates the ACME account or finds it by its key. If the CA reports a contact address for an existing
+        account, and that is not the configured one, the address is updated.
+        """
         contact = (f"mailto:{self._server.email}",)
         with self._step(AcmeStep.ACCOUNT):
             try:
@@ -174,7 +177,7 @@ class AcmeClient:
 
     def txt_value(self, order: AcmeOrder) -> str:
         """Returns the value of the TXT record that answers the order's DNS-01 challenge. Returns an empty string
-        if the CA needs or offers no such challenge, or is validating already.
+        if the CA needs or offers no such challenge, or if its validation has begun or ended already.
         """
         with self._step(AcmeStep.ORDER, refusal_ends_order=True):
             (url,) = messages.Order.from_json(self._post(order.url).json()).authorizations
@@ -209,7 +212,12 @@ class AcmeClient:
         return AcmeStep.FINALIZATION
 
     def renewal_time(self, chain: bytes) -> datetime | None:
-        """Returns when the CA suggests renewing a certificate (RFC 9773), or None if it makes no suggestion."""
+        """Asks the CA in which period a certificate should be renewed (RFC 9773), and returns a random time in
+        that period. Returns None if the CA's directory offers no such information.
+
+        For a certificate that has expired by this host's clock, the ``acme`` library returns the time of expiry
+        instead, without asking the CA.
+        """
         with self._step(AcmeStep.DIRECTORY):
             return self._client.renewal_time(chain)[0]
 
@@ -311,8 +319,8 @@ def _refusal(step: AcmeStep, error: messages.Error | None, fallback: str, addres
 
 
 def _problem(error: messages.Error) -> str:
-    """Returns the short type of an ACME error, such as ``rateLimited``. It is empty for any other JSON object,
-    which the library reads as an error of the type ``about:blank``.
+    """Returns the short type of an ACME error, such as ``rateLimited``. It is empty if the type is not one of
+    ACME's, as for a JSON object without a type, which the library reads as an error of the type ``about:blank``.
     """
     return str(error.typ).partition(":acme:error:")[2]
 

@@ -70,8 +70,10 @@ class CertificateOrders:
         log.info("got a certificate", domain=name, issuer=issued.issuer, expires=issued.not_after.isoformat())
 
     async def ask_renewal_info(self, record: DomainCertificate, server: AcmeServer) -> None:
-        """Asks the CA when the name's certificate should be renewed, and stores that time. If the CA cannot be
-        asked, the planned time stays.
+        """Asks the CA in which period the name's certificate should be renewed, and stores a random time in that
+        period as the time of renewal, but none later than 90 % of the certificate's lifetime. If the CA cannot be
+        asked or suggests no period, the planned time stays. An expired certificate becomes due at once if the CA's
+        directory can be fetched.
         """
         suggested = None
         try:

@@ -33,7 +33,8 @@ def load_key(pem: bytes) -> ec.EllipticCurvePrivateKey:
 
 def certified_key(chain: Sequence[x509.Certificate], key: bytes) -> CertifiedKey:
     """Returns a certificate chain and its PEM key in the form in which they are stored, with the leaf's issuer and
-    validity. The chain is encoded again, so that no text of a CA or of a user reaches the proxies.
+    validity. The chain is encoded again, so that no text which a CA or a user has put between the certificates
+    reaches the proxies.
     """
     return CertifiedKey(
         chain=b"".join(certificate.public_bytes(Encoding.PEM) for certificate in chain),

@@ -27,7 +27,8 @@ _MAX_REASON_CHARS = 300
 
 def handle(request: ZoneRequest) -> ZoneReply:
     """Reads a DNS zone at its provider, and makes the request's changes. Returns the zone as it was read and the
-    changes that have failed, or else an error for the whole zone. The credentials are masked in all errors.
+    changes that have failed, or else an error for the whole zone. Where an error's text has the API token or the
+    TSIG key's secret, that is masked.
     """
 
     def presentable(reason: str) -> str:

@@ -2,8 +2,11 @@
 
 Hetzner answers a change with an action, which usually takes 2 to 20 s and may still fail. A project may make 3,600
 requests in an hour, which is one a second. So all changes are started together, and only the oldest unfinished
-action is polled. An action then costs two requests, and the wait one request every two seconds. A change of both
-values and TTL takes two actions.
+action is polled. An action then normally costs two requests, and the wait one request every two seconds. A change
+of both values and TTL takes two actions.
+
+The library itself repeats a request up to five times, with growing delays, for example after a timeout, a conflict
+or a rate limit. This module sees such an error only if the last attempt fails too.
 """
 
 import time
@@ -30,7 +33,8 @@ from pyswarm.manager.resources.zones.providers.interface import (
 )
 
 POLL_INTERVAL_S = 2.0
-#: An action that takes longer counts as failed, so that the zone's next changes need not wait for it.
+#: How long the actions that were started together are waited for. An action that is found still running after that
+#: time counts as failed, so that the zone's next changes need not wait for it.
 ACTION_TIMEOUT_S = 40.0
 _CODES_OF_ZONE_ERRORS = ("unauthorized", "token_readonly", "rate_limit_exceeded")
 

@@ -10,7 +10,9 @@ from typing import NamedTuple, Protocol
 
 from pyswarm.manager.resources.zones.protocol import Failure, RecordChange, RecordSet
 
-#: The timeout of one request to a provider.
+#: The timeout that the providers' libraries get. dnspython applies it to a whole zone transfer or update. For the
+#: HTTP APIs, it applies to connecting and to each read, and Hetzner's library repeats a request that has timed
+#: out, so a call can take much longer.
 REQUEST_TIMEOUT_S = 10
 NO_SUCH_ZONE = "the provider has no such zone, or hides it from these credentials"
 _PARALLEL_REQUESTS = 4

@@ -44,7 +44,8 @@ class _PrimaryServer:
         self._addr = _address_of(request.server)
         self._port = request.port
         self._key = dns.tsig.Key(credentials.key_name, credentials.secret, credentials.algorithm)
-        #: The server's own notation of each value, by name and type.
+        #: The text that dnspython writes for each value that was read, by name and type, and then by the value in
+        #: its provider-independent form.
         self._texts: dict[tuple[str, str], dict[str, str]] = {}
 
     def read(self) -> ZoneContent:
