@@ -34,8 +34,8 @@ _IF_RETRIES_AFTER_ABORT = ".if version_atleast(2.6.12)"
 #: The condition for the release that also retries a request after ``shutdown sessions``. haproxy 3.0 and 3.2 close
 #: the client's connection instead, and later releases of 2.6 may do so too.
 _IF_RETRIES_AFTER_SHUTDOWN = ".if version_atleast(2.6.12) && version_before(2.6.13)"
-#: The sockets of the section ``listen retry``, which retries only the requests from the second socket. Workers
-#: of release 0.5 use the second name too.
+#: The sockets of the section ``listen retry``. A request on ``last-run`` may have run once already, and gets no
+#: further retry. A request on ``to-tasks`` has not run yet. Workers of release 0.5 use the name ``to-tasks`` too.
 _LAST_RUN_SOCKET = f"unix@{SOCKETS_DIR}/last-run"
 _FIRST_RUN_SOCKET = f"unix@{SOCKETS_DIR}/to-tasks"
 _HAS_TASKS = "{ var(txn.tasks) -m found }"
@@ -103,8 +103,9 @@ def retry_lines() -> Iterator[str]:
     passes to the frontend ``tasks``. A request for which no connection to the task could be made has not run yet,
     so the section may retry that request once more.
 
-    The section answers if ``tasks`` closes the connection without an answer, as ``tasks`` can do from haproxy 3.0
-    on. The clients' frontend would close the client's connection then, if the first attempt had a used connection.
+    The section sends 502 if ``tasks`` closes the connection without an answer, as ``tasks`` can do from haproxy
+    3.0 on. The clients' frontend would close the client's connection then, if the first attempt had a used
+    connection.
     """
     yield f"bind {_FIRST_RUN_SOCKET} mode 600"
     yield f"bind {_LAST_RUN_SOCKET} mode 600 name last_run"

@@ -15,6 +15,7 @@ import asyncio
 from collections.abc import Collection, Mapping
 
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux.tcp_sockets import TcpConnection, abort_connections, tcp_connections
 from pyswarm.overlay.proxy import config
 from pyswarm.overlay.proxy.runtime_api import RuntimeApi, backend_connections
@@ -25,16 +26,18 @@ log = get_logger("proxy")
 
 #: How long haproxy gets to notice the aborted connections. It needs milliseconds, but the request of a slow client
 #: stays with its server while haproxy has a part of the response left to send.
-_NOTICE_TIMEOUT_S = 1.0
+_RETRY_BEGIN_TIMEOUT_S = 1.0
 _POLL_S = 0.01
 
 
 async def abort_direct_requests(api: RuntimeApi, servers: Mapping[ServerKey, ProxyServer]) -> None:
-    """Aborts the connections of the direct path to these disabled servers, and waits until haproxy has taken their
-    requests off the servers. Only logs a warning if the kernel refuses. Raises OverlayError if haproxy does not
-    answer.
+    """Aborts the connections of the direct path to these disabled servers, and waits briefly until haproxy has
+    taken their requests off the servers.
+
+    Logs a warning if the connections cannot be found or aborted, or if requests remain. The caller can still
+    delete the servers then. Raises OverlayError if haproxy does not report the servers' requests.
     """
-    keys = await _with_direct_requests(api, servers)
+    keys = await _servers_with_direct_requests(api, servers)
     if not keys:
         return
     try:
@@ -47,13 +50,14 @@ async def abort_direct_requests(api: RuntimeApi, servers: Mapping[ServerKey, Pro
             direct_server, _, _ = config.server_refs(key)
             lost += connections_to(servers[key], local_ports.get(direct_server, ()), connections)
         await asyncio.to_thread(abort_connections, lost)
-    except OSError as exc:
+    except (OSError, OverlayError) as exc:
         log.warning("cannot abort the proxy's connections to a lost task", reason=str(exc))
         return
-    for _ in range(round(_NOTICE_TIMEOUT_S / _POLL_S)):
-        if not await _with_direct_requests(api, keys):
+    for _ in range(round(_RETRY_BEGIN_TIMEOUT_S / _POLL_S)):
+        if not await _servers_with_direct_requests(api, keys):
             return
         await asyncio.sleep(_POLL_S)
+    log.warning("requests to a lost task are cut off without a retry", aborted_connections=len(lost))
 
 
 def connections_to(
@@ -71,7 +75,7 @@ def connections_to(
     ]
 
 
-async def _with_direct_requests(api: RuntimeApi, keys: Collection[ServerKey]) -> list[ServerKey]:
+async def _servers_with_direct_requests(api: RuntimeApi, keys: Collection[ServerKey]) -> list[ServerKey]:
     """Returns the servers among ``keys`` that have requests in flight on the direct path."""
     counts = {}
     for number in {number for number, _ in keys}:

@@ -139,9 +139,11 @@ class ProxyReconciler:
             return set()
         servers = {(number, name): self.state.withdrawn[number][name].server for number, name in keys}
         try:
-            async with connect(self._process.admin_socket) as api:
-                if self._can_abort:
+            if self._can_abort:
+                # This has a connection of its own, as a question that has timed out leaves its answer there.
+                async with connect(self._process.admin_socket) as api:
                     await abort_direct_requests(api, servers)
+            async with connect(self._process.admin_socket) as api:
                 return {key for key in keys if await api.delete(key)}
         except OverlayError:
             return set()

@@ -20,7 +20,7 @@ from contextlib import suppress
 #: How long requests in flight may take after SIGTERM.
 GRACE_S = 3
 #: The limit on open files, equal to ``fd-hard-limit`` in the configuration. A request that passes both of
-#: haproxy's frontends takes four descriptors.
+#: haproxy's frontends takes four descriptors, and a retry of the direct path takes six.
 _MAX_FILES = 200_000
 _FIRST_DELAY_S, _LONGEST_DELAY_S = 0.02, 2.0
 _KEPT_ALERTS = 8

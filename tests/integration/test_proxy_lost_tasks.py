@@ -6,15 +6,18 @@ import os
 import socket
 from collections.abc import AsyncIterator
 from contextlib import ExitStack
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec.structs import replace
 from support.env import require_root
 from support.proxy_bench import LOOPBACK, App, ProxyBench, Reply, SteppedClock, proxy_bench, route, until, withdraw
 
+from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux.tcp_sockets import abort_connections, tcp_connections
 from pyswarm.overlay.proxy import lost_tasks, reconcile
 from pyswarm.overlay.proxy.plan import DELETE_AFTER_S
+from pyswarm.overlay.proxy.runtime_api import RuntimeApi
 from pyswarm.overlay.types.proxy import PROXY_UID, ProxyServer
 
 SHOP = "shop.test"
@@ -75,6 +78,20 @@ async def test_a_get_is_retried_by_the_proxy(bench: ProxyBench, clock: SteppedCl
     await lose(bench, clock, new)
     output = await request
     assert (output.count("> GET /slow"), '"task": "new"' in output, new.requests) == (1, True, ["GET /slow"])
+
+
+async def test_a_lost_task_is_deleted_although_haproxy_does_not_list_its_connections(
+    bench: ProxyBench, clock: SteppedClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(RuntimeApi, "local_ports", AsyncMock(side_effect=OverlayError("haproxy did not answer")))
+    lost, new = await bench.app("lost"), await bench.app("new")
+    new.release.set()
+    await bench.serve(route("shop", SHOP, lost))
+    request = await waiting_get(bench, lost, "--http1.1")
+    await lose(bench, clock, new)
+    await deleted(bench, "lost")
+    await request
+    assert await bench.task_of(SHOP) == "new"
 
 
 @pytest.mark.long
