@@ -65,10 +65,10 @@ def plan_rollback(view: View, project: str, number: int, *, with_data: bool) -> 
     present_specs = {name: as_recorded(view, service.spec) for name, service in present.items()}
     added_names = present_specs.keys() - {spec.name for spec in target.spec.services}
     added = [present_specs[name] for name in sorted(added_names)]
-    wanted = [
-        _wanted_spec(spec, present_specs.get(spec.name), added, with_data=with_data)
-        for spec in target.spec.services
-    ]
+    wanted = []
+    for spec in target.spec.services:
+        successors = _successors(spec, target.spec.services, present_specs)
+        wanted.append(_wanted_spec(spec, present_specs.get(spec.name), successors, with_data=with_data))
     created = [spec.name for spec in wanted if spec.name not in present]
     _require_free(view, created, () if with_data else later)
     files, steps, rotated = _steps(view, target, wanted, present, with_data=with_data)
@@ -185,20 +185,38 @@ def _notes(target: Deployment, wanted: Sequence[ServiceSpec], rotated: set[str])
         yield from kept.kept_mounts(recorded, spec)
 
 
+def _successors(
+    spec: ServiceSpec, recorded: Sequence[ServiceSpec], present_specs: Mapping[str, ServiceSpec]
+) -> list[ServiceSpec]:
+    """Returns the present specs of the other services that have taken over a domain or a published port of
+    ``spec``. ``spec`` is one of the ``recorded`` specs of an earlier deployment.
+    """
+    owned = _domains_and_ports(spec)
+    if not owned:
+        return []
+    recorded_by_name = {other.name: other for other in recorded}
+    successors = []
+    for name, other in sorted(present_specs.items()):
+        taken_over = _domains_and_ports(other) & owned
+        if name in recorded_by_name:
+            taken_over -= _domains_and_ports(recorded_by_name[name])
+        if taken_over:
+            successors.append(other)
+    return successors
+
+
 def _wanted_spec(
-    spec: ServiceSpec, present: ServiceSpec | None, added: Sequence[ServiceSpec], *, with_data: bool
+    spec: ServiceSpec, present: ServiceSpec | None, successors: Sequence[ServiceSpec], *, with_data: bool
 ) -> ServiceSpec:
     """Returns the spec that a service gets in a rollback of its Compose project: the recorded ``spec``, with the
     access restrictions of the ``present`` spec and the node that it names for the service's ports.
 
     Unless the data goes back too (``with_data``), the present data mounts and credentials stay as well.
-    ``present`` is None if the service does not exist. ``added`` are the services that were added since the
-    recorded deployment; one that has a domain or port of ``spec`` passes on its access restrictions too.
+    ``present`` is None if the service does not exist. ``successors`` are the services that have taken over a
+    domain or port of ``spec``, as a renamed service has. They pass on their access restrictions too.
     """
-    # A renamed service has its predecessor's domains and ports.
-    for other in added:
-        if _domains_and_ports(other) & _domains_and_ports(spec):
-            spec = kept.with_protection(spec, other)
+    for successor in successors:
+        spec = kept.with_protection(spec, successor)
     if present is None:
         return spec
     spec = kept.with_data(kept.with_protection(spec, present), present, goes_back=with_data)

@@ -201,12 +201,23 @@ async def test_added_services_go_and_removed_ones_return_with_their_ports(swarm:
     assert (await states(swarm))[3] == "healthy"
 
 
-async def test_mounts_of_data_and_protection_stay(swarm: ComposeSwarm) -> None:
-    def upgrade(tx: Transaction) -> None:
-        for node in list(tx.view.nodes.values()):
-            tx.update(replace(node, description=with_format(node.description, NEWEST_FORMAT)))
+def upgrade_nodes(tx: Transaction) -> None:
+    for node in list(tx.view.nodes.values()):
+        tx.update(replace(node, description=with_format(node.description, NEWEST_FORMAT)))
 
-    await swarm.store.update(upgrade)
+
+async def test_a_domain_returns_to_its_former_service_with_its_protection(swarm: ComposeSwarm) -> None:
+    await swarm.store.update(upgrade_nodes)
+    domain = {"pyswarm.domain": "app.test", "pyswarm.domain.port": "80"}
+    allowed = {"pyswarm.domain.allow": "10.1.0.0/16"}
+    await up(swarm, {"web": service(labels=domain), "api": service()})
+    await up(swarm, {"web": service(), "api": service(labels=domain | allowed)})
+    await roll_back(swarm, "1")
+    assert swarm.service("web").endpoint.domain_options.allow == ("10.1.0.0/16",)
+
+
+async def test_mounts_of_data_and_protection_stay(swarm: ComposeSwarm) -> None:
+    await swarm.store.update(upgrade_nodes)
     domain = {"pyswarm.domain": "app.test", "pyswarm.domain.port": "80"}
     labels = {**domain, "pyswarm.domain.allow": "10.0.0.0/8"}
     await up(swarm, {"web": service(volumes=["old:/data"], labels=labels)}, **VOLUMES)
