@@ -21,7 +21,7 @@ class TermIndex(Generic[Key, Entry, Term]):
         self._found: dict[Term, dict[Key, Entry]] = {}
 
     def __getitem__(self, term: Term) -> Collection[Entry]:
-        """Returns all entries with this term."""
+        """Returns all values of the indexed mapping that are found under this search key, such as a name."""
         return self._found.get(term, {}).values()
 
     def follow(self, entries: Mapping[Key, Entry]) -> set[Term]:

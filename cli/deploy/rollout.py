@@ -103,8 +103,10 @@ def to_start(plan: ProjectPlan, translation: Translation, choices: Choices) -> l
 def unchanged_line(
     project: Project, translation: Translation, choices: Choices, plan: ProjectPlan, *, builds: bool
 ) -> str:
-    """Returns the line to print if ``compose up`` finds nothing to change. The line calls the project up to date
-    only if all of the project was compared, and has been applied.
+    """Returns the line to print if ``compose up`` finds nothing to change.
+
+    The line calls the project up to date only if no selected service still has live tasks of an earlier spec, and
+    nothing was left out of the comparison, such as services that were not selected, or builds.
     """
     limits = {
         "see the warnings": plan.is_incomplete,

@@ -5,10 +5,11 @@ back, and deletes their records. Pure.
    the volume. ``compose down`` alone changes nothing, as the project may come up again.
 2. The swarm then deletes its record. The data is the user's, as before the swarm took it over, so no backup,
    failover or drain touches it, and a later ``compose up`` finds it like any data that was there before the swarm.
-3. The data that has moved out may be an outdated copy: what a failover to another node has left on the former
-   host, before the leader heard of Docker Compose. The swarm forgets that copy, and so never renames it. If no
-   task has used the volume since the failover, the record is deleted too, and what the failover has restored
-   becomes the outdated copy. Otherwise the swarm keeps its volume, which has writes of its own.
+3. A volume may have failed over to another node before the leader learned that Docker Compose had mounted the
+   data on the former host. The swarm then stops treating the former host's data as outdated, and so never renames
+   it. If no task has used the volume since the failover, the record is deleted too, and the data that the failover
+   has restored on the other node is marked as outdated instead, so that no task uses it. Otherwise the swarm keeps
+   its volume on the other node, which has writes of its own.
 4. A volume that DRBD replicates keeps its record, as only the swarm can mount it.
 5. The volume of an image's ``VOLUME`` moves out only while a container still mounts it. Without its record, no
    task would find it again, such as the first task of a Compose profile that was not active when the swarm took
