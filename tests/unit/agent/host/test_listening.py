@@ -22,7 +22,7 @@ from pyswarm.agent.host.listening import (
     read_sockets,
 )
 from pyswarm.common.types.domain_status import ListeningPort
-from pyswarm.overlay.linux.listeners import TcpListener
+from pyswarm.overlay.linux.tcp_sockets import TcpListener
 
 TCP = """\
   sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
