@@ -156,7 +156,7 @@ async def facts_of_host(run_dir: str, config: str, managers: Sequence[str]) -> D
 
 
 def _options_and_error(daemon_pid: int, config: str) -> tuple[DaemonOptions, str]:
-    """Returns the daemon's options and an empty text. The options are read anew from the command line and the
+    """Returns the daemon's options and an empty text. The options are read again from the command line and the
     configuration file of the running daemon, or from the file ``config`` if no daemon runs. If the options are
     invalid, returns the defaults and the error.
     """

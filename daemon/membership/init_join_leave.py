@@ -324,7 +324,7 @@ class NodeService:
         """Joins the cluster that the token belongs to, and returns the node's new state.
 
         If this node is already in that cluster and is trying in vain to get a session with the leader, the node
-        does not join anew, but looks for the managers at the given addresses. That is how a node finds the
+        does not join again, but looks for the managers at the given addresses. That is how a node finds the
         managers after all of them have changed their addresses.
         """
         async with self._changing:

@@ -18,7 +18,7 @@ RESTART_DELAY_S = 1.0
 class Component(Protocol):
     """A background loop that runs only while this manager leads, such as the scheduler.
 
-    ``run`` is called anew for each leadership and after each failure, so it has to start from the current state of
+    ``run`` is called again for each leadership and after each failure, so it has to start from the current state of
     the store.
     """
 
