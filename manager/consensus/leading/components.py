@@ -18,8 +18,8 @@ RESTART_DELAY_S = 1.0
 class Component(Protocol):
     """A background loop that runs only while this manager leads, such as the scheduler.
 
-    ``run`` is called again for each leadership and after each failure, so it has to start from the current state of
-    the store.
+    ``run`` is called again for each leadership and after each failure, so it has to start from the current state
+    of the store.
     """
 
     async def run(self) -> None:
