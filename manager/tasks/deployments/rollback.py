@@ -65,9 +65,11 @@ def plan_rollback(view: View, project: str, number: int, *, with_data: bool) -> 
     present_specs = {name: as_recorded(view, service.spec) for name, service in present.items()}
     added_names = present_specs.keys() - {spec.name for spec in target.spec.services}
     added = [present_specs[name] for name in sorted(added_names)]
+    gained = _gained_domains_and_ports(target.spec.services, present_specs)
     wanted = []
     for spec in target.spec.services:
-        successors = _successors(spec, target.spec.services, present_specs)
+        owned = _domains_and_ports(spec)
+        successors = [present_specs[name] for name in sorted(gained) if gained[name] & owned]
         wanted.append(_wanted_spec(spec, present_specs.get(spec.name), successors, with_data=with_data))
     created = [spec.name for spec in wanted if spec.name not in present]
     _require_free(view, created, () if with_data else later)
@@ -185,24 +187,14 @@ def _notes(target: Deployment, wanted: Sequence[ServiceSpec], rotated: set[str])
         yield from kept.kept_mounts(recorded, spec)
 
 
-def _successors(
-    spec: ServiceSpec, recorded: Sequence[ServiceSpec], present_specs: Mapping[str, ServiceSpec]
-) -> list[ServiceSpec]:
-    """Returns the present specs of the other services that have taken over a domain or a published port of
-    ``spec``. ``spec`` is one of the ``recorded`` specs of an earlier deployment.
+def _gained_domains_and_ports(
+    recorded: Sequence[ServiceSpec], present_specs: Mapping[str, ServiceSpec]
+) -> dict[str, set[str]]:
+    """Returns, by the name of each present service, its domains and published ports that it did not have in the
+    ``recorded`` specs of an earlier deployment.
     """
-    owned = _domains_and_ports(spec)
-    if not owned:
-        return []
-    recorded_by_name = {other.name: other for other in recorded}
-    successors = []
-    for name, other in sorted(present_specs.items()):
-        taken_over = _domains_and_ports(other) & owned
-        if name in recorded_by_name:
-            taken_over -= _domains_and_ports(recorded_by_name[name])
-        if taken_over:
-            successors.append(other)
-    return successors
+    former = {spec.name: _domains_and_ports(spec) for spec in recorded}
+    return {name: _domains_and_ports(spec) - former.get(name, set()) for name, spec in present_specs.items()}
 
 
 def _wanted_spec(
