@@ -150,7 +150,7 @@ async def test_nothing_private_is_in_the_archive(api: UserApi, tmp_path: Path) -
         assert (await pyswarm(host, kind, "create", "key", "-", stdin=f"planted-{kind}")).exception is None
     created = await pyswarm(
         host, "service", "create", "-d", "--no-resolve-image", "--name", "web", "--secret", "key",
-        "--env", 'PASSWORD=planted-"variable"', "--env", "PIN=q7z", "--label", "auth=planted-label",
+        "--env", 'PASSWORD=planted-"variable"', "--env", "PIN=q#7", "--label", "auth=planted-label",
         "--container-label", "auth=planted-container-label", "--health-cmd", "check planted-check",
         "--mount", "source=share,target=/share,volume-opt=password=planted-option",
         "--log-driver", "json-file", "--log-opt", "tag=planted-log-option",
@@ -167,7 +167,8 @@ async def test_nothing_private_is_in_the_archive(api: UserApi, tmp_path: Path) -
     (tmp_path / "journal").write_text(f"{quoting}\nexec: planted-entrypoint\njoin SWMTKN-1-planted-token\n")
 
     files, _ = await archive(host)
-    assert leaks(files, ["planted", "cGxhbnRlZC", "q7z"]) == []  # the second is the first in base64
+    # The second text is the first in base64. The short PIN has a character that no random ID or key contains.
+    assert leaks(files, ["planted", "cGxhbnRlZC", "q#7"]) == []
     (shown,) = json.loads(files["swarm/services.json"])
     container = shown["Spec"]["TaskTemplate"]["ContainerSpec"]
     assert (container["Image"], sorted(container["Env"])) == ("web:1", ["PASSWORD=<redacted>", "PIN=<redacted>"])
