@@ -35,6 +35,8 @@ AUTO = "auto"
 EXPOSE_LABEL = "pyswarm.compose.expose"
 #: On a service of a project whose network namespace others use.
 HAS_SIDECARS_LABEL = "pyswarm.compose.has-sidecars"
+#: On a service that runs a registry's image in place of the image that its project builds.
+PULLED_LABEL = "pyswarm.compose.pulled"
 #: On the services of ``compose run``, with the key of the service that they are made from. The copies of secrets
 #: and configs that such a run makes have this label too.
 ONE_OFF_LABEL = "pyswarm.compose.oneoff"

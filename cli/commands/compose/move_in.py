@@ -189,6 +189,7 @@ class _Mover:
                 partial(self._vacate, plan, bridges), plan.old_ports, bridge_names, bridges.external
             ),
             resolve_image="never" if options["pull"] == "never" else None,
+            may_pull_builds=False,
         )
         differences = []
         # The differences of a resumed move were confirmed when it began, and the containers have changed since.

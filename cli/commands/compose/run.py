@@ -133,7 +133,7 @@ def _create(
         client,
         project,
         translation,
-        Choices(keep_existing=True),
+        Choices(keep_existing=True, may_pull_builds=options["no_build"]),
         build_mode(build=options["build"], no_build=options["no_build"]),
         quiet_build=options["quiet_build"],
     )

@@ -129,6 +129,7 @@ def selection_of(project: "Project", options: dict[str, Any]) -> Selection:
         remove_orphans=options["remove_orphans"] or from_variable,
         take_over=options["take_over"],
         resolve_image=_RESOLVE_IMAGE[options["pull"]],
+        may_pull_builds=options["no_build"],
         with_registry_auth=options["with_registry_auth"],
         is_partial=bool(options["services"])
         and (bool(project.disabled) or (options["no_deps"] and named != everything)),

@@ -170,6 +170,11 @@ def _network_mode(project: Project, name: str, jobs: set[str], notices: Notices)
     return "none", owner
 
 
+def always_pulls(service: Config) -> bool:
+    """Returns whether the service's ``pull_policy`` has every ``up`` look for a newer image."""
+    return _RESOLVE_IMAGE.get(service.get("pull_policy", ""), "always") == "always"
+
+
 def _resolve_image(name: str, service: Config, notices: Notices) -> str:
     """Returns the value of ``--resolve-image`` that comes closest to the service's ``pull_policy``."""
     policy = service.get("pull_policy", "")

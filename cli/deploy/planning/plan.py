@@ -12,6 +12,7 @@ from pyswarm.cli.composefile.convert.contents import read_contents
 from pyswarm.cli.composefile.convert.host import check_policy
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.project.model import MovedIn, Project
+from pyswarm.cli.deploy.builds.pulling import marked_if_pulled, policies_without_build
 from pyswarm.cli.deploy.current.ownership import is_foreign, orphans
 from pyswarm.cli.deploy.current.sidecars import owners
 from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot, take_snapshot
@@ -80,6 +81,8 @@ class Choices(NamedTuple):
     remove_orphans: bool = False
     take_over: bool = False
     resolve_image: str | None = None
+    #: Whether a registry's image may replace an image that the project builds, as with ``--no-build``.
+    may_pull_builds: bool = False
     with_registry_auth: bool = False
     #: Whether the command line names services, and some other services of the Compose files are left out.
     is_partial: bool = False
@@ -382,6 +385,9 @@ class Planner:
         for key, service in project.model["services"].items():
             if "build" in service and (name := service_name(project.name, key)) in specs:
                 built.add(with_tag(image_of(specs[name])))
+        pulled = {}
+        if choices.may_pull_builds:
+            pulled = policies_without_build(project, self._deployment.services.values(), choices.resolve_image)
         absent = choices.left_out - self._deployment.services.keys()
         joined = owners(self._deployment.services)
         for name, spec in specs.items():
@@ -389,10 +395,11 @@ class Planner:
             present = None if deployed is None else with_pulled_image(deployed)
             if name in choices.left_out or (present is not None and choices.keep_existing):
                 continue
-            policy = choices.resolve_image or policies[name]
-            if with_tag(image_of(spec)) in built:
+            image = with_tag(image_of(spec))
+            policy = pulled.get(image, "never") if image in built else choices.resolve_image or policies[name]
+            if image in built and image not in pulled:
                 # Without its labels, the digest from a time when the image was pulled is not kept.
-                policy, present = "never", present and {**present, "Labels": {}}
+                present = present and {**present, "Labels": {}}
             elif present is not None and not _runs_image(present, image_of(spec)):
                 # After ``service update --image``, the labels still name the image of the Compose files.
                 present = {**present, "Labels": {}}
@@ -405,7 +412,8 @@ class Planner:
             if dependencies := spec["Pyswarm"].get("DependsOn"):
                 awaited = [dependency for dependency in dependencies if dependency["Service"] not in absent]
                 spec["Pyswarm"] = {**spec["Pyswarm"], "DependsOn": awaited}
-            yield name, service_request(spec, present, resolver, policy, auth)._replace(takes_new_build=True)
+            request = service_request(spec, present, resolver, policy, auth)._replace(takes_new_build=True)
+            yield name, marked_if_pulled(request) if image in built else request
 
     def _change(
         self,
