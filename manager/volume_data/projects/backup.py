@@ -103,7 +103,7 @@ def begin(
     operations = []
     for together in _sets_of(view, ready, request):
         members = [_member(view, candidate, request, measurements) for candidate in together]
-        max_pause_s = _scheduled_pause_s(members) if request.is_for_deployment else request.max_pause_s
+        max_pause_s = _scheduled_pause_s(view, members) if request.is_for_deployment else request.max_pause_s
         operations.append(create.begin_for_project(tx, members, max_pause_s, request.store, about).id)
     return ProjectData(
         parts=tuple(part for part in parts if not part.reason),
@@ -241,13 +241,16 @@ def _member(
     return sets.SetMember(volume, survey, is_limited, latest)
 
 
-def _scheduled_pause_s(members: Sequence[sets.SetMember]) -> float:
+def _scheduled_pause_s(view: View, members: Sequence[sets.SetMember]) -> float:
     """Returns for how long a backup of these volumes may pause their tasks: the shortest time that one of their
     backup schedules allows.
 
-    Volumes with btrfs snapshots have no such limit. If all members have snapshots, the result is a short pause,
-    which lets their snapshots show one moment.
+    Volumes with btrfs snapshots have no such limit. A task that writes only such volumes allows a short pause,
+    which lets the snapshots show one moment.
     """
     plain = [member for member in members if not has_snapshots(member.volume.settings)]
-    limits_s = (sets.pause_limit_s(member.volume, is_default=member.is_default) for member in plain)
-    return min(limits_s, default=defaults.SHORT_PAUSE_S)
+    limits_s = [sets.pause_limit_s(member.volume, is_default=member.is_default) for member in plain]
+    for written in sets.by_writers(view, (member.volume for member in members)):
+        if all(has_snapshots(volume.settings) for volume in written):
+            limits_s.append(defaults.SHORT_PAUSE_S)
+    return min(limits_s)

@@ -416,3 +416,30 @@ def test_the_history_names_a_backup_only_if_all_its_parts_exist(world: World) ->
     assert second in ok(world, "compose", "history", "--no-trunc")
     ok(world, "backup", "rm", first)
     assert second not in ok(world, "compose", "history", "--no-trunc")
+
+
+@pytest.mark.parametrize(("db_mounts", "limit_s"), [(["data:/data"], 5), (["data:/data", "files:/files"], 60)])
+def test_a_task_with_only_btrfs_volumes_is_paused_briefly_before_a_deployment(
+    world: World, db_mounts: list[str], limit_s: int
+) -> None:
+    volumes = {
+        "data": {"labels": {"pyswarm.backup-every": "1h", "pyswarm.size": "300M"}},
+        "files": {"labels": {**HOURLY, "pyswarm.backup-max-pause": "60s"}},
+    }
+    capture_volumes, orders = jobs.Job.backup_capture, []
+
+    @wraps(capture_volumes)
+    def watched(job: jobs.Job, order: jobs.BackupSetOrder) -> Any:
+        orders.append(order)
+        return capture_volumes(job, order)
+
+    with mock.patch.object(jobs.Job, "backup_capture", watched):
+        for image in ("web:1", "web:2"):
+            db = {"image": "db", "pull_policy": "never", "volumes": db_mounts}
+            web = {**db, "image": image, "network_mode": "service:db", "volumes": ["files:/files"]}
+            world.write_project({"db": db, "web": web}, volumes)
+            ok(world, "compose", "up", "-d")
+            world.wait(60)
+    (order,) = orders
+    assert order.grants.keys() == {"app_data", "app_files"}
+    assert limit_s - 1 < order.max_pause_s <= limit_s
