@@ -179,7 +179,7 @@ def _part_count(backups: Sequence[Backup]) -> int:
     """Returns into how many parts a repository with these backups is divided for its daily checks. The number is a
     power of two, so that it rarely changes before all parts have been read.
     """
-    size_bytes = backups[0].snapshot.size_bytes + sum(backup.snapshot.added_bytes for backup in backups[1:])
+    size_bytes = records.repository_bytes(backups)
     parts = 1
     while parts < MAX_PARTS and size_bytes > parts * PART_BYTES:
         parts *= 2

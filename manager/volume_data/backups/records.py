@@ -1,6 +1,7 @@
 """Finds backups among the swarm's stored objects, and the operations that use their restic repositories. Pure."""
 
 from collections.abc import Iterable, Sequence
+from itertools import pairwise
 from typing import NamedTuple
 
 import msgspec
@@ -130,6 +131,18 @@ def by_repository(backups: Iterable[Backup]) -> dict[Repository, list[Backup]]:
     for backup in backups:
         found.setdefault(backup.repository, []).append(backup)
     return found
+
+
+def repository_bytes(backups: Sequence[Backup]) -> int:
+    """Estimates the size of the data in a repository with these backups, which are sorted by age.
+
+    The oldest backup counts in full, and each later backup with what it has added. That leaves out what expired
+    backups in between have added, so a backup counts at least with the growth since the backup before it.
+    """
+    size_bytes = backups[0].snapshot.size_bytes
+    for earlier, later in pairwise(backup.snapshot for backup in backups):
+        size_bytes += max(later.added_bytes, later.size_bytes - earlier.size_bytes)
+    return size_bytes
 
 
 def in_repository(view: View, repository: Repository) -> list[Backup]:

@@ -178,13 +178,8 @@ def _cleared(
 
 
 def _size_bytes(copies: Sequence[Backup]) -> int:
-    """Estimates the disk space of backups, which are sorted by age: in each repository, the whole size of the
-    oldest backup and what the later backups have added.
-    """
-    size_bytes = 0
-    for oldest, *later in records.by_repository(copies).values():
-        size_bytes += oldest.snapshot.size_bytes + sum(backup.snapshot.added_bytes for backup in later)
-    return size_bytes
+    """Estimates the disk space of backups, which are sorted by age and may be in several repositories."""
+    return sum(records.repository_bytes(backups) for backups in records.by_repository(copies).values())
 
 
 def _is_freeing(view: View, node_id: str, now: datetime) -> bool:

@@ -87,6 +87,14 @@ async def test_one_part_is_read_a_day_until_all_were() -> None:
     assert list(damage_problems(store.view)) == []
 
 
+@pytest.mark.parametrize(("size_gib", "parts"), [(3, 16), (0, 8)], ids=["grown", "emptied"])
+async def test_the_parts_cover_what_expired_backups_have_added(size_gib: int, parts: int) -> None:
+    store = await swarm()
+    snapshot = Snapshot(id="c" * 64, size_bytes=size_gib * 2**30, added_bytes=2**20)
+    await add(store, Backup(id="c", snapshot=snapshot, repository=REPOSITORY, started_at=after()))
+    assert (await check(store, after(minutes=11))).parts == parts
+
+
 async def test_damage_ends_a_repository_and_each_backup_in_it_is_read() -> None:
     store = await swarm()
     assert records.writable(store.view, REPOSITORY) == REPOSITORY
