@@ -15,10 +15,10 @@ from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.recorded_paths import bound_path, is_within, source_of
 from pyswarm.common.errors import AlreadyExists, PermissionDenied
 from pyswarm.common.text import excerpt
-from pyswarm.common.types import Mount, ServiceSpec, TaskSpec, User, VolumeInfo
+from pyswarm.common.types import Mount, ServiceSpec, TaskSpec, User, Volume, VolumeInfo
 from pyswarm.manager.access.users.isolation import is_named_for_stack, isolated_stacks
 from pyswarm.manager.access.users.patterns import Pattern, patterns_of
-from pyswarm.manager.access.users.visibility import sees, stacks_in_words
+from pyswarm.manager.access.users.visibility import callers_view, sees, stacks_in_words
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.paths import paths_on
 
@@ -92,6 +92,13 @@ def require_own_path(user: User | None, node_id: str, path: str, view: View) -> 
                 f"user {user.name} may not write to {excerpt(path)}: it does not belong to "
                 f"{stacks_in_words(user)} alone"
             )
+
+
+def path_for_caller(view: View, record: Volume) -> str:
+    """Returns the host path of ``record`` for a message, or words in its place if the sender of the current
+    request may not see that path.
+    """
+    return record.spec.name if record.id in callers_view(view).volumes else "a path of another stack"
 
 
 def bound_mount(spec: ServiceSpec, before: ServiceSpec | None, view: View, on_nodes: Sequence[VolumeInfo]) -> str:

@@ -12,7 +12,8 @@
    to another node, or if the user has asked to replace it.
 5. The disk needs room for the backup beside the present data.
 
-The node checks the path again before it writes, as the answer may be outdated by then.
+The node checks the path again before it writes, as the answer may be outdated by then. A refusal names no path
+that the sender of the current request may not see.
 """
 
 from collections.abc import Iterable, Mapping
@@ -30,6 +31,8 @@ from pyswarm.common.types.replacement import KEPT_DIRECTORY
 from pyswarm.common.types.volume import Obstacle
 from pyswarm.common.values.sizes import human_bytes
 from pyswarm.common.volumes.names import is_path, on_host
+from pyswarm.manager.access.users import callers_view
+from pyswarm.manager.access.users.volumes import path_for_caller
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.copies import copies_of
 from pyswarm.manager.resources.volume_records.links import has_changed_link
@@ -71,7 +74,7 @@ def why_not_restorable(
     record = view.volumes.get(volume_id(node.id, path)) if replaces else None
     if record is not None and (inner := recorded_inside(view, node.id, path)):
         return RestoreRefusal(
-            f"{ref} contains {inner[0].spec.name}, which is kept by itself", "restore to another path"
+            f"{ref} contains {path_for_caller(view, inner[0])}, which is kept by itself", "restore to another path"
         )
     try:
         require_paths(view, node, [path])
@@ -148,11 +151,12 @@ def _why_others_are_replaced(view: View, record: Volume, reports: PathReports) -
     hostname = hostname_of(view, record)
     for path, other in sorted(paths_on(view, record.node_id).items()):
         if other.id != record.id and other.claims and is_within(location_of(other), location_of(record)):
+            ref, inner = on_host(hostname, record.spec.name), path_for_caller(view, other)
+            cause = f"{ref} contains {inner} by way of a symbolic link"
+            if other.id not in callers_view(view).volumes:
+                return RestoreRefusal(cause, "restore to another path, or ask an admin")
             forget = quoted_command("pyswarm volume rm", on_host(hostname, path))
-            return RestoreRefusal(
-                f"{on_host(hostname, record.spec.name)} contains {path} by way of a symbolic link",
-                f"restore to another path, or run {forget} if no service needs that path",
-            )
+            return RestoreRefusal(cause, f"restore to another path, or run {forget} if no service needs that path")
     return None
 
 
@@ -205,9 +209,10 @@ def require_paths(view: View, node: Node, names: Iterable[str]) -> None:
             raise FailedPrecondition(
                 f"the swarm's policy allows no bind mount on {hostname}: allow that, or choose another node"
             )
-        if inner := recorded_inside(view, node.id, path):
+        if recorded_inside(view, node.id, path):
+            # The inner path may be another stack's, and all users read this text in the plans for a host's loss.
             raise FailedPrecondition(
-                f"{on_host(hostname, path)} contains {inner[0].spec.name}, which has other data: "
+                f"{on_host(hostname, path)} contains another recorded path, which has other data: "
                 "move that away, or choose another node"
             )
 

@@ -13,6 +13,7 @@ from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.operation import StreamEnd
 from pyswarm.common.types.project_data import Part, ProjectData, ProjectRestoreRequest
 from pyswarm.common.volumes.names import is_path
+from pyswarm.manager.access.users.volumes import path_for_caller
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.copies import RecoveryCopy
 from pyswarm.manager.resources.volume_records.groups import group_of
@@ -69,7 +70,8 @@ def choose(
         elif source is None:
             left_out.append(Part(volume=name, reason=_why_none(request)))
         elif is_path(volume.spec.name) and (inner := recorded_inside(view, volume.node_id, volume.spec.name)):
-            left_out.append(Part(volume=name, reason=f"it contains {inner[0].spec.name}, which is kept by itself"))
+            reason = f"it contains {path_for_caller(view, inner[0])}, which is kept by itself"
+            left_out.append(Part(volume=name, reason=reason))
         elif data.is_shared(view, volume, project):
             backup_id = source.original_id if isinstance(source, Backup) else ""
             left_out.append(Part(volume=name, backup_id=backup_id, reason="other services keep data in it too"))

@@ -191,6 +191,37 @@ def test_nothing_is_restored_into_or_around_the_path_of_another_stack(world: Wor
         assert "may not write to" in refused(world, f"volume restore {backup_id} {host.name}:{path}")
 
 
+def up_on(world: World, host: Host, project: str, path: str) -> None:
+    deploy = {"placement": {"constraints": [f"node.hostname=={host.name}"]}}
+    service = {"image": "db:1", "pull_policy": "never", "volumes": [f"{path}:/data"], "deploy": deploy}
+    world.write_project({"db": service}, {})
+    ok(world, f"compose -p {project} up -d")
+
+
+def test_a_refusal_for_a_link_does_not_name_the_path_of_another_stack(world: World) -> None:
+    host = world.host("h1")
+    host.volumes |= {DATA: Directory((1,)), "/srv/blog": Directory((7,))}
+    host.links["/srv/blog"] = f"{DATA}/posts"
+    up_on(world, host, "blog", "/srv/blog")
+    up_on(world, host, "shop", DATA)
+    for command in ("compose -p shop restore --force", f"volume restore --replace {back_up(world)} {DATA}"):
+        assert "contains /srv/blog by way of" in refused(world, command)
+        with world.as_user(SHOP):
+            output = refused(world, command)
+        assert "blog" not in output
+        assert "contains a path of another stack" in output
+
+
+def test_a_refused_move_does_not_name_the_path_of_another_stack(world: World) -> None:
+    target = world.host("h2")
+    up_on(world, world.host("h1"), "shop", DATA)
+    up_on(world, target, "blog", f"{DATA}/blog")
+    with world.as_user(SHOP):
+        output = refused(world, f"volume move {DATA} {target.name}")
+    assert "blog" not in output
+    assert f"{DATA} contains another recorded path" in output
+
+
 def test_a_limited_user_does_not_fail_over_the_volumes_of_another_stack(world: World) -> None:
     with_standby = {"labels": {"pyswarm.size": "300M", "pyswarm.standby": "1"}}
     for project in ("blog", "shop"):
