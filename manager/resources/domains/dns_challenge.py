@@ -8,6 +8,8 @@ DNS-01, and so does an order that has a TXT value already.
 """
 
 import asyncio
+import socket
+import time
 from functools import partial
 
 from pyswarm.common.domains.labels import is_wildcard
@@ -81,13 +83,42 @@ def _has_value(host: str, port: int, name: str, value: str) -> bool | None:
 
     question = DNSRecord.question(name, "TXT")
     question.header.rd = 0
-    send = partial(question.send, host, port, timeout=_QUERY_TIMEOUT_S, ipv6=":" in host)
     try:
-        answer = DNSRecord.parse(send())
+        answer = DNSRecord.parse(question.send(host, port, timeout=_QUERY_TIMEOUT_S, ipv6=":" in host))
         if answer.header.tc:
-            answer = DNSRecord.parse(send(tcp=True))
+            answer = DNSRecord.parse(_ask_over_tcp(host, port, question.pack()))
     except (OSError, DNSError, UnicodeError):
         return None
     if not answer.header.aa:
         return None
     return any(rr.rtype == QTYPE.TXT and b"".join(rr.rdata.data) == value.encode() for rr in answer.rr)
+
+
+def _ask_over_tcp(host: str, port: int, query: bytes) -> bytes:
+    """Sends a DNS query over TCP, and returns the answer without its two-byte length prefix. Raises OSError if the
+    server closes the connection early, or the whole answer does not arrive in time. It blocks.
+
+    dnslib's own ``send`` is not used for TCP, because it reads without end from a connection that was closed.
+    """
+    with socket.create_connection((host, port), _QUERY_TIMEOUT_S) as connection:
+        deadline_s = time.monotonic() + _QUERY_TIMEOUT_S
+        connection.sendall(len(query).to_bytes(2, "big") + query)
+        length_bytes = int.from_bytes(_receive_exactly(connection, 2, deadline_s), "big")
+        return _receive_exactly(connection, length_bytes, deadline_s)
+
+
+def _receive_exactly(connection: socket.socket, size_bytes: int, deadline_s: float) -> bytes:
+    """Returns the next ``size_bytes`` bytes from the connection. Raises OSError if the connection ends before
+    that, or if ``time.monotonic`` passes ``deadline_s``.
+    """
+    received = b""
+    while len(received) < size_bytes:
+        left_s = deadline_s - time.monotonic()
+        if left_s <= 0:
+            raise TimeoutError("the name server's answer is incomplete")
+        connection.settimeout(left_s)
+        piece = connection.recv(size_bytes - len(received))
+        if not piece:
+            raise ConnectionError("the name server has closed the connection")
+        received += piece
+    return received
