@@ -25,11 +25,12 @@ from pyswarm.common.runtime.clock import Clock, SystemClock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.pace import Pace
 from pyswarm.common.types import Finding
-from pyswarm.overlay.etcd.model import EndpointEntry, EndpointKey, OverlayState, endpoint_name
+from pyswarm.overlay.etcd.model import EndpointEntry, OverlayState, endpoint_name
 from pyswarm.overlay.kernelthread import KernelThread
 from pyswarm.overlay.passloop import PassLoop
 from pyswarm.overlay.types.findings import FAILED, vip_findings
 from pyswarm.overlay.vips.batch import NO_FLOWS, ClientContainer, PairCache, TableJob, apply_batch
+from pyswarm.overlay.vips.losses import LossFinder
 from pyswarm.overlay.vips.namespace import Namespace
 from pyswarm.overlay.vips.plan import ReadyTasks, VipTable, can_wait, tables
 from pyswarm.overlay.vips.starts import EarlyLoader, ExpectedStart
@@ -99,9 +100,7 @@ class VipService:
         self._state: OverlayState | None = None
         #: Network and address of the tasks of lost hosts.
         self._away: frozenset[tuple[str, str]] = frozenset()
-        #: The addresses of the tasks that were marked as ``started`` at the last pass: not ready, as on a suspect
-        #: host, but neither unhealthy nor told to stop.
-        self._unready: dict[EndpointKey, str] = {}
+        self._losses = LossFinder()
         self._starts = EarlyLoader(self._loaded_early)
         self._loop: asyncio.AbstractEventLoop | None = None
         self._wanted: dict[frozenset[str], VipTable] = {}
@@ -293,16 +292,12 @@ class VipService:
 
     def _note_losses(self, state: OverlayState) -> None:
         """Marks for deletion, in each container on their networks, the conntrack flows to tasks that have just
-        been lost: tasks whose host has stopped reporting, and tasks that were marked as ``started`` (not ready,
-        but neither unhealthy nor told to stop) and have now vanished from ``state``.
+        been lost: tasks whose host has stopped reporting, and the tasks that `LossFinder` finds in ``state``.
 
         This is needed even if no nftables table changes, because such a task may already have been removed from
         its virtual IP, for example while its host's heartbeats were overdue.
         """
-        vanished = {(key[0], addr) for key, addr in self._unready.items() if key not in state.endpoints}
-        self._unready = {
-            key: endpoint.addr for key, endpoint in state.endpoints.items() if endpoint.started is True
-        }
+        vanished = self._losses.newly_lost(state)
         for client_id, client in self._clients.items():
             lost, client.away = vanished | (self._away - client.away), self._away
             if addrs := {addr for network_id, addr in lost if network_id in client.networks}:

@@ -5,6 +5,7 @@ import socket
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 from support.managers import eventually
 from support.vips import ADDRS, VIP, Container, started, state
 
@@ -95,8 +96,9 @@ async def test_a_new_connection_from_the_same_port_avoids_a_lost_task(
         await service.stop()
 
 
+@pytest.mark.parametrize("is_node_removed", [False, True])
 async def test_an_open_connection_to_a_stopping_task_is_kept_until_the_task_has_ended(
-    container: Container,
+    container: Container, is_node_removed: bool
 ) -> None:
     service = await started(container, ADDRS[0])
 
@@ -113,8 +115,11 @@ async def test_an_open_connection_to_a_stopping_task_is_kept_until_the_task_has_
         with listener, client, listener.accept()[0]:
             await service.apply(state(ADDRS[1]))
             assert remembered(), "it ends"
-            await service.apply(state(*ADDRS))
-            await service.apply(state(ADDRS[1], ending=()))
+            if is_node_removed:
+                await service.apply(replace(state(ending=()), nodes={}))
+            else:
+                await service.apply(state(*ADDRS))
+                await service.apply(state(ADDRS[1], ending=()))
             assert not remembered(), "it is lost"
     finally:
         await service.stop()

@@ -9,7 +9,7 @@ from contextlib import ExitStack
 
 from prometheus_client import CollectorRegistry
 
-from pyswarm.overlay.etcd.model import EndpointEntry, OverlayState, ServiceEntry, ServiceNetwork
+from pyswarm.overlay.etcd.model import EndpointEntry, NodeEntry, OverlayState, ServiceEntry, ServiceNetwork
 from pyswarm.overlay.linux.netns import entered
 from pyswarm.overlay.vips.messages import VipMessages
 from pyswarm.overlay.vips.namespace import Namespace
@@ -115,5 +115,7 @@ def state(*addrs: str, ending: tuple[str, ...] = ADDRS) -> OverlayState:
         for addr in {*addrs, *ending}
     }
     return OverlayState(
-        endpoints=endpoints, services={"s": ServiceEntry("s", "web", networks=(ServiceNetwork("app", VIP),))}
+        nodes={"node": NodeEntry("node", "node", "192.0.2.1")},
+        endpoints=endpoints,
+        services={"s": ServiceEntry("s", "web", networks=(ServiceNetwork("app", VIP),))},
     )

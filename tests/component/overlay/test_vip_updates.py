@@ -10,6 +10,7 @@ from support.vips import VIP, state
 from support.virtual_clock import VirtualClock
 
 from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.etcd.model import NodeEntry, OverlayState, Synced
 from pyswarm.overlay.vips import batch
 from pyswarm.overlay.vips.plan import VipTable
 from pyswarm.overlay.vips.service import VipService
@@ -166,6 +167,43 @@ async def test_the_removal_of_a_suspect_node_causes_a_search(service: VipService
     assert table.searches == 0
     await service.apply(state(TASKS[0], ending=()))
     assert table.searches == 1
+
+
+def with_second_node(*, has_task: bool, has_node: bool, write: int) -> OverlayState:
+    """Returns a state with one ready task, and perhaps a second node with a task that was told to stop. ``write``
+    is the number of the leader's last finished write.
+    """
+    made = state(TASKS[0], ending=TASKS[1:2] if has_task else ())
+    if has_task:
+        made.endpoints["app", TASKS[1]] = replace(made.endpoints["app", TASKS[1]], node_id="second")
+    if has_node:
+        made.nodes["second"] = NodeEntry("second", "second", "192.0.2.2")
+    return replace(made, synced=Synced((1, write)))
+
+
+@pytest.mark.parametrize(
+    "writes_in_between", [(), (1, 1), (2, 2)], ids=["one transaction", "several", "several after another write"]
+)
+async def test_a_stopping_task_that_vanishes_with_its_node_causes_one_search(
+    service: VipService, table: Table, writes_in_between: tuple[int, ...]
+) -> None:
+    await service.apply(with_second_node(has_task=True, has_node=True, write=1))
+    for write in writes_in_between:
+        await service.apply(with_second_node(has_task=False, has_node=True, write=write))
+    assert table.searches == 0
+    for _ in range(2):
+        await service.apply(with_second_node(has_task=False, has_node=False, write=3))
+    assert table.searches == 1
+
+
+async def test_a_task_that_has_stopped_long_before_its_node_is_removed_causes_no_search(
+    service: VipService, table: Table
+) -> None:
+    await service.apply(with_second_node(has_task=True, has_node=True, write=1))
+    for write in (2, 3):
+        await service.apply(with_second_node(has_task=False, has_node=True, write=write))
+    await service.apply(with_second_node(has_task=False, has_node=False, write=4))
+    assert table.searches == 0
 
 
 async def test_a_restarted_daemon_searches_the_containers_that_it_finds_after_a_loss(
