@@ -104,10 +104,6 @@ class Assignee(Protocol):
         """
         ...
 
-    def acknowledged(self, batch: Sequence[tuple[str, TaskReport]]) -> None:
-        """Records that the leader has accepted these reports of task statuses, given as (task ID, report)."""
-        ...
-
 
 class LeaderSession:
     """Keeps a session with the current leader for as long as ``run`` runs, and finds the next leader when it
@@ -502,7 +498,6 @@ class LeaderSession:
             log.warning("a status report was refused", task=batch[0][0], reason=str(error))
             self._reports.refused(*batch[0])
         else:
-            self._worker.acknowledged(batch)
             self._reports.acknowledged(batch)
 
 

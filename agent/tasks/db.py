@@ -41,8 +41,7 @@ CREATE TABLE IF NOT EXISTS networks (id TEXT PRIMARY KEY, network BLOB NOT NULL)
 
 class TaskRecord(msgspec.Struct, frozen=True, kw_only=True):
     """The stored record of a task: the task as it was assigned, and its last known status. ``reported`` means that
-    the status need not be sent to the leader after a restart of the agent, as when the status came from the
-    leader.
+    the status came from the leader, so that it need not be sent to the leader after a restart of the agent.
     """
 
     task: Task

@@ -22,7 +22,7 @@ from pyswarm.agent.tasks.binds import BindSources
 from pyswarm.agent.tasks.context import NodeContext
 from pyswarm.agent.tasks.db import DatabaseContents, DropNetwork, PutNetwork, PutTask, TaskJournal, TaskRecord
 from pyswarm.agent.tasks.manager import TaskManager
-from pyswarm.agent.tasks.reports import StatusReports, TaskReport
+from pyswarm.agent.tasks.reports import StatusReports
 from pyswarm.agent.tasks.sidecars import SharedNetworks
 from pyswarm.agent.tasks.transitions import may_be_outdated, stopped
 from pyswarm.agent.volumes.local.host import HostVolumes
@@ -151,6 +151,9 @@ class Worker:
         """Resumes the tasks and networks that were stored before the agent's restart, and queues the statuses that
         are not marked as ``reported`` for sending to the leader. The tasks' desired states are not acted on before
         the leader has sent the full list of this node's tasks (``complete``).
+
+        Every status that this agent has observed is sent again, even if a leader has accepted it. That restores
+        details that the managers have lost, such as a task's health, and the leader ignores what it already knows.
         """
         for network in contents.networks:
             self._known_networks.add(network.id)
@@ -435,20 +438,6 @@ class Worker:
     def _forgotten(self, task_id: str) -> None:
         self._managers.pop(task_id, None)
         self._reports.forget(task_id)
-
-    def acknowledged(self, batch: Sequence[tuple[str, TaskReport]]) -> None:
-        """Marks the tasks' statuses as reported in the database, because the leader has accepted these reports. A
-        task whose status has changed since is skipped.
-
-        At present every task is skipped, because ``TaskDriver.report`` holds a copy of the status. So a restarted
-        agent sends each status that it has observed again, and the leader ignores what it already knows. Only this
-        resend restores details, such as a task's health, that the managers have lost within one state.
-        """
-        for task_id, report in batch:
-            manager = self._managers.get(task_id)
-            if manager is not None and manager.record.status is report.status:
-                manager.record = msgspec.structs.replace(manager.record, reported=True)
-                self._journal.save(PutTask(manager.record))
 
     # --- leaving ---
 

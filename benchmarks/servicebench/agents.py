@@ -25,7 +25,7 @@ from pyswarm.agent.leader.session import LeaderSession
 from pyswarm.agent.logs import LogFeed
 from pyswarm.agent.metrics import AgentMetrics
 from pyswarm.agent.queryhandlers import QueryHandlers
-from pyswarm.agent.tasks.reports import StatusReports, TaskReport
+from pyswarm.agent.tasks.reports import StatusReports
 from pyswarm.agent.tasks.worker import Assignment
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, until_first_ends
 from pyswarm.common.runtime.clock import SystemClock
@@ -51,9 +51,6 @@ class NoWorker:
         pass
 
     async def incremental(self, assignments: Sequence[Assignment]) -> None:
-        pass
-
-    def acknowledged(self, batch: Sequence[tuple[str, TaskReport]]) -> None:
         pass
 
 

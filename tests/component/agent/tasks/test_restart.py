@@ -88,6 +88,16 @@ async def test_after_a_restart_what_runs_is_adopted_and_what_ended_reports_its_e
         assert dict(b.reports.batch())[ended.id].status.state is S.FAILED
 
 
+async def test_a_restarted_agent_reports_again_what_the_leader_has_accepted(tmp_path: Path) -> None:
+    task, engine = a_task(NODE), FakeEngine()
+    async with bench(tmp_path, engine, assigned=[task]) as b:
+        await b.reaches(task, S.RUNNING)
+        b.reports.acknowledged(b.reports.batch())
+    engine.go_down()  # Without an engine, a report can only come from the database.
+    async with bench(tmp_path, engine) as b:
+        assert dict(b.reports.batch())[task.id].status.state is S.RUNNING
+
+
 async def test_a_container_is_not_started_again_if_the_agent_stopped_before_recording_it(tmp_path: Path) -> None:
     task = a_task(NODE)
     db = TaskDB(tmp_path / DATABASE)

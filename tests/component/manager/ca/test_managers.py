@@ -53,9 +53,6 @@ class IdleWorker:
     async def incremental(self, assignments: object) -> None:
         pass
 
-    def acknowledged(self, batch: object) -> None:
-        pass
-
 
 class Host:
     """A manager, and what the daemon and the agent on its host do about certificates."""
