@@ -10,6 +10,9 @@ from pyswarm.common.types.base import EPOCH, Object, Since, Version
 from pyswarm.common.types.replication import Replication, StandbyStatus
 from pyswarm.common.types.synchronous import Stage, Synchronous
 
+#: The label that Docker Engine 23 and later gives to a volume whose name it has chosen.
+ANONYMOUS_LABEL = "com.docker.volume.anonymous"
+
 
 class VolumeClaim(Object, frozen=True):
     """Records that one slot (numbered replica) of a service keeps data in a volume, which keeps that replica's
@@ -383,4 +386,4 @@ def is_anonymous(name: str, labels: Mapping[str, str]) -> bool:
     """Returns whether a volume is anonymous, so that the engine has chosen its name. Newer engines mark such a
     volume with a label, and older engines only by a name of 64 hex digits.
     """
-    return "com.docker.volume.anonymous" in labels or re.fullmatch("[0-9a-f]{64}", name) is not None
+    return ANONYMOUS_LABEL in labels or re.fullmatch("[0-9a-f]{64}", name) is not None

@@ -4,6 +4,8 @@ hosts.
 - A manager asks the cluster even to list, inspect, remove or prune in ``/volumes``, because the cluster knows the
   volumes in which services keep data. On a manager, such volumes are neither dangling nor pruned.
 - While there is no leader, the engine answers for this host's volumes, except where that could remove such data.
+- Only the leader knows which volumes are still needed. On a worker or without a leader, a prune therefore spares
+  all volumes that pyswarm has created or that have a stack's label.
 - In ``/volumes`` on a manager, a volume of another host can be named as ``HOST/NAME``, or selected with the filter
   ``node``.
 """
@@ -20,16 +22,18 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
+from pyswarm.common.docker.labels import STACK_LABEL, VOLUME_LABEL, has_label
 from pyswarm.common.errors import InvalidArgument, Leaderless, NotAManager, NotFound, Unavailable
 from pyswarm.common.types import Service, VolumeInfo
 from pyswarm.common.types.conversion import VolumeUpdated
 from pyswarm.common.types.hosts import PathsRecord
 from pyswarm.common.types.replication import FailoverPlan
-from pyswarm.common.types.volume import Volume, VolumeClaim, is_anonymous
+from pyswarm.common.types.volume import ANONYMOUS_LABEL, Volume, VolumeClaim, is_anonymous
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.gateway.backend import ASKED, BACKEND, Backend, Route, flag, json_response
 from pyswarm.gateway.docker_json import filters
 from pyswarm.gateway.docker_json.fields import convert, decode_json, is_empty, not_supported
+from pyswarm.gateway.engine import EngineErrorResponse
 from pyswarm.gateway.routes.operations import operation_json, operation_response
 from pyswarm.proto.control import calls
 from pyswarm.proto.control.client import ControlClient
@@ -154,8 +158,7 @@ async def remove(request: web.Request, control: ControlClient, own_node_id: str)
 
 
 async def prune(request: web.Request) -> web.StreamResponse:
-    """Removes this host's volumes that no container uses. On a manager, the volumes in which services keep data
-    are spared.
+    """Removes this host's volumes that no container uses, except those that the swarm may still need.
 
     The filter ``all`` says whether named volumes are included. Without it, they are included only for an API
     version before 1.42, which lacks that filter, and not for Docker's client from release 23 on, which tells its
@@ -175,7 +178,7 @@ async def prune(request: web.Request) -> web.StreamResponse:
     try:
         gone = await control.prune_volumes(wanted, info.node_id, missing.append)
     except Leaderless:
-        # The engine would also remove volumes of services that are not running.
+        # A service may keep data in a volume that has none of the swarm's labels.
         if await _is_kept(control, node=[info.node_id]):
             raise
         return json_response(await _prune_engine(backend, info.engine, wanted))
@@ -187,34 +190,63 @@ async def prune(request: web.Request) -> web.StreamResponse:
 async def _prune_engine(backend: Backend, engine: str, wanted: dict[str, list[str]]) -> Any:
     """Prunes the engine's unused volumes without asking the cluster, and returns the report.
 
-    An engine that does not know the filter ``all`` would also remove named volumes. If only anonymous volumes are
-    wanted, they are then removed one by one.
+    The volumes are removed one by one if the engine's own prune could remove too much: if the host has volumes of
+    the swarm, or if only anonymous volumes are wanted from an engine that does not know the filter ``all``.
     """
     spoken = await backend.engine.spoken(engine)
+    knows_all = spoken.newest >= _ANONYMOUS_API
     named = wanted["all"][-1].lower() in ("1", "t", "true")
-    if spoken.newest >= _ANONYMOUS_API or named:
-        known = {k: v for k, v in wanted.items() if k != "all" or spoken.newest >= _ANONYMOUS_API}
+    # Volumes in use count too, because their containers may be removed at any moment.
+    if (knows_all or named) and not any(map(_is_of_swarm, await _engine_volumes(backend, engine, {}))):
+        known = {k: v for k, v in wanted.items() if k != "all" or knows_all}
         path = f"/volumes/prune?filters={_quoted(known)}"
         return await backend.engine.ask_json(
             engine, "POST", path, timeout_s=_PRUNE_TIMEOUT_S, api=spoken.nearest(_ANONYMOUS_API)
         )
-    return await _prune_anonymous(backend, engine, wanted)
+    required, excluded = wanted.get("label", []), wanted.get("label!", [])
+    if knows_all and not named:
+        # Such an engine goes by its label alone, and not by the name.
+        required = [*required, ANONYMOUS_LABEL]
+    names = []
+    for volume in await _engine_volumes(backend, engine, {"dangling": ["true"], "driver": ["local"]}):
+        labels = volume.get("Labels") or {}
+        if _is_of_swarm(volume) or volume.get("Options") or any(has_label(labels, text) for text in excluded):
+            continue
+        if all(has_label(labels, text) for text in required) and (named or is_anonymous(volume["Name"], labels)):
+            names.append(volume["Name"])
+    return await _remove_unused(backend, engine, names)
 
 
-async def _prune_anonymous(backend: Backend, engine: str, wanted: dict[str, list[str]]) -> Any:
-    if "label!" in wanted:
-        raise InvalidArgument("the filter label! needs Docker Engine 23 or later on this node")
-    labels = {k: v for k, v in wanted.items() if k == "label"}
-    unused = {**labels, "dangling": ["true"], "driver": ["local"]}
-    found = (await backend.engine.ask_json(engine, "GET", f"/volumes?filters={_quoted(unused)}"))["Volumes"] or ()
-    gone = [
-        volume["Name"]
-        for volume in found
-        if is_anonymous(volume["Name"], volume.get("Labels") or {}) and not volume.get("Options")
-    ]
-    for name in gone:
-        await backend.engine.ask_json(engine, "DELETE", f"/volumes/{name}")
-    return {"VolumesDeleted": gone, "SpaceReclaimed": 0}
+async def _engine_volumes(backend: Backend, engine: str, wanted: dict[str, list[str]]) -> list[Any]:
+    listed = await backend.engine.ask_json(engine, "GET", f"/volumes?filters={_quoted(wanted)}")
+    return listed["Volumes"] or []
+
+
+def _is_of_swarm(volume: Any) -> bool:
+    """Returns whether an engine's volume belongs to a stack or was created by pyswarm, which includes the volumes
+    with data that a move, a restore or a failover has set aside.
+    """
+    labels = volume.get("Labels") or {}
+    return VOLUME_LABEL in labels or STACK_LABEL in labels
+
+
+async def _remove_unused(backend: Backend, engine: str, names: Sequence[str]) -> dict[str, Any]:
+    """Removes the engine's volumes of these names, and returns the report of a prune. As in the engine's own
+    prune, a volume that cannot be removed is skipped.
+    """
+    sizes = {}
+    if names:
+        # A prune can do without the sizes, which take long to measure on a host with much data.
+        with contextlib.suppress(EngineErrorResponse, Unavailable):
+            usage = await backend.engine.ask_json(engine, "GET", "/system/df")
+            sizes = {volume["Name"]: volume["UsageData"]["Size"] for volume in usage.get("Volumes") or ()}
+    gone = []
+    for name in names:
+        with contextlib.suppress(EngineErrorResponse):
+            await backend.engine.ask_json(engine, "DELETE", f"/volumes/{name}", timeout_s=_PRUNE_TIMEOUT_S)
+            gone.append(name)
+    # The engine reports -1 for a size that it does not know.
+    return {"VolumesDeleted": gone, "SpaceReclaimed": sum(max(sizes.get(name, 0), 0) for name in gone)}
 
 
 def _quoted(wanted: dict[str, list[str]]) -> str:

@@ -52,6 +52,10 @@ class FakeEngineApi:
         self.answers: dict[str, Any] = {}
         self.oldest_api, self.newest_api = "1.12", "1.41"
         self.volumes: list[str] = []
+        #: Further fields of the listed volumes, such as ``Labels``, by name.
+        self.volume_fields: dict[str, dict[str, Any]] = {}
+        #: The volumes that containers use.
+        self.used_volumes: set[str] = set()
         self.warnings: list[str] = []
         #: What registries say to credentials, and the credentials with which they were asked about images.
         self.login_answer: tuple[int, dict[str, str]] = (200, {"Status": "Login Succeeded"})
@@ -107,7 +111,10 @@ class FakeEngineApi:
 
     async def _volumes(self, request: web.Request) -> web.Response:
         self.seen.append((request.method, request.raw_path, b""))
-        return _json({"Volumes": [{"Name": name} for name in self.volumes], "Warnings": None})
+        only_unused = "dangling" in json.loads(request.query.get("filters", "{}"))
+        names = [name for name in self.volumes if not (only_unused and name in self.used_volumes)]
+        volumes = [{"Name": name, **self.volume_fields.get(name, {})} for name in names]
+        return _json({"Volumes": volumes, "Warnings": None})
 
     async def _networks(self, request: web.Request) -> web.Response:
         filters = json.loads(request.query.get("filters", "{}"))

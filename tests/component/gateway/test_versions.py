@@ -268,7 +268,7 @@ async def test_volume_prune_on_a_worker_has_the_meaning_of_the_clients_api_versi
     api.rig.node.become("worker")
     await api("POST", f"{asked}/volumes/prune?filters={quote(json.dumps(query))}")
     prefix, filters = expected
-    assert paths(api) == [f"{prefix}/volumes/prune?filters={quote(json.dumps(filters))}"]
+    assert paths(api)[1:] == [f"{prefix}/volumes/prune?filters={quote(json.dumps(filters))}"]
 
 
 @pytest.mark.parametrize("role", ["manager", "worker"])

@@ -12,8 +12,10 @@ from support.env import require_binary
 from support.gateway_fakes import Rig, run, running_gateway
 from yarl import URL
 
+from pyswarm.common.docker.labels import STACK_LABEL, VOLUME_LABEL
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.types import VolumeClaim, VolumeInfo
+from pyswarm.common.types.volume import ANONYMOUS_LABEL
 
 
 class Api:
@@ -212,6 +214,7 @@ async def test_without_a_leader_only_volumes_that_no_service_needs_are_removed(a
     assert await api("POST", "/volumes/prune") == refused
     assert [(method, path) for method, path, _ in api.rig.engine.seen] == [
         ("DELETE", "/v1.41/volumes/data?force=1"),
+        ("GET", "/v1.41/volumes?filters=%7B%7D"),
         ("POST", "/v1.41/volumes/prune?filters=%7B%7D"),
     ]
 
@@ -241,7 +244,7 @@ async def test_a_worker_leaves_volumes_to_its_engine(tmp_path: Path) -> None:
         ):
             rig.engine.seen.clear()
             await worker(method, path)
-            assert [(m, p) for m, p, _ in rig.engine.seen] == [(method, path)]
+            assert rig.engine.seen[-1][:2] == (method, path)
         status, answer = await worker("GET", "/pyswarm/volumes")
         assert (status, "not a swarm manager" in answer["message"]) == (503, True)
 
@@ -261,7 +264,55 @@ async def test_a_worker_prunes_only_the_volumes_that_the_client_announced_to_its
         await worker("GET", "/info")
         await worker("POST", "/volumes/prune", agent=client)
         pruned = "/v1.42" + filtered("/volumes/prune", all=["false"])
-        assert [path for _, path, _ in rig.engine.seen] == [pruned]
+        assert [path for method, path, _ in rig.engine.seen if method != "GET"] == [pruned]
+
+
+OLD_ANONYMOUS, ANONYMOUS = "0" * 64, "1" * 64
+
+
+@pytest.mark.parametrize("has_manager", [False, True], ids=["worker", "no leader"])
+@pytest.mark.parametrize(
+    ("newest_api", "wanted", "gone"),
+    [
+        ("1.41", {}, ["photos", "scratch", OLD_ANONYMOUS, ANONYMOUS]),
+        ("1.41", {"all": ["false"]}, [OLD_ANONYMOUS, ANONYMOUS]),
+        ("1.45", {}, [ANONYMOUS]),
+        ("1.45", {"all": ["true"]}, ["photos", "scratch", OLD_ANONYMOUS, ANONYMOUS]),
+        ("1.45", {"all": ["true"], "label": ["tier=test"]}, ["scratch"]),
+        ("1.45", {"all": ["true"], "label!": ["tier"]}, ["photos", OLD_ANONYMOUS, ANONYMOUS]),
+    ],
+)
+async def test_a_prune_without_the_leader_spares_the_volumes_of_the_swarm(
+    api: Api, has_manager: bool, newest_api: str, wanted: dict[str, list[str]], gone: list[str]
+) -> None:
+    engine = api.rig.engine
+    if has_manager:
+        api.rig.leaderless = True
+    else:
+        api.rig.node.become("worker")
+    engine.newest_api = newest_api
+    await api("GET", "/info")
+    own = {"Labels": {VOLUME_LABEL: "", "tier": "test"}}
+    engine.volume_fields = {
+        "db": own,
+        "db-unsent": own,
+        "db-replaced-20260501-120000": own,
+        "f" * 64: {"Labels": {VOLUME_LABEL: "", ANONYMOUS_LABEL: ""}},
+        "of_docker_swarm": {"Labels": {STACK_LABEL: "shop"}},
+        "nas": {"Options": {"type": "nfs"}},
+        "used": {},
+        "photos": {"Labels": None},
+        "scratch": {"Labels": {"tier": "test"}},
+        OLD_ANONYMOUS: {},
+        ANONYMOUS: {"Labels": {ANONYMOUS_LABEL: ""}},
+    }
+    engine.volumes, engine.used_volumes = list(engine.volume_fields), {"used"}
+    sizes = [{"Name": name, "UsageData": {"Size": 100}} for name in engine.volumes]
+    engine.answers["/system/df"] = {"Volumes": sizes}
+    answer = await api("POST", filtered(f"/v{newest_api}/volumes/prune", **wanted))
+    changes = [(method, path) for method, path, _ in engine.seen if method != "GET"]
+    assert changes == [("DELETE", f"/v1.41/volumes/{name}") for name in gone]
+    assert answer == (200, {"VolumesDeleted": gone, "SpaceReclaimed": 100 * len(gone)})
 
 
 async def pyswarm(api: Api, *argv: str, code: int = 0) -> str:
