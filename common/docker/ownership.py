@@ -25,8 +25,8 @@ from pyswarm.common.types.volume import is_anonymous
 COMPOSE_PROJECT_LABEL = "com.docker.compose.project"
 COMPOSE_ONE_OFF_LABEL = "com.docker.compose.oneoff"
 _COMPOSE_CONFIG_HASH_LABEL = "com.docker.compose.config-hash"
-#: On a volume that is named after a project, but was external when the project first mounted it, and that is
-#: therefore not the project's.
+#: On a volume that has a project's label, but that the project has mounted as external, and that is therefore not
+#: the project's.
 EXTERNAL_VOLUME_LABEL = "pyswarm.compose.external"
 
 

@@ -3,8 +3,8 @@
 The managers list the project's volumes, with those that were taken over from Docker Compose and without those that
 it has taken back. These volumes stay all the same:
 
-1. A volume that the project calls external, even if the project has once created it. Also a volume that was
-   external at its first use, as the files that said so may be gone.
+1. A volume that the project calls external, even if the project has once created it. Also a volume that the
+   managers have recorded as external, as the files that said so may be gone.
 2. A volume of Docker Compose while the project is not the swarm's, as after a failed ``up --move-in``.
 3. The volume of a ``./directory``. Docker Compose never deletes a bind mount's files, so scripts rely on that.
 4. What a restore or a failover has left behind, which may be the last copy of some data.

@@ -15,7 +15,7 @@ from collections.abc import Collection, Sequence
 from msgspec.structs import replace
 
 from pyswarm.common.docker.labels import STACK_LABEL
-from pyswarm.common.docker.ownership import is_volume_of_compose
+from pyswarm.common.docker.ownership import EXTERNAL_VOLUME_LABEL, is_volume_of_compose
 from pyswarm.common.types import Node, VolumeInfo
 from pyswarm.common.types.volume import ForeignUse
 from pyswarm.manager.consensus.state import View
@@ -32,13 +32,15 @@ def with_recorded_labels(volume: VolumeInfo, node: Node) -> VolumeInfo:
 
     The volume of an image's ``VOLUME`` gets all recorded labels. A volume that Docker Compose has made for the
     same project gets the stack's label, if the node's release can report whether Docker Compose uses the volume.
-    Other volumes are unchanged.
+    A volume that is recorded as external gets the label that says so.
     """
     if volume.stored is None:
         return volume
     spec = volume.stored.spec
     if spec.image_mount is not None:
         return replace(volume, labels={**spec.labels, **volume.labels})
+    if mark := spec.labels.get(EXTERNAL_VOLUME_LABEL):
+        volume = replace(volume, labels={**volume.labels, EXTERNAL_VOLUME_LABEL: mark})
     stack = spec.labels.get(STACK_LABEL)
     if stack and is_volume_of_compose(volume.name, volume.labels, stack) and reports_foreign_use(node):
         return replace(volume, labels={STACK_LABEL: stack, **volume.labels})

@@ -25,6 +25,7 @@ from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.claims import volumes_named
 from pyswarm.manager.resources.volume_records.copies import copies_of
+from pyswarm.manager.resources.volume_records.external import mark_external, unmarked_external_volumes
 from pyswarm.manager.resources.volume_records.links import with_first_target
 from pyswarm.manager.resources.volume_records.locations import is_per_node
 from pyswarm.manager.resources.volume_records.mounts import volume_id
@@ -44,7 +45,8 @@ class PresenceWatcher(StoreLoop):
     missing.
 
     It asks each node with volumes once a minute. It also asks at once after some events, for example when the node
-    comes back, creates a volume, or rejects a task whose volumes should have data.
+    comes back, creates a volume, or rejects a task whose volumes should have data. Once a minute, it also
+    marks the records of external volumes (``external.py``).
     """
 
     name = "volume-presence"
@@ -85,6 +87,8 @@ class PresenceWatcher(StoreLoop):
         if now_s >= self._round_at_s:
             self._due |= {node.id for node in self.store.view.nodes.values()}
             self._round_at_s = now_s + INTERVAL_S
+            if external := unmarked_external_volumes(self.store.view):
+                await self.store.update_each(external, mark_external, reason="external volume")
         if now_s >= self._retry_at_s:
             self._due, self._retried = self._due | self._retried, set()
         due, self._due = self._due, set()

@@ -11,6 +11,7 @@ from support.simulated.host import Directory, Host
 from support.simulated.world import PROJECT, World, simulated_swarm
 
 from pyswarm.common.compatibility.node_formats import with_format
+from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.ownership import COMPOSE_PROJECT_LABEL
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.types import NodeDescription
@@ -102,6 +103,47 @@ def test_an_external_volume_stays_after_it_has_moved_to_another_host(world: Worl
     run(world, "compose down")
     assert "the external volume stays" in run(world, f"compose -p {PROJECT} down -v")
     assert NAME in target.volumes
+
+
+@pytest.mark.parametrize("is_down", [False, True], ids=["running", "down"])
+def test_an_external_volume_stays_that_an_earlier_release_has_recorded_and_moved(
+    world: World, is_down: bool
+) -> None:
+    world.hosts[1].volumes[NAME] = Directory(data=(1,), is_foreign=True)
+    up(world, is_made_by_compose=False, declaration=EXTERNAL)
+    target = world.hosts[2]
+    run(world, f"volume move {NAME} {target.name}")
+    if is_down:
+        run(world, "compose down")
+    # Release 0.5 gives the record and the moved volume only the stack's label.
+    (record,) = world.store.view.volumes.values()
+    earlier = replace(record, spec=replace(record.spec, labels={STACK_LABEL: PROJECT}))
+    world.run(world.store.update(lambda tx: tx.update(earlier)))
+    target.volumes[NAME].labels = {STACK_LABEL: PROJECT}
+    world.wait(70)
+    world.write_project({"db": {"image": "db", "pull_policy": "never"}}, {})
+    run(world, "compose up -d")
+    assert "the external volume stays" in run(world, "compose down -v")
+    assert NAME in target.volumes
+
+
+def test_an_external_volume_of_docker_compose_stays_after_the_files_have_dropped_it(world: World) -> None:
+    host = up(world, is_made_by_compose=True, declaration=EXTERNAL)
+    world.write_project({"db": {"image": "db", "pull_policy": "never"}}, {})
+    run(world, "compose up -d")
+    assert "the external volume stays" in run(world, "compose down -v")
+    assert NAME in host.volumes
+
+
+@both_makers
+def test_a_volume_of_the_project_is_never_taken_for_external(world: World, is_made_by_compose: bool) -> None:
+    host = up(world, is_made_by_compose=is_made_by_compose)
+    world.write_project({"db": {"image": "db", "pull_policy": "never"}}, {})
+    world.wait(70)
+    run(world, "compose up -d")
+    world.wait(70)
+    run(world, "compose down -v")
+    assert NAME not in host.volumes
 
 
 def test_a_project_with_invalid_files_is_removed_too(world: World) -> None:
