@@ -6,8 +6,8 @@ host path that is a mount point is restored after the stop. A failure before the
 data in place, and starts the services that were stopped for it. A failure in that step leaves them stopped, as
 some volumes may have been swapped and others not.
 
-The operation also restores volumes together that belong to no single project. It then stops no services, but only
-keeps the volumes' tasks from running during the swap.
+The operation also restores volumes together that belong to no single project. It then only keeps the volumes'
+tasks from running during the swap, and stops their services if a swap fails.
 """
 
 from collections.abc import Callable, Collection, Iterator, Sequence
@@ -180,11 +180,14 @@ def next_step(view: View, op: Operation) -> Run | WaitForChange:
     if op.step == _SWAPPING:
         if waited := [part for part in parts if part not in failed and part.step != replacement.STARTING]:
             return WaitForChange(f"the {steps.title(waited[0])}")
+        if failed and not _is_of_project(op) and (stop := _stop(view, op, state, _users(view, parts))):
+            return stop
         return _change(lambda tx: _swapped(tx, op, state, parts))
     if failed:
         return _change(lambda tx: _give_up(tx, op, state, _error_of(failed[0])))
     if op.step == _STOPPING:
-        return _stop(view, op, state)
+        stop = _stop(view, op, state, data.services_of(view, op.spec.name))
+        return stop or _change(lambda tx: _continue_parts(tx, op, state, _CHECKING))
     awaited = replacement.STAGED if op.step == _RESTORING else replacement.CHECKED
     if waited := [part for part in parts if part.step != awaited]:
         return WaitForChange(f"the {steps.title(waited[0])}")
@@ -214,19 +217,30 @@ def _running_parts(view: View, state: _State) -> Iterator[Operation]:
     return (part for part in parts if part is not None and part.state is OperationState.RUNNING)
 
 
-def _stop(view: View, op: Operation, state: _State) -> Run | WaitForChange:
-    """Returns the step of a project's restore that stops the next services, or a wait for their tasks to end. As
-    in ``compose stop``, a service stops once the services that depend on it have ended. When all have stopped, the
-    operations that replace the volumes' data continue.
+def _is_of_project(op: Operation) -> bool:
+    """Returns whether the restore is that of one project, which it has then locked."""
+    return bool(op.spec.volumes)
+
+
+def _users(view: View, parts: Sequence[Operation]) -> list[Service]:
+    """Returns the services that keep data in the volumes of these operations, sorted by name."""
+    volumes = (view.volumes.get(volume_id) for part in parts for volume_id in part.spec.volumes)
+    ids = {claim.service_id for volume in volumes if volume is not None for claim in volume.claims}
+    return sorted(filter(None, map(view.services.get, ids)), key=lambda service: service.spec.name)
+
+
+def _stop(view: View, op: Operation, state: _State, services: Sequence[Service]) -> Run | WaitForChange | None:
+    """Returns the step of a restore that stops the next of the ``services``, a wait for their tasks to end, or
+    None once all have stopped. As in ``compose stop``, a service stops once the services that depend on it have
+    ended.
     """
-    services = data.services_of(view, op.spec.name)
     for service in services:
         if service.stopped is not None and _has_tasks(view, service):
             return WaitForChange(f"service {service.spec.name} to stop")
     unstopped = (service for service in services if service.stopped is None)
     running = [service for service in unstopped if _is_restarted(service) or _has_tasks(view, service)]
     if not running:
-        return _change(lambda tx: _continue_parts(tx, op, state, _CHECKING))
+        return None
     needed = {dependency.service for service in running for dependency in service.spec.pyswarm.depends_on}
     batch = [service.id for service in running if service.spec.name not in needed][: MAX_CHANGES - 1]
 
@@ -235,7 +249,7 @@ def _stop(view: View, op: Operation, state: _State) -> Run | WaitForChange:
         for service in found:
             tx.update(replace(service, stopped=ServiceStop(at=tx.now)))
         stopped_ids = (*state.stopped_ids, *(service.id for service in found if _is_restarted(service)))
-        return steps.advanced(op, _STOPPING, replace(state, stopped_ids=stopped_ids))
+        return steps.advanced(op, op.step, replace(state, stopped_ids=stopped_ids))
 
     return _change(stop)
 
@@ -287,13 +301,14 @@ def _swapped(tx: Transaction, op: Operation, state: _State, parts: Sequence[Oper
     for part in list(_running_parts(tx.view, state)):
         tx.update(steps.completed(part, part.result))
     if failed := [part for part in parts if part.state is not OperationState.RUNNING]:
-        if STACK_LABEL not in op.spec.labels:
-            return steps.aborted(op, f"{_error_of(failed[0])}; other volumes may be swapped: repeat the command")
-        start = (
-            ""
-            if state.stays_stopped
-            else f", and then run {quoted_command('pyswarm compose', option('-p', op.spec.name), 'start')}"
-        )
+        if _is_of_project(op):
+            compose_start = quoted_command("pyswarm compose", option("-p", op.spec.name), "start")
+            commands = [] if state.stays_stopped else [compose_start]
+        else:
+            # An update starts a stopped service.
+            names = (service.spec.name for service in _users(tx.view, parts) if _is_restarted(service))
+            commands = [quoted_command("pyswarm service update --force", name) for name in names]
+        start = f", and then run {' and '.join(commands)}" if commands else ""
         remedy = f"the services stay stopped: repeat the command{start}"
         return steps.aborted(op, f"{_error_of(failed[0])}; {remedy}")
     return steps.completed(op, op.result) if state.stays_stopped else steps.advanced(op, _STARTING, stops=())

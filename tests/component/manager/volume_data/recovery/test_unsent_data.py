@@ -3,9 +3,11 @@
 import json
 import shlex
 from collections.abc import Iterator
+from contextlib import AbstractContextManager
 from functools import wraps
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 from msgspec.structs import replace
@@ -181,24 +183,41 @@ def test_nobody_is_told_to_delete_a_path_that_is_in_use_inside_unsent_data(db: D
     assert f"except for {inner}" in db.run(f"{db.suggested()} --force")
 
 
+def failing_swap(name: str) -> AbstractContextManager[object]:
+    """Returns a context in which hosts cannot swap the data of the volume ``name``."""
+    swap = jobs.Job.replacement_swap
+
+    @wraps(swap)
+    def swap_other_volumes(job: jobs.Job, order: Swap) -> FormerData:
+        if order.name == name:
+            raise FailedPrecondition("the disk is full")
+        return swap(job, order)
+
+    return mock.patch.object(jobs.Job, "replacement_swap", swap_other_volumes)
+
+
+def test_a_service_outside_any_project_does_not_start_on_partly_swapped_data(db: Database) -> None:
+    db.names = ("data", "wal")
+    db.run("service create -d --no-resolve-image --name db --mount src=data,dst=/a --mount src=wal,dst=/b db")
+    db.fail_over()
+    command = f"{db.suggested()} --force"
+    db.started_on.clear()
+    with failing_swap("wal"):
+        said = db.run(command, is_ok=False)
+    db.world.wait(70)
+    assert db.started_on == []
+    db.run(command)
+    db.run(said.partition("and then run '")[2].partition("'")[0])
+    assert db.started_on == [{UNSENT}]
+
+
 @pytest.mark.parametrize("failed_command", ["compose restore", "volume restore-unsent"])
-def test_all_unsent_data_returns_after_a_swap_that_failed_half_way(
-    db: Database, failed_command: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_all_unsent_data_returns_after_a_swap_that_failed_half_way(db: Database, failed_command: str) -> None:
     db.up(VOLUMES)
     db.fail_over()
     db.run("compose backup")
     command = f"{db.suggested()} --force"
-    swap = jobs.Job.replacement_swap
-
-    @wraps(swap)
-    def swap_only_data(job: jobs.Job, order: Swap) -> FormerData:
-        if order.name == "app_wal":
-            raise FailedPrecondition("the disk is full")
-        return swap(job, order)
-
-    with monkeypatch.context() as patched:
-        patched.setattr(jobs.Job, "replacement_swap", swap_only_data)
+    with failing_swap("app_wal"):
         db.run(command if failed_command in command else f"{failed_command} --force", is_ok=False)
     db.started_on.clear()
     said = db.run(command)
