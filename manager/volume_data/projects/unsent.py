@@ -16,6 +16,7 @@ from pyswarm.common.types import Volume, VolumeSpec
 from pyswarm.common.types.hosts import PathState
 from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.common.volumes.names import is_path, on_host
+from pyswarm.manager.access.users.volumes import path_for_caller
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.claims import volumes_named
 from pyswarm.manager.resources.volume_records.mounts import volume_id
@@ -123,7 +124,7 @@ def spared_paths(view: View, copy: UnsentCopy) -> tuple[str, ...]:
     (``copy.source``). The advice to delete that path must exclude them.
     """
     inner = recorded_inside(view, copy.source.node_id, copy.source.spec.name)
-    return tuple(record.spec.name for record in inner)
+    return tuple(path_for_caller(view, record) for record in inner)
 
 
 def why_not_returnable(view: View, unsent: UnsentSet) -> str:
@@ -145,7 +146,7 @@ def why_not_returnable(view: View, unsent: UnsentSet) -> str:
         return f"the same task writes to {names}, of which {hostname} has no unsent data"
     for volume in unsent.volumes:
         if is_path(volume.spec.name) and (inner := recorded_inside(view, volume.node_id, volume.spec.name)):
-            return f"{volume.spec.name} contains {inner[0].spec.name}, which is kept by itself"
+            return f"{volume.spec.name} contains {path_for_caller(view, inner[0])}, which is kept by itself"
     return ""
 
 
