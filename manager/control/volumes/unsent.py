@@ -185,6 +185,8 @@ def _choose(view: View, sets: Sequence[UnsentSet], wanted: UnsentRestoreRequest)
     chosen = [by_name[name][1] for name in names]
     if not unsent.is_whole(found, chosen):
         raise InvalidArgument(f"the data of one task returns together: {_how_to_name_all(view, found)}")
+    if unsent.is_mixed(chosen):
+        raise InvalidArgument(f"these copies are from different failovers: {_how_to_name_all(view, found)}")
     return chosen
 
 

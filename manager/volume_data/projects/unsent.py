@@ -3,7 +3,8 @@
 1. Unsent data is what a node had of a volume or a host path when that continued elsewhere from an older copy. The
    node renames a volume to ``NAME-unsent``. A path keeps its name until the swarm needs its place.
 2. The volumes that one task writes return all or not at all, as a database does not start from different moments.
-3. If a node has copies from several failovers, only those that are known to be the latest are suggested.
+3. If a node has copies from several failovers, only those that are known to be the latest are suggested. Copies
+   that are known to be from different failovers never return together.
 4. Unsent data returns by being backed up and restored into the volume, and stays on its node. That backup does not
    count as one of the volume that has continued, so no failover chooses it.
 """
@@ -15,7 +16,7 @@ from pyswarm.common.text import abridged
 from pyswarm.common.types import Volume, VolumeSpec
 from pyswarm.common.types.hosts import PathState
 from pyswarm.common.types.volume import VolumeSettings
-from pyswarm.common.volumes.names import is_path, on_host
+from pyswarm.common.volumes.names import is_path, on_host, split_ref
 from pyswarm.manager.access.users.volumes import path_for_caller
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.claims import volumes_named
@@ -39,6 +40,8 @@ class UnsentCopy(NamedTuple):
     is_latest: bool = False
     #: Several volumes have the name, and nothing shows that ``volume`` is the one that has continued.
     is_guess: bool = False
+    #: Whether a later failover is known to have left another copy of the volume on the same node.
+    is_earlier: bool = False
 
 
 class UnsentSet(NamedTuple):
@@ -97,15 +100,25 @@ def _renamed_copies(view: View, node_id: str, listed_names: Iterable[str]) -> It
             source = Volume(id=volume_id(node_id, name), node_id=node_id, spec=VolumeSpec(name=name))
         if not is_unsent(source):
             continue
-        ref = on_host(view.nodes.display_name(node_id), name)
         named = volumes_named(view, original_name(name))
-        candidates = [UnsentCopy(volume, source, volume.replication.unsent == ref) for volume in named]
-        candidates = [copy for copy in candidates if not copy.volume.settings.is_cache]
+        candidates = [_renamed_copy(view, volume, source) for volume in named if not volume.settings.is_cache]
         known = [copy for copy in candidates if copy.is_latest or has_returned(view, copy)]
         if known:
             yield known[0]
         elif candidates:
             yield candidates[0]._replace(is_guess=len(candidates) > 1)
+
+
+def _renamed_copy(view: View, volume: Volume, source: Volume) -> UnsentCopy:
+    """Returns ``source`` as an unsent copy of ``volume``, with what the swarm knows about its age."""
+    hostname, name = view.nodes.display_name(source.node_id), source.spec.name
+    is_last_renamed = volume.replication.unsent == on_host(hostname, name)
+    is_earlier = not is_last_renamed and split_ref(volume.replication.unsent)[0] == hostname
+    for outdated in volume.outdated:
+        # The data of a later failover still has the volume's own name. A path's copy can also stem from a move.
+        if outdated.node_id == source.node_id and (outdated.is_unsent or not is_path(name)):
+            is_earlier = True
+    return UnsentCopy(volume, source, is_latest=is_last_renamed, is_earlier=is_earlier)
 
 
 def has_returned(view: View, copy: UnsentCopy) -> bool:
@@ -152,13 +165,19 @@ def why_not_returnable(view: View, unsent: UnsentSet) -> str:
 
 def latest_copies(unsent: UnsentSet) -> list[UnsentCopy]:
     """Returns one left-behind copy for each of the volumes that one task writes. If each volume has exactly one
-    copy on the node, it returns those. Otherwise it returns the copies that are known to be from each volume's
-    latest failover, or an empty list if a volume lacks one.
+    copy on the node, and these can be from one failover, it returns those. Otherwise it returns the copies that
+    are known to be from each volume's latest failover, or an empty list if a volume lacks one.
     """
-    if is_whole(unsent, unsent.copies):
+    if is_whole(unsent, unsent.copies) and not is_mixed(unsent.copies):
         return unsent.copies
-    latest = [copy for copy in unsent.copies if copy.is_latest]
+    latest = [copy for copy in unsent.copies if copy.is_latest and not copy.is_earlier]
     return latest if is_whole(unsent, latest) else []
+
+
+def is_mixed(copies: Sequence[UnsentCopy]) -> bool:
+    """Returns whether copies of different volumes on one node are known to be from different failovers."""
+    has_latest = any(copy.is_latest and not copy.is_earlier for copy in copies)
+    return has_latest and any(copy.is_earlier for copy in copies)
 
 
 def is_whole(unsent: UnsentSet, chosen: Sequence[UnsentCopy]) -> bool:

@@ -258,6 +258,26 @@ def test_the_copies_of_the_latest_failover_are_suggested(db: Database, names: tu
     assert db.started_on[-1] == {(1, 6)}
 
 
+@pytest.mark.parametrize("names", [VOLUMES, MIXED])
+def test_the_copies_of_two_failovers_do_not_return_together(db: Database, names: tuple[str, ...]) -> None:
+    db.up(names)
+    for number in (4, 5, 6):
+        lost = db.fail_over((1, number))
+    earlier, latest = "app_data-unsent", "app_data-unsent-2"
+    wal = f"{lost.name}/app_wal-unsent-2" if names == VOLUMES else f"{lost.name}:{WAL}"
+    mixed = f"volume restore-unsent --force {lost.name}/{earlier} '{wal}'"
+    db.started_on.clear()
+    assert "from different failovers" in db.run(mixed, is_ok=False)
+
+    # Each volume now has one copy on the host.
+    db.run(f"volume rm {lost.name}/{latest}")
+    del lost.volumes[f"{names[1]}-unsent"]
+    (problem,) = (problem for problem in db.unsent_problems() if f"on {lost.name}" in problem["Title"])
+    assert "from several failovers" in problem["Remedy"]
+    assert "from different failovers" in db.run(mixed, is_ok=False)
+    assert db.started_on == []
+
+
 @pytest.mark.parametrize("names", [VOLUMES, PATHS])
 def test_unsent_data_is_no_part_of_the_project_or_of_the_loss_of_a_host(
     db: Database, names: tuple[str, ...]
