@@ -95,6 +95,11 @@ def view_for(user: User | None, view: View, service: Service | None = None) -> V
     return _LimitedView(view, lambda obj: file_of(obj.id) in given or sees(user, obj, view))
 
 
+def whole_view(view: View) -> View:
+    """Returns the swarm's whole state, also if ``view`` is only the part of it that a limited user may see."""
+    return view._whole if isinstance(view, _LimitedView) else view
+
+
 def sees(user: User, obj: object, view: View) -> bool:
     """Returns whether a user may see an object. ``view`` is the swarm's whole state.
 

@@ -17,6 +17,7 @@ from pyswarm.common.types import Volume, VolumeSpec
 from pyswarm.common.types.hosts import PathState
 from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.common.volumes.names import is_path, on_host, split_ref
+from pyswarm.manager.access.users.visibility import whole_view
 from pyswarm.manager.access.users.volumes import path_for_caller
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.claims import volumes_named
@@ -134,9 +135,10 @@ def has_returned(view: View, copy: UnsentCopy) -> bool:
 
 def spared_paths(view: View, copy: UnsentCopy) -> tuple[str, ...]:
     """Returns the host paths that the swarm tracks as volumes inside a path that a failover has left behind
-    (``copy.source``). The advice to delete that path must exclude them.
+    (``copy.source``). The advice to delete that path must exclude them, even if ``view`` hides them as another
+    stack's.
     """
-    inner = recorded_inside(view, copy.source.node_id, copy.source.spec.name)
+    inner = recorded_inside(whole_view(view), copy.source.node_id, copy.source.spec.name)
     return tuple(path_for_caller(view, record) for record in inner)
 
 
@@ -158,8 +160,9 @@ def why_not_returnable(view: View, unsent: UnsentSet) -> str:
         names = abridged([volume.spec.name for volume in lacking])
         return f"the same task writes to {names}, of which {hostname} has no unsent data"
     for volume in unsent.volumes:
-        if is_path(volume.spec.name) and (inner := recorded_inside(view, volume.node_id, volume.spec.name)):
-            return f"{volume.spec.name} contains {path_for_caller(view, inner[0])}, which is kept by itself"
+        name = volume.spec.name
+        if is_path(name) and (inner := recorded_inside(whole_view(view), volume.node_id, name)):
+            return f"{name} contains {path_for_caller(view, inner[0])}, which is kept by itself"
     return ""
 
 

@@ -180,6 +180,10 @@ def test_nobody_is_told_to_delete_a_path_that_is_in_use_inside_unsent_data(db: D
     db.run("compose -p wiki up -d")
     (problem,) = db.unsent_problems()
     assert f"except for {inner}" in problem["Remedy"]
+    with db.world.as_user(User(name="ann", role="operator", stacks=("app",), allowed=("bind",))):
+        (problem,) = db.unsent_problems()
+    assert "except for a path of another stack" in problem["Remedy"]
+    assert "wiki" not in json.dumps(problem)
     assert f"except for {inner}" in db.run(f"{db.suggested()} --force")
 
 
