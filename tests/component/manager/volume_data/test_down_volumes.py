@@ -146,6 +146,36 @@ def test_a_volume_of_the_project_is_never_taken_for_external(world: World, is_ma
     assert NAME not in host.volumes
 
 
+@pytest.mark.parametrize("owner", ["first", "second"])
+def test_a_volume_of_the_project_is_not_external_if_a_user_has_mounted_it_in_another_service(
+    world: World, owner: str
+) -> None:
+    service = {"image": "db", "pull_policy": "never"}
+    services = {"first": service, "second": service, owner: {**service, "volumes": ["data:/data"]}}
+    world.write_project(services, {"data": {}})
+    run(world, "compose up -d")
+    (other,) = services.keys() - {owner}
+    run(world, f"service update -d --mount-add src={NAME},dst=/data,readonly {PROJECT}_{other}")
+    world.wait(70)
+    run(world, "compose down -v")
+    assert not any(NAME in host.volumes for host in world.hosts)
+
+
+@pytest.mark.parametrize("orphan", ["first", "second"])
+def test_a_volume_that_has_become_external_stays_although_an_orphan_mounts_it_as_the_projects(
+    world: World, orphan: str
+) -> None:
+    service = {"image": "db", "pull_policy": "never", "volumes": ["data:/data"]}
+    services = {"first": service, "second": service}
+    world.write_project(services, {"data": {}})
+    run(world, "compose up -d")
+    del services[orphan]
+    world.write_project(services, {"data": EXTERNAL})
+    run(world, "compose up -d")
+    world.wait(70)
+    assert "the external volume stays" in run(world, f"compose -p {PROJECT} down -v")
+
+
 def test_a_project_with_invalid_files_is_removed_too(world: World) -> None:
     host = up(world, is_made_by_compose=False)
     write_project(world, {"no such key": True})
