@@ -25,6 +25,7 @@ from pyswarm.cli.specs.schedule import is_idle
 from pyswarm.cli.tasks.running import NotRunning
 from pyswarm.cli.tasks.states import is_complete, is_live, is_stopped, reason_to_stay_ended, slot_of
 from pyswarm.common.command_lines import quoted_command
+from pyswarm.common.docker.labels import PULLED_LABEL
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service, Task
@@ -136,6 +137,9 @@ def _require_version_of_files(client: Client, key: str, service: Service) -> Non
     translation = translate(project)
     others = frozenset(spec["Name"] for spec in translation.stack.services) - {name}
     choices = Choices(left_out=others, resolve_image="never")
+    if PULLED_LABEL in service["Spec"]["Labels"]:
+        # With "never", the plan would replace the registry's image by the project's build.
+        choices = Choices(left_out=others, resolve_image="changed", may_pull_builds=True)
     if name in Planner(client, project, translation, choices).plan().services:
         raise _old_version_error(key, service)
 

@@ -13,6 +13,7 @@ from support.raft_cluster import eventually
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.errors import DaemonError
+from pyswarm.cli.specs.digests import ImageResolver
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.manager.consensus.state.statuses import status_of
 from pyswarm.manager.monitoring.status.services import examine, service_problem
@@ -206,6 +207,26 @@ async def test_commands_never_use_the_task_of_a_failed_update(swarm: ComposeSwar
         assert "does not run its new version" in await swarm.compose("exec", "web", "true", code=1)
     write("web")
     await swarm.compose("up")
+    assert await swarm.compose("port", "web", "80") == "0.0.0.0:8080\n"
+
+
+async def test_a_pulled_build_is_the_version_of_the_files_after_a_rollback(
+    swarm: ComposeSwarm, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def look_up(_resolver: ImageResolver, image: str, _auth: str) -> Any:
+        return {"Descriptor": {"digest": f"sha256:{'a' * 64}"}} if image == "web:1" else None
+
+    def write(image: str) -> None:
+        update = {"monitor": "50ms", "failure_action": "rollback"}
+        swarm.write({"web": service(image, build=".", ports=["8080:80"], deploy={"update_config": update})})
+
+    monkeypatch.setattr(ImageResolver, "_look_up", look_up)
+    write("web:1")
+    await swarm.compose("up", "--no-build", "--pull", "always")
+    write("missing")
+    await swarm.compose("up", "-d", "--no-build", "--pull", "always")
+    assert "does not run its new version" in await swarm.compose("port", "web", "80", code=1)
+    write("web:1")
     assert await swarm.compose("port", "web", "80") == "0.0.0.0:8080\n"
 
 
