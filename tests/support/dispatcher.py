@@ -65,6 +65,8 @@ class FakeDispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         self.heartbeats = self.attachments = 0
         self.statuses: dict[str, list[TaskStatus]] = {}
         self.refusals: list[PyswarmError] = []
+        #: By task ID, the error with which every batch of statuses is refused that has a status of that task.
+        self.refused_tasks: dict[str, PyswarmError] = {}
         #: The error with which every call is refused, and how many were.
         self.refusing: PyswarmError | None = None
         self.refused = 0
@@ -206,6 +208,9 @@ class FakeDispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         await self._check(context, request.session_id)
         if self.refusals:
             await abort_with(context, self.refusals.pop(0))
+        for update in request.updates:
+            if update.task_id in self.refused_tasks:
+                await abort_with(context, self.refused_tasks[update.task_id])
         for update in request.updates:
             status = msgspec.msgpack.decode(update.status, type=TaskStatus)
             self.statuses.setdefault(update.task_id, []).append(status)

@@ -237,9 +237,12 @@ async def test_a_report_refused_for_good_does_not_hold_up_others(node: Node, lea
     tasks = [a_task(node.node_id, slot=slot) for slot in (1, 2)]
     async with node.running(leader) as agent:
         await until(lambda: agent.connected, "a session")
-        leader.refusals = [InvalidArgument("no"), InvalidArgument("no")]
+        leader.refused_tasks[tasks[0].id] = InvalidArgument("no")
         leader.assign(items=tasks)
         await leader.until((tasks[1], S.RUNNING))
+        await until(lambda: sum(info.running for info in node.engine.found.values()) == 2, "both containers run")
+        assert tasks[0].id not in leader.statuses
+        leader.refused_tasks.clear()
         node.engine.exit(tasks[0].container_name, 1)
         await leader.until((tasks[0], S.FAILED))
         assert len(leader.sessions) == 1
