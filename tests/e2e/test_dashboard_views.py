@@ -182,7 +182,8 @@ def test_an_update_is_followed_slot_by_slot_paused_and_rolled_back(swarm: Cluste
     expect(main).to_contain_text("update completed")
     expect(slots).to_have_text([re.compile("Up to date.*shutdown.*running")] * 2)
 
-    pyswarm(swarm, "service", "update", "-d", "--env-add=BROKEN=1", "shop_web")
+    # A busy host may report the exit later than the 5 s in which a failure counts by default.
+    pyswarm(swarm, "service", "update", "-d", "--env-add=BROKEN=1", "--update-monitor=10m", "shop_web")
     expect(main).to_contain_text("update paused")
     expect(main).to_contain_text(re.compile(r"shop_web.\d failed: non-zero exit \(3\)"))
     expect(slots.filter(has_text="Failing").first).to_contain_text("exit (3)")

@@ -12,6 +12,8 @@ from support.env import require_binary
 
 #: For each step and each ``expect``, on a quiet machine.
 _TIMEOUT_S = 30
+#: On a busy machine too, so that a step fails with its own message before pytest's limit for the test ends it.
+_MAX_TIMEOUT_S = 240
 _REPORT_VIOLATIONS = """
 addEventListener("securitypolicyviolation", (event) =>
   reportError(new Error(`the policy's ${event.violatedDirective} has blocked ${event.blockedURI}`)));
@@ -36,7 +38,7 @@ def opened(browser: Browser, url: str, **options: Any) -> Iterator[Page]:
     ``options`` are those of Playwright's ``new_context``, such as ``viewport`` and ``color_scheme``.
     """
     errors: list[str] = []
-    timeout_ms = _TIMEOUT_S * 1000 * crowd()
+    timeout_ms = min(_TIMEOUT_S * crowd(), _MAX_TIMEOUT_S) * 1000
     expect.set_options(timeout=timeout_ms)
     with closing(browser.new_context(**{"viewport": {"width": 1280, "height": 800}, **options})) as context:
         context.set_default_timeout(timeout_ms)
