@@ -279,12 +279,14 @@ class Groups:
         None, returns the replicas that would share the volume of this name once it is created.
         """
         users = set()
+        candidates = self._slots_by_volume_name.get(name, [])
         if volume is not None:
+            candidates = [*candidates, *self._slots_named_in(volume)]
             for claim in volume.claims:
                 slot = Slot(claim.service_id, claim.slot)
                 if name in self._mounted_names(slot):
                     users.add(slot)
-        for slot in self._slots_by_volume_name.get(name, ()):
+        for slot in candidates:
             if slot in users:
                 continue
             found = self._volume_for(slot, name)
@@ -292,9 +294,26 @@ class Groups:
                 users.add(slot)
         return users
 
+    def _slots_named_in(self, volume: Volume) -> Iterator[Slot]:
+        """Yields the service replicas (slots) that the volume's record knows only by their service's name: those
+        of a service that was removed and created again, and the replica for whose image the volume was made. The
+        record gets the service's id only when a task is placed, which cannot happen while the node is lost.
+        """
+        named = [(claim.service_name, claim.slot) for claim in volume.claims if not claim.service_id]
+        if (mount := volume.spec.image_mount) is not None:
+            named.append((mount.service_name, mount.slot))
+        for service_name, number in named:
+            service = self._services_by_name.get(service_name)
+            if service is not None and 1 <= number <= max(slot_count(service), 1):
+                yield Slot(service.id, number)
+
     @cached_property
     def _services(self) -> dict[str, Service]:
         return {service.id: service for service in self._all_services}
+
+    @cached_property
+    def _services_by_name(self) -> dict[str, Service]:
+        return {service.spec.name: service for service in self._services.values()}
 
     @cached_property
     def _sidecar_links(self) -> dict[str, list[str]]:

@@ -134,7 +134,12 @@ class GroupPlanner:
                 continue
             group = self.groups.of_volume(volume)
             if group.slots or self._has_copy(volume) or volume.settings.is_cache:
-                seen |= {member.id for member in group.volumes}
+                member_ids = {member.id for member in group.volumes}
+                if not seen.isdisjoint(member_ids):
+                    # A restored volume that no task has used yet does not lead to the replica that will mount it.
+                    # The volume's own group is then only a part of that replica's group.
+                    found = [other for other in found if other.volumes[0].id not in member_ids]
+                seen |= member_ids
                 found.append(group)
         return found
 

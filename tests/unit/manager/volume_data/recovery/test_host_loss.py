@@ -20,6 +20,7 @@ from pyswarm.common.types.service import (
     ServiceMode,
     ServiceStop,
 )
+from pyswarm.common.types.volume import RestoreState
 from pyswarm.manager.access.users import view_for
 from pyswarm.manager.consensus.state import Stored, View
 from pyswarm.manager.volume_data.recovery.host_loss import HostLossFacts, LossPlanner
@@ -79,6 +80,26 @@ def test_a_volume_without_a_copy_elsewhere_blocks_its_service_and_names_those_th
         "db": "cannot continue: volume data has no standby or backup outside the lost hosts; "
         "make a backup with 'pyswarm volume backup h1/data'; it is needed by web"
     }
+
+
+def test_a_restored_volume_that_no_task_has_used_is_planned_once() -> None:
+    outside_projects = changed(service("db", "data", "wal"), labels={})
+    restored = replace(volume("data", DB), claims=(), restore=RestoreState.COMPLETE)
+    volumes = (restored, volume("wal", DB), backup("data"), backup("wal"))
+    (group,) = plan_of(*running(outside_projects, "h1"), *volumes).groups
+    assert (group.service_ids, sorted(planned.name for planned in group.volumes)) == (("db",), ["data", "wal"])
+
+
+def test_a_service_with_a_volume_on_each_host_finds_its_volume_after_it_was_created_again() -> None:
+    template = DB.spec.task_template
+    spread = changed(
+        DB,
+        mode=ServiceMode(replicated=ReplicatedMode(replicas=2)),
+        task_template=replace(template, placement=replace(template.placement, max_replicas=1)),
+    )
+    released = replace(volume("data", DB), claims=(VolumeClaim(service_name="db", slot=1),))
+    (group,) = plan_of(spread, released, backup("data")).groups
+    assert group.service_ids == ("db",)
 
 
 def test_a_group_goes_to_its_standby_with_the_backups_of_its_other_volumes() -> None:
