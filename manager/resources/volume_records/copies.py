@@ -148,6 +148,11 @@ def recovery_command(view: View, volume: Volume, copy: RecoveryCopy) -> str:
     return command_line("pyswarm volume restore --replace", copy.backup.original_id, volume_ref(view, volume))
 
 
+def move_command(view: View, volume: Volume, node_id: str) -> str:
+    """Returns the ``volume move`` command line that brings a volume to a node."""
+    return command_line("pyswarm volume move", volume_ref(view, volume), view.nodes.ref_of(node_id))
+
+
 def removal_command(view: View, volume: Volume) -> str:
     """Returns the ``volume rm`` command line that gives up a volume, so that its tasks start with an empty
     volume.
@@ -197,8 +202,11 @@ def recoveries(view: View, volume: Volume) -> list[tuple[str, str]]:
             # The failover is refused until that other volume is given up.
             removal = removal_command(view, other)
             what = f"give up {other.spec.name}, which has no copy, with {in_quotes(removal)} and then {what}"
-        command = node_failover_command(view, volume) or recovery_command(view, volume, copy)
-        ways.append((what, command))
+        command = node_failover_command(view, volume)
+        if not command and (move := _move_before_node_failover(view, volume)):
+            what = f"bring its volumes together with {in_quotes(move)} and then {what}"
+            command = command_line("pyswarm node failover", volume.node_id)
+        ways.append((what, command or recovery_command(view, volume, copy)))
     if volume.node_id in found_on:
         ways.append(("if you have put its data into the new volume there, use that", _adopt_command(view, volume)))
     return ways
@@ -238,19 +246,56 @@ def node_failover_command(view: View, volume: Volume) -> str:
     that command is known not to recover this volume, for example because a volume that has to be on one node with
     it has no copy, or because a manager runs too old a release.
     """
-    if not is_gone(view, volume.node_id) or is_unsent(volume):
-        return ""
-    if any(read_by(node.description) < features.OUTDATED_COPIES for node in view.nodes.managers()):
-        return ""
-    volumes = group_of(view, volume).volumes
-    copies = [newest_copy(view, v) for v in volumes if is_lost(view, v) and _needs_copy(v)]
-    if list(left_behind(view, volume)) or not all(copies):
+    if not _can_fail_over_with_node(view, volume):
         return ""
     # The command brings a group together on one node, and moves neither standbys nor volumes that are not lost.
-    in_place = {member.node_id for member in volumes if not is_lost(view, member)}
-    if in_place and len(in_place | {copy.node_id for copy in copies if copy and copy.backup is None}) > 1:
+    members = group_of(view, volume).volumes
+    in_place = {member.node_id for member in members if not is_lost(view, member)}
+    if in_place and len(in_place | _standby_node_ids(view, members)) > 1:
         return ""
     return command_line("pyswarm node failover", volume.node_id)
+
+
+def _can_fail_over_with_node(view: View, volume: Volume) -> bool:
+    """Returns whether ``node failover`` can recover the volume, provided that the standbys and the remaining
+    volumes that have to be on one node with it are on the same node.
+    """
+    if not is_gone(view, volume.node_id) or is_unsent(volume) or list(left_behind(view, volume)):
+        return False
+    if any(read_by(node.description) < features.OUTDATED_COPIES for node in view.nodes.managers()):
+        return False
+    return all(_copies_of_lost(view, group_of(view, volume).volumes))
+
+
+def _copies_of_lost(view: View, volumes: Iterable[Volume]) -> list[RecoveryCopy | None]:
+    """Returns the newest backup or standby, or None, of each of the volumes that is lost and needs a copy."""
+    return [newest_copy(view, volume) for volume in volumes if is_lost(view, volume) and _needs_copy(volume)]
+
+
+def _standby_node_ids(view: View, volumes: Iterable[Volume]) -> set[str]:
+    """Returns the IDs of the nodes with the standbys from which those of the volumes that are lost continue."""
+    return {copy.node_id for copy in _copies_of_lost(view, volumes) if copy and copy.backup is None}
+
+
+def _move_before_node_failover(view: View, volume: Volume) -> str:
+    """Returns the ``volume move`` command line that has to precede ``node failover``, because a volume that is
+    used together with this lost volume is up on another node than the standby that will take over.
+
+    Empty if no move would help, or if all lost volumes have a standby there, so that ``volume failover`` works.
+    """
+    if not _can_fail_over_with_node(view, volume):
+        return ""
+    group = group_of(view, volume)
+    standby_node_ids = _standby_node_ids(view, group.volumes)
+    if len(standby_node_ids) != 1:
+        return ""
+    (node_id,) = standby_node_ids
+    if all(member.replication.any_standby_id == node_id for member in group.beside_first):
+        return ""
+    for member in group.volumes:
+        if not is_lost(view, member) and member.node_id != node_id:
+            return move_command(view, member, node_id)
+    return ""
 
 
 def _adopt_command(view: View, volume: Volume) -> str:

@@ -38,6 +38,7 @@ from pyswarm.manager.resources.volume_records.copies import (
     CURRENT,
     RecoveryCopy,
     copies_of,
+    move_command,
     removal_command,
     volume_ref,
 )
@@ -332,9 +333,12 @@ class GroupPlanner:
         required = ({volume.node_id for volume in group.volumes} & self._present_ids) | ({only} - {""})
         if len(required) > 1:
             hosts = " and ".join(sorted(self._view.nodes.display_name(node_id) for node_id in required))
+            # A standby cannot be moved, so the volumes go to its node.
+            target_id = only or min(required)
+            apart = next(volume for volume in group.volumes if volume.node_id in required - {target_id})
             return LossObstacle(
                 cause=f"its volumes and their standbys are on {hosts}",
-                remedy="move them to one host with 'pyswarm volume move'",
+                remedy=f"bring them together with {in_quotes(move_command(self._view, apart, target_id))}",
             )
         refusals: list[LossObstacle] = []
         full: list[tuple[Node, str]] = []
