@@ -5,6 +5,7 @@ import random
 import time
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import AsyncExitStack, chdir, closing, contextmanager, suppress
+from datetime import datetime
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol, TypeVar
 from unittest import mock
@@ -263,6 +264,7 @@ class World:
         def connect(_transport: UnixTransport, _timeout_s: float) -> ClientSocket:
             return ClientSocket(self.loop, str(self._rig.socket))
 
+        client_clock = mock.Mock(wraps=datetime, now=lambda _zone: timestamp(self.loop.now()))
         with (
             chdir(self._folder),
             # A child process, such as git, takes real time.
@@ -270,7 +272,11 @@ class World:
             mock.patch("time.sleep", sleep),
             # Its thread must not use the loop.
             mock.patch("pyswarm.cli.deploy.history.lock.RENEWAL_INTERVAL_S", 86_400),
-            mock.patch.object(watch, "datetime", mock.Mock(now=lambda _zone: timestamp(self.loop.now()))),
+            # These modules compare the leader's times with the client's clock.
+            mock.patch.object(watch, "datetime", client_clock),
+            mock.patch("pyswarm.cli.deploy.project_data.requests.datetime", client_clock),
+            mock.patch("pyswarm.cli.deploy.project_data.restore.datetime", client_clock),
+            mock.patch("pyswarm.cli.commands.backup.recover.datetime", client_clock),
             mock.patch.object(UnixTransport, "open", connect),
         ):
             result = CliRunner().invoke(root, ["-H", self._rig.host, *argv])

@@ -69,3 +69,11 @@ def test_the_volume_of_an_image_is_restored_once_for_its_service(
         output = run(world, f"{command} {host.node_id}")
         assert "no service mounts" not in output
         assert data_in_use(world) == [(1,)] * (1 + len(named_volumes))
+
+
+def test_the_plan_of_a_recovery_shows_the_age_of_the_backup(tmp_path: Path) -> None:
+    with simulated_swarm(tmp_path, 1, mock.Mock()) as world:
+        host = deploy_and_back_up(world, [])
+        destroy_and_create_again(world, host)
+        world.wait(120)
+        assert " minutes ago " in run(world, f"backup recover --force {host.node_id}")
