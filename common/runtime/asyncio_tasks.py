@@ -56,7 +56,8 @@ class TaskGroupOwner:
     def __init__(self, name: str, on_failure: Callable[[str, BaseException], None] | None = None) -> None:
         self._name = name
         self._on_failure = on_failure
-        self._tasks: set[asyncio.Task[Any]] = set()
+        #: An ordered set, so that the order in which tasks are cancelled does not depend on memory addresses.
+        self._tasks: dict[asyncio.Task[Any], None] = {}
         self._stopping = False
 
     async def to_the_end(self, coro: Coroutine[Any, Any, T], name: str) -> T:
@@ -69,12 +70,12 @@ class TaskGroupOwner:
     def spawn(self, coro: Coroutine[Any, Any, Any], name: str) -> asyncio.Task[Any]:
         """Starts ``coro`` as a named background task that ``stop`` will cancel, and returns the task."""
         task = asyncio.get_running_loop().create_task(coro, name=f"{self._name}.{name}")
-        self._tasks.add(task)
+        self._tasks[task] = None
         task.add_done_callback(self._done)
         return task
 
     def _done(self, task: asyncio.Task[Any]) -> None:
-        self._tasks.discard(task)
+        self._tasks.pop(task, None)
         if task.cancelled():
             return
         error = task.exception()

@@ -51,7 +51,8 @@ class Store:
         self._make_request_id = make_request_id
         self._machine = Machine()
         self._proposals = ProposalQueue()
-        self._watches: set[Watch] = set()
+        #: An ordered set, so that the order in which watchers wake up does not depend on memory addresses.
+        self._watches: dict[Watch, None] = {}
         self._admit: Admit = lambda _format: nullcontext()
         self._common_format: Callable[[], int] = lambda: NEWEST_FORMAT
         #: The subject and reason of each change that was skipped as too large, so that it is logged only once.
@@ -224,8 +225,8 @@ class Store:
 
         A reader that falls more than ``max_pending`` events behind gets ResyncRequired.
         """
-        watch = Watch(self._watches.discard, max_pending)
-        self._watches.add(watch)
+        watch = Watch(lambda closed: self._watches.pop(closed, None), max_pending)
+        self._watches[watch] = None
         return watch
 
     async def follow(self, work: Callable[[Watch], Awaitable[None]]) -> None:

@@ -127,7 +127,7 @@ class StandbyLoop(StoreLoop):
         for task in [self._replicating.pop(key) for key in ended]:
             task.cancel()
             await asyncio.wait([task])
-        for key in wanted.keys() - self._replicating.keys():
+        for key in sorted(wanted.keys() - self._replicating.keys()):
             self._replicating[key] = self._tasks.spawn(
                 self._rounds.run({v.id: v.uid for v in wanted[key]}), "rounds"
             )
@@ -166,7 +166,7 @@ class StandbyLoop(StoreLoop):
     def _check_nodes(self) -> None:
         self._checking = {node_id: task for node_id, task in self._checking.items() if not task.done()}
         self._unchecked |= self._with_outdated_copies() - self._checking.keys()
-        for node_id in self._unchecked - self._checking.keys():
+        for node_id in sorted(self._unchecked - self._checking.keys()):
             self._checking[node_id] = self._tasks.spawn(self._check(node_id), "inventory")
 
     async def _check(self, node_id: str) -> None:
