@@ -57,9 +57,17 @@ def test_routed_networks_work_and_stay_apart_without_vxlan(cluster: Cluster) -> 
     def virtual_ips_work() -> bool:
         return all(fetches(f"{name}-{a}", f"{name}-{b}") for name in ("app", "inner") for a, b in PAIRS)
 
+    def published_ports_work() -> bool:
+        for here, there in PAIRS:
+            answer = lab.sh(here, "curl", "-sf", "-m", "5", f"{lab.ip(here)}:808{there[1]}", check=False)
+            if "works" not in answer.stdout:
+                return False
+        return True
+
     wait_until(virtual_ips_work, 45, "tasks reach each other's virtual IPs")
+    # The routing mesh has a loop of its own, which can be behind that of the virtual IPs on a busy host.
+    wait_until(published_ports_work, 10, "each host forwards the port of the other host's task")
     for here, there in PAIRS:
-        assert "works" in lab.sh(here, "curl", "-sf", "-m", "5", f"{lab.ip(here)}:808{there[1]}").stdout
         app, inner = f"app-{there}", f"inner-{there}"
         (app_addr,), (inner_addr,) = (cluster.lookup(tasks[name], f"tasks.{name}") for name in (app, inner))
         full_size = ("ping", "-c", "1", "-W", "5", "-s", "1472", app_addr)
