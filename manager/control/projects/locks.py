@@ -2,6 +2,9 @@
 
 A lock is a lease that its client renews. The first lease may be in the leader's memory alone, so that an ``up``
 that finds nothing to do writes nothing.
+
+- A manager has a majority confirm that it leads before it grants, releases or checks a lock. A leader that was
+  paused may have been replaced, and an answer that stores nothing would not reveal that.
 """
 
 from datetime import datetime, timedelta
@@ -17,6 +20,7 @@ from pyswarm.common.types import timestamp
 from pyswarm.common.types.deployment import LOCK_TIMEOUT_S, ProjectLock
 from pyswarm.manager.access.users import require_caller, require_role
 from pyswarm.manager.access.users.visibility import stacks_in_words
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.tasks.deployments.history import history_of, is_half_done
@@ -56,8 +60,9 @@ class ProjectLocks:
     leader only.
     """
 
-    def __init__(self, store: Store, clock: Clock) -> None:
+    def __init__(self, store: Store, raft: RaftLeadership, clock: Clock) -> None:
         self._store = store
+        self._raft = raft
         self._clock = clock
         self._granted: dict[str, ProjectLock] = {}
 
@@ -66,6 +71,7 @@ class ProjectLocks:
         """Grants or renews a project's lock. If another command has the lock, the reply names that holder
         instead.
         """
+        await self._raft.read_barrier()
         view = self._store.view
         require_project(view, request.name)
         if not 0 < len(request.token) <= MAX_TEXT_CHARS:
@@ -80,6 +86,7 @@ class ProjectLocks:
     @handles(calls.UNLOCK_PROJECT)
     async def unlock(self, request: pb.LockProjectRequest, _context: HandlerContext) -> pb.Empty:
         """Releases the project's lock, if the request has the lock's token."""
+        await self._raft.read_barrier()
         require_project(self._store.view, request.name)
 
         def build(tx: Transaction) -> None:
@@ -102,6 +109,7 @@ class ProjectLocks:
         than ``token``. If the caller's lock is only in the leader's memory, it is written to the swarm's
         replicated state now.
         """
+        await self._raft.read_barrier()
         require_project(self._store.view, project)
         held = self.held(project)
         if held is not None and held.token != token:

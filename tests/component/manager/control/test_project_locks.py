@@ -1,0 +1,74 @@
+"""A project's lock stays released, whichever manager leads and however late a renewal arrives."""
+
+import asyncio
+
+import pytest
+from support.store import local_store
+from support.virtual_clock import VirtualClock
+
+from pyswarm.common.errors import NotLeader
+from pyswarm.manager.control.handler_table import HANDLERS, HandlerContext
+from pyswarm.manager.control.projects.locks import ProjectLocks
+from pyswarm.proto.control import calls
+from pyswarm.proto.v1 import control_pb2 as pb
+
+CONTEXT = HandlerContext(timeout_s=5.0, forwarded_by="", entry_node_id="m1", grpc=None)
+
+
+class Leader:
+    """A manager that believes that it leads. If it is deposed, it learns that only by asking the majority."""
+
+    is_leader = True
+    leader = None
+
+    def __init__(self) -> None:
+        self.term = 1
+        self.is_deposed = False
+        self.clock = VirtualClock()
+        self.store, self.proposer = local_store(self.clock)
+        self.locks = ProjectLocks(self.store, self, self.clock)
+
+    async def read_barrier(self) -> None:
+        if self.is_deposed:
+            raise NotLeader
+
+    async def lock(self, token: str, *, store: bool = False) -> str:
+        """Asks for the lock, and returns the other command that holds it, if any."""
+        request = pb.LockProjectRequest(name="app", token=token, command=token, store=store)
+        reply = await HANDLERS[calls.LOCK_PROJECT].method(self.locks, request, CONTEXT)
+        return str(reply.holder)
+
+    async def unlock(self, token: str) -> None:
+        request = pb.LockProjectRequest(name="app", token=token)
+        await HANDLERS[calls.UNLOCK_PROJECT].method(self.locks, request, CONTEXT)
+
+
+async def test_a_lock_for_a_command_that_changes_nothing_writes_nothing() -> None:
+    leader = Leader()
+    assert await leader.lock("first") == ""
+    assert "first" in await leader.lock("second")
+    await leader.unlock("first")
+    assert await leader.lock("second") == ""
+    assert leader.proposer.log == []
+
+
+async def test_a_deposed_leader_grants_no_lock() -> None:
+    leader = Leader()
+    leader.is_deposed = True
+    with pytest.raises(NotLeader):
+        await leader.lock("first")
+
+
+async def test_a_deposed_leader_confirms_no_release() -> None:
+    leader = Leader()
+    leader.is_deposed = True
+    with pytest.raises(NotLeader):
+        await leader.unlock("first")
+
+
+async def test_a_deposed_leader_refuses_no_deployment() -> None:
+    leader = Leader()
+    await leader.lock("first", store=True)
+    leader.is_deposed = True
+    with pytest.raises(NotLeader):
+        await leader.locks.require("app", "second")
