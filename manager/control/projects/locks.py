@@ -5,6 +5,7 @@ that finds nothing to do writes nothing.
 
 - A manager has a majority confirm that it leads before it grants, releases or checks a lock. A leader that was
   paused may have been replaced, and an answer that stores nothing would not reveal that.
+- A lock in memory counts only in the Raft term in which it was granted, as another leader may have released it.
 """
 
 from datetime import datetime, timedelta
@@ -65,6 +66,7 @@ class ProjectLocks:
         self._raft = raft
         self._clock = clock
         self._granted: dict[str, ProjectLock] = {}
+        self._granted_in_term = 0
 
     @handles(calls.LOCK_PROJECT)
     async def lock(self, request: pb.LockProjectRequest, _context: HandlerContext) -> pb.LockProjectReply:
@@ -101,6 +103,7 @@ class ProjectLocks:
     def held(self, project: str) -> ProjectLock | None:
         """Returns the project's lock, or None if it has no lock that is still valid."""
         now = timestamp(self._clock.now())
+        self._forget_earlier_terms()
         found = (self._store.view.project_locks.get(project), self._granted.get(project))
         return next((lock for lock in found if lock is not None and _is_valid(lock, now)), None)
 
@@ -116,6 +119,12 @@ class ProjectLocks:
             raise FailedPrecondition(f"{held.holder} has locked the project {project}: try again")
         if held is not None and held is not self._store.view.project_locks.get(project):
             await self._grant(project, token, held.holder, store=True)
+
+    def _forget_earlier_terms(self) -> None:
+        """Drops the locks in memory if there has been an election since they were granted."""
+        if self._granted_in_term != self._raft.term:
+            self._granted = {}
+            self._granted_in_term = self._raft.term
 
     async def _grant(self, project: str, token: str, holder: str, *, store: bool) -> None:
         """Grants or renews the project's lock for ``LOCK_TIMEOUT_S`` seconds, in the leader's memory. With

@@ -72,3 +72,19 @@ async def test_a_deposed_leader_refuses_no_deployment() -> None:
     leader.is_deposed = True
     with pytest.raises(NotLeader):
         await leader.locks.require("app", "second")
+
+
+async def test_a_grant_of_an_earlier_term_does_not_count() -> None:
+    leader = Leader()
+    await leader.lock("first")
+    # In term 2, another leader has released this lock and granted the next in its own memory.
+    leader.term = 3
+    await leader.locks.require("app", "second")
+    assert await leader.lock("second") == ""
+
+
+async def test_a_stored_lock_outlasts_an_election() -> None:
+    leader = Leader()
+    await leader.lock("first", store=True)
+    leader.term = 3
+    assert "first" in await leader.lock("second")
