@@ -99,6 +99,7 @@ def _ask_over_tcp(host: str, port: int, query: bytes) -> bytes:
     server closes the connection early, or the whole answer does not arrive in time. It blocks.
 
     dnslib's own ``send`` is not used for TCP, because it reads without end from a connection that was closed.
+    dnspython is not used either, because only the DNS providers' child process may import it.
     """
     with socket.create_connection((host, port), _QUERY_TIMEOUT_S) as connection:
         deadline_s = time.monotonic() + _QUERY_TIMEOUT_S
