@@ -6,6 +6,8 @@ that finds nothing to do writes nothing.
 - A manager has a majority confirm that it leads before it grants, releases or checks a lock. A leader that was
   paused may have been replaced, and an answer that stores nothing would not reveal that.
 - A lock in memory counts only in the Raft term in which it was granted, as another leader may have released it.
+- A lock in memory takes precedence over the stored lock. A renewal that its client has stopped waiting for can be
+  stored after the release, when the next command has the lock already.
 """
 
 from datetime import datetime, timedelta
@@ -104,7 +106,7 @@ class ProjectLocks:
         """Returns the project's lock, or None if it has no lock that is still valid."""
         now = timestamp(self._clock.now())
         self._forget_earlier_terms()
-        found = (self._store.view.project_locks.get(project), self._granted.get(project))
+        found = (self._granted.get(project), self._store.view.project_locks.get(project))
         return next((lock for lock in found if lock is not None and _is_valid(lock, now)), None)
 
     async def require(self, project: str, token: str) -> None:
@@ -115,9 +117,12 @@ class ProjectLocks:
         await self._raft.read_barrier()
         require_project(self._store.view, project)
         held = self.held(project)
-        if held is not None and held.token != token:
+        if held is None:
+            return
+        if held.token != token:
             raise FailedPrecondition(f"{held.holder} has locked the project {project}: try again")
-        if held is not None and held is not self._store.view.project_locks.get(project):
+        stored = self._store.view.project_locks.get(project)
+        if stored is None or stored.token != token or not _is_valid(stored, timestamp(self._clock.now())):
             await self._grant(project, token, held.holder, store=True)
 
     def _forget_earlier_terms(self) -> None:

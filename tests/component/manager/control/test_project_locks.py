@@ -1,4 +1,4 @@
-"""A project's lock stays released, whichever manager leads and however late a renewal arrives."""
+"""The lock of a finished command does not displace the next command, whichever manager leads."""
 
 import asyncio
 
@@ -87,4 +87,43 @@ async def test_a_stored_lock_outlasts_an_election() -> None:
     leader = Leader()
     await leader.lock("first", store=True)
     leader.term = 3
+    assert "first" in await leader.lock("second")
+
+
+async def test_a_renewal_that_is_stored_after_the_release_does_not_displace_the_next_command() -> None:
+    leader = Leader()
+    await leader.lock("first")
+    leader.proposer.gate = asyncio.Event()
+    renewal = asyncio.create_task(leader.lock("first", store=True))
+    await leader.clock.settle()
+    await leader.unlock("first")
+    assert await leader.lock("second") == ""
+    leader.proposer.gate.set()
+    await renewal
+    await leader.locks.require("app", "second")
+    leader.term = 3
+    assert "second" in await leader.lock("third")
+
+
+async def test_a_renewal_that_arrives_after_the_release_does_not_displace_the_next_command() -> None:
+    leader = Leader()
+    await leader.lock("first", store=True)
+    await leader.unlock("first")
+    await leader.lock("second")
+    assert "second" in await leader.lock("first", store=True)
+    await leader.locks.require("app", "second")
+
+
+async def test_a_stored_lock_is_not_written_again_for_each_request() -> None:
+    leader = Leader()
+    await leader.lock("first", store=True)
+    await leader.locks.require("app", "first")
+    assert len(leader.proposer.log) == 1
+
+
+async def test_a_token_can_be_used_again_after_its_release() -> None:
+    leader = Leader()
+    await leader.lock("first", store=True)
+    await leader.unlock("first")
+    assert await leader.lock("first", store=True) == ""
     assert "first" in await leader.lock("second")
