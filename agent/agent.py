@@ -12,6 +12,7 @@ import msgspec
 from prometheus_client import CollectorRegistry
 
 from pyswarm.agent.engine import DockerEngine, Engine, EngineEvent, EngineUnavailable
+from pyswarm.agent.engine.api import VOLUME_REMOVED
 from pyswarm.agent.host.engine_monitor import ENGINE_TIMEOUT_S, EngineMonitor
 from pyswarm.agent.host.facts import HostFacts, first_description
 from pyswarm.agent.host.listening import register_listeners_query
@@ -46,6 +47,7 @@ from pyswarm.agent.volumes.jobs import Jobs
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.local.monitor import VolumeMonitor
 from pyswarm.agent.volumes.local.store import VolumeStore
+from pyswarm.agent.volumes.local.task_use import TaskUseRecord
 from pyswarm.agent.volumes.moves.mover import Mover
 from pyswarm.agent.volumes.replacement import Replacements
 from pyswarm.agent.volumes.replication.jobs import VolumeReplicator
@@ -73,6 +75,8 @@ from pyswarm.proto.v1 import dispatcher_pb2
 log = get_logger("agent")
 
 DATABASE = "tasks.db"
+#: The file that records which volumes tasks have mounted.
+TASK_VOLUMES = "task-volumes"
 #: The directory for image layers on their way to other hosts, and for the lists of images that pyswarm has added
 #: here.
 IMAGES = "images"
@@ -151,6 +155,7 @@ class Agent:
         )
         self._logs = LogFeed(engine, clock)
         self._volumes = HostVolumes(engine, volumes, own_dirs=(str(data_dir), str(run_dir)))
+        self.task_use = TaskUseRecord(engine, Path(data_dir) / TASK_VOLUMES)
         self._volume_monitor = VolumeMonitor(self._volumes, clock, collectors, self._description_changed)
         self._worker = Worker(
             node_id=identity.node_id,
@@ -165,6 +170,7 @@ class Agent:
             files=TaskFiles(folders or TmpfsDirectories(Path(run_dir) / FOLDER), self._tasks),
             logs=self._logs,
             volumes=self._volumes,
+            task_use=self.task_use,
             describe=lambda: self.description,
             swarm_socket=swarm_socket,
         )
@@ -272,6 +278,7 @@ class Agent:
             self._tasks.spawn(self._backup_sources.remove_leftovers(), "backups")
         self._tasks.spawn(self._volume_monitor.run(), "volumes")
         self._tasks.spawn(self._volumes.foreign_use.run(self._clock), "foreign-use")
+        self._tasks.spawn(self.task_use.run(self._clock), "task-use")
         self._tasks.spawn(self._usage.run(), "usage")
         self._tasks.spawn(self._images.cleanup.run(), "build-cache")
         self._tasks.spawn(self._run_session(), "session")
@@ -523,6 +530,7 @@ class Agent:
         """
         self._logs.engine_up()
         self._volumes.foreign_use.request_scan()
+        self.task_use.request_scan()
         await self._worker.engine_up()
         try:
             # Tools expect this network on every member of a swarm, with or without tasks.
@@ -538,6 +546,8 @@ class Agent:
             self._logs.engine_event(event)
         elif event.action == "die":
             self._host.container_ended()
+        elif event.action == VOLUME_REMOVED:
+            self.task_use.request_scan()
         self._volumes.foreign_use.engine_event(event)
         self._worker.engine_event(event)
 

@@ -163,6 +163,14 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
 
         return await self._guarded(context, call)
 
+    async def TaskVolumes(self, _request: node_pb2.TaskVolumesRequest, context: Any) -> Any:
+        """Lists the volumes of this host that tasks have mounted."""
+
+        async def call() -> node_pb2.TaskVolumesReply:
+            return node_pb2.TaskVolumesReply(names=await self._node.task_volumes())
+
+        return await self._guarded(context, call)
+
     async def Attach(self, request: node_pb2.AttachNetworkRequest, context: Any) -> Any:
         """Gives a standalone container an address on an overlay network."""
 

@@ -22,6 +22,8 @@ ATTACH_TIMEOUT_S = 45.0
 #: The timeout for removing images, which takes long if they are many and large. The daemon limits each of its
 #: steps.
 IMAGES_TIMEOUT_S = 3600.0
+#: The timeout for listing volumes, for which the daemon asks the engine.
+VOLUMES_TIMEOUT_S = 60.0
 #: The size of the pieces of a backup, which can be longer than a message may be.
 PIECE_BYTES = 1024 * 1024
 
@@ -180,6 +182,14 @@ class NodeClient:
         except grpc.aio.AioRpcError as exc:
             raise _translated(exc) from exc
         return RemovalCheck(needed_by=reply.needed_by, keeps_parents=reply.keeps_parents)
+
+    async def task_volumes(self) -> frozenset[str]:
+        """Returns the names of this host's volumes that tasks have mounted."""
+        try:
+            reply = await self._stub.TaskVolumes(node_pb2.TaskVolumesRequest(), timeout=VOLUMES_TIMEOUT_S)
+        except grpc.aio.AioRpcError as exc:
+            raise _translated(exc) from exc
+        return frozenset(reply.names)
 
     async def attach(self, options: AttachOptions) -> ContainerAttachment:
         """Reserves an address on an overlay network for a standalone container on this host. Returns the address,

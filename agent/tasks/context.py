@@ -15,6 +15,7 @@ from pyswarm.agent.secrets.files import TaskFiles
 from pyswarm.agent.tasks.binds import BindSources
 from pyswarm.agent.tasks.db import TaskJournal
 from pyswarm.agent.tasks.sidecars import SharedNetworks
+from pyswarm.agent.volumes.local.task_use import TaskUseRecord
 from pyswarm.agent.volumes.local.task_volumes import TaskVolumes
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import NodeDescription
@@ -33,6 +34,7 @@ class NodeContext(msgspec.Struct, frozen=True, kw_only=True):
     logs: LogFeed
     binds: BindSources
     volumes: TaskVolumes
+    task_use: TaskUseRecord
     journal: TaskJournal
     clock: Clock
     metrics: AgentMetrics

@@ -30,13 +30,15 @@ async def create_container(
     await context.binds.require(filled.spec.container_spec.mounts)
     mounts = await context.files.place(task, context.describe())
     async with context.volumes.provided(filled) as with_volumes:
-        return await context.engine.create(
+        container = await context.engine.create(
             with_volumes,
             context.networks.attachments(task),
             egress=context.networks.needs_egress(task),
             mounts=mounts,
             image=image,
         )
+    context.task_use.add(filled)
+    return container
 
 
 async def _set_up_networks(context: NodeContext, task: Task) -> None:

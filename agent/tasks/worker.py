@@ -26,6 +26,7 @@ from pyswarm.agent.tasks.reports import StatusReports
 from pyswarm.agent.tasks.sidecars import SharedNetworks
 from pyswarm.agent.tasks.transitions import may_be_outdated, stopped
 from pyswarm.agent.volumes.local.host import HostVolumes
+from pyswarm.agent.volumes.local.task_use import TaskUseRecord
 from pyswarm.agent.volumes.local.task_volumes import TaskVolumes
 from pyswarm.common.docker.secrets_configs import key_of
 from pyswarm.common.errors import PyswarmError
@@ -81,6 +82,7 @@ class Worker:
         files: TaskFiles,
         logs: LogFeed,
         volumes: HostVolumes,
+        task_use: TaskUseRecord,
         describe: Callable[[], NodeDescription],
         swarm_socket: str,
     ) -> None:
@@ -111,6 +113,7 @@ class Worker:
             logs=logs,
             binds=BindSources(),
             volumes=TaskVolumes(engine, volumes),
+            task_use=task_use,
             journal=journal,
             clock=clock,
             metrics=metrics,
@@ -159,6 +162,7 @@ class Worker:
             self._known_networks.add(network.id)
             self._networks.know(network)
         for record in contents.records:
+            self._context.task_use.add(record.task)
             self._manage(record)
             if not record.reported:
                 self._status_changed(record.task.id)

@@ -178,6 +178,12 @@ class NodeControl(Protocol):
         """
         ...
 
+    async def task_volumes(self) -> frozenset[str]:
+        """Returns the names of this host's volumes that tasks have mounted, or no names if the host is in no
+        swarm. Raises an error if they cannot be told.
+        """
+        ...
+
     async def attach(self, options: AttachOptions) -> ContainerAttachment:
         """Reserves an address on an overlay network for a standalone container on this host, and returns the
         settings that the container needs. The network is ready on the host when this returns.

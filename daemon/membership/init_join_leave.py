@@ -262,6 +262,18 @@ class NodeService:
         except FailedPrecondition:
             return None
 
+    async def task_volumes(self) -> frozenset[str]:
+        """Returns the names of this host's volumes that tasks have mounted, or no names if the host is in no
+        swarm. Raises Unavailable if the host is in a swarm, but its agent does not run.
+        """
+        if self._current.membership is None:
+            return frozenset()
+        if not self._current.runs:
+            raise Unavailable(
+                "cannot tell which volumes services need, because this node is not running: 'docker info' says why"
+            )
+        return await self._current.agent.task_use.names()
+
     async def init(self, options: InitOptions) -> str:
         """Starts a new cluster with this node as its first manager, and returns the node's ID.
 

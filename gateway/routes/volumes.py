@@ -4,8 +4,8 @@ hosts.
 - A manager asks the cluster even to list, inspect, remove or prune in ``/volumes``, because the cluster knows the
   volumes in which services keep data. On a manager, such volumes are neither dangling nor pruned.
 - While there is no leader, the engine answers for this host's volumes, except where that could remove such data.
-- Only the leader knows which volumes are still needed. On a worker or without a leader, a prune therefore spares
-  all volumes that pyswarm has created or that have a stack's label.
+- Only the leader knows which volumes are still needed. On a worker or without a leader, a volume is therefore
+  neither dangling nor pruned if pyswarm has created it, if it has a stack's label, or if a task has mounted it.
 - In ``/volumes`` on a manager, a volume of another host can be named as ``HOST/NAME``, or selected with the filter
   ``node``.
 """
@@ -14,7 +14,7 @@ import contextlib
 import functools
 import json
 import re
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from typing import Any
 from urllib.parse import quote
 
@@ -65,9 +65,15 @@ def _or_engine(answer: OnManager) -> Callable[[web.Request], Awaitable[web.Strea
     return handler
 
 
-@_or_engine
-async def listing(request: web.Request, control: ControlClient, own_node_id: str) -> web.StreamResponse:
-    """Lists the volumes of this host, or of the nodes in the filter ``node``."""
+async def listing(request: web.Request) -> web.StreamResponse:
+    """Lists the volumes of this host, or on a manager those of the nodes in the filter ``node``."""
+    backend = request.app[BACKEND]
+    info = await backend.node.info()
+    try:
+        control = await backend.control(info)
+    except NotAManager:
+        return await _list_engine(request, info.engine)
+    own_node_id = info.node_id
     wanted = filters.parse(request.query.get("filters"), filters.VOLUMES)
     if "node" in wanted:
         warnings: list[str] = []
@@ -78,9 +84,27 @@ async def listing(request: web.Request, control: ControlClient, own_node_id: str
     names = wanted.pop("name", [])
     host_volumes = await _host_volumes(control, own_node_id, wanted)
     if host_volumes is None:
-        return await request.app[BACKEND].forward(request)
+        return await _list_engine(request, info.engine)
     shown = [_shown(volume, own_node_id) for volume in host_volumes if _is_named(volume.name, names)]
     return json_response({"Volumes": shown, "Warnings": []})
+
+
+async def _list_engine(request: web.Request, engine: str) -> web.StreamResponse:
+    """Lists the engine's volumes without asking the cluster. The swarm's volumes do not count as dangling."""
+    backend = request.app[BACKEND]
+    wanted = filters.parse(request.query.get("filters"), filters.VOLUMES)
+    if "dangling" not in wanted:
+        return await backend.forward(request)
+    listed = await backend.engine.ask_json(engine, "GET", f"/volumes?filters={_quoted(wanted)}")
+    volumes = listed["Volumes"] or []
+    mounted = await backend.node.task_volumes()
+    # The engine has refused the filter if its value is invalid.
+    if {"1", "true"}.intersection(wanted["dangling"]):
+        volumes = [volume for volume in volumes if not _is_of_swarm(volume, mounted)]
+    else:
+        unused = await _engine_volumes(backend, engine, {**wanted, "dangling": ["true"]})
+        volumes += [volume for volume in unused if _is_of_swarm(volume, mounted)]
+    return json_response({**listed, "Volumes": volumes})
 
 
 async def _host_volumes(
@@ -196,8 +220,10 @@ async def _prune_engine(backend: Backend, engine: str, wanted: dict[str, list[st
     spoken = await backend.engine.spoken(engine)
     knows_all = spoken.newest >= _ANONYMOUS_API
     named = wanted["all"][-1].lower() in ("1", "t", "true")
+    mounted = await backend.node.task_volumes()
     # Volumes in use count too, because their containers may be removed at any moment.
-    if (knows_all or named) and not any(map(_is_of_swarm, await _engine_volumes(backend, engine, {}))):
+    volumes = await _engine_volumes(backend, engine, {})
+    if (knows_all or named) and not any(_is_of_swarm(volume, mounted) for volume in volumes):
         known = {k: v for k, v in wanted.items() if k != "all" or knows_all}
         path = f"/volumes/prune?filters={_quoted(known)}"
         return await backend.engine.ask_json(
@@ -210,7 +236,9 @@ async def _prune_engine(backend: Backend, engine: str, wanted: dict[str, list[st
     names = []
     for volume in await _engine_volumes(backend, engine, {"dangling": ["true"], "driver": ["local"]}):
         labels = volume.get("Labels") or {}
-        if _is_of_swarm(volume) or volume.get("Options") or any(has_label(labels, text) for text in excluded):
+        if _is_of_swarm(volume, mounted):
+            continue
+        if volume.get("Options") or any(has_label(labels, text) for text in excluded):
             continue
         if all(has_label(labels, text) for text in required) and (named or is_anonymous(volume["Name"], labels)):
             names.append(volume["Name"])
@@ -222,12 +250,12 @@ async def _engine_volumes(backend: Backend, engine: str, wanted: dict[str, list[
     return listed["Volumes"] or []
 
 
-def _is_of_swarm(volume: Any) -> bool:
-    """Returns whether an engine's volume belongs to a stack or was created by pyswarm, which includes the volumes
-    with data that a move, a restore or a failover has set aside.
+def _is_of_swarm(volume: Any, mounted: Collection[str]) -> bool:
+    """Returns whether an engine's volume is among those that tasks have ``mounted``, belongs to a stack or was
+    created by pyswarm, which includes the volumes with data that a move, a restore or a failover has set aside.
     """
     labels = volume.get("Labels") or {}
-    return VOLUME_LABEL in labels or STACK_LABEL in labels
+    return volume["Name"] in mounted or VOLUME_LABEL in labels or STACK_LABEL in labels
 
 
 async def _remove_unused(backend: Backend, engine: str, names: Sequence[str]) -> dict[str, Any]:

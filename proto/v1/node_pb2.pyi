@@ -225,3 +225,13 @@ class ImageRemovalReply(_message.Message):
     needed_by: str
     keeps_parents: bool
     def __init__(self, needed_by: _Optional[str] = ..., keeps_parents: _Optional[bool] = ...) -> None: ...
+
+class TaskVolumesRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class TaskVolumesReply(_message.Message):
+    __slots__ = ("names",)
+    NAMES_FIELD_NUMBER: _ClassVar[int]
+    names: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, names: _Optional[_Iterable[str]] = ...) -> None: ...

@@ -95,6 +95,11 @@ class NodeControlStub:
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.ImageRemovalRequest.SerializeToString,
                 response_deserializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.ImageRemovalReply.FromString,
                 _registered_method=True)
+        self.TaskVolumes = channel.unary_unary(
+                '/pyswarm.v1.NodeControl/TaskVolumes',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.TaskVolumesRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.TaskVolumesReply.FromString,
+                _registered_method=True)
 
 
 class NodeControlServicer:
@@ -180,6 +185,13 @@ class NodeControlServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def TaskVolumes(self, request, context):
+        """Lists the volumes of this host that tasks have mounted.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_NodeControlServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -242,6 +254,11 @@ def add_NodeControlServicer_to_server(servicer, server):
                     servicer.CheckImageRemoval,
                     request_deserializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.ImageRemovalRequest.FromString,
                     response_serializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.ImageRemovalReply.SerializeToString,
+            ),
+            'TaskVolumes': grpc.unary_unary_rpc_method_handler(
+                    servicer.TaskVolumes,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.TaskVolumesRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.TaskVolumesReply.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -569,6 +586,33 @@ class NodeControl:
             '/pyswarm.v1.NodeControl/CheckImageRemoval',
             pyswarm_dot_proto_dot_v1_dot_node__pb2.ImageRemovalRequest.SerializeToString,
             pyswarm_dot_proto_dot_v1_dot_node__pb2.ImageRemovalReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def TaskVolumes(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.NodeControl/TaskVolumes',
+            pyswarm_dot_proto_dot_v1_dot_node__pb2.TaskVolumesRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_node__pb2.TaskVolumesReply.FromString,
             options,
             channel_credentials,
             insecure,

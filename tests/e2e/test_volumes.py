@@ -190,15 +190,28 @@ def test_docker_volume_prune_affects_only_its_host_and_keeps_data_of_services(cl
         "--mount", "type=volume,source=data,target=/data", "--stop-grace-period", "1s",
         "busybox:latest", "sleep", "1h",
     )  # fmt: skip
+    # This volume exists before its service, so it has no label of the swarm.
+    lab.docker("h2", "volume", "create", "uploads")
+    pyswarm(
+        cluster, "service", "create", "-d", "--name", "files", "--constraint", "node.hostname==h2",
+        "--mount", "type=volume,source=uploads,target=/data", "--stop-grace-period", "1s",
+        "busybox:latest", "sleep", "1h",
+    )  # fmt: skip
     cluster.wait_running("db", 1)
-    pyswarm(cluster, "service", "scale", "-d", "db=0")
-    wait_until(lambda: not cluster.containers("h1"), 40, "its container is gone")
+    cluster.wait_running("files", 1)
+    pyswarm(cluster, "service", "scale", "-d", "db=0", "files=0")
+    wait_until(lambda: not cluster.containers("h1") and not cluster.containers("h2"), 40, "no container is left")
     old = {host: lab.docker(host, "volume", "create").stdout.strip() for host in cluster.hosts}
     lab.docker("h1", "volume", "create", "--opt", "type=tmpfs", "--opt", "device=tmpfs", "server")
     assert (
         f"Deleted Volumes:\n{old['h1']}\n" in lab.sh("h1", "docker", "system", "prune", "--volumes", "-f").stdout
     )
-    left = {"h1/data", "h1/server", f"h2/{old['h2']}", f"h3/{old['h3']}"}
+    left = {"h1/data", "h1/server", "h2/uploads", f"h2/{old['h2']}", f"h3/{old['h3']}"}
     assert set(pyswarm(cluster, "volume", "ls", "-q").split()) == left
     assert lab.sh("h1", "docker", "volume", "ls", "-q", "-f", "dangling=true").stdout.split() == ["server"]
     pyswarm(cluster, "volume", "rm", "h1/server")
+
+    assert lab.sh("h2", "docker", "volume", "ls", "-q", "-f", "dangling=true").stdout.split() == [old["h2"]]
+    lab.docker("h2", "volume", "create", "photos")
+    lab.sh("h2", "docker", "volume", "prune", "-f", "--filter", "all=true")
+    assert lab.docker("h2", "volume", "ls", "-q").stdout.split() == ["uploads"]

@@ -23,7 +23,7 @@ from pyswarm.agent.engine import (
     NoSuchContainer,
     NoSuchImage,
 )
-from pyswarm.agent.engine.api import NO_AUTH
+from pyswarm.agent.engine.api import NO_AUTH, VOLUME_REMOVED
 from pyswarm.agent.engine.imagestore import LocalImage, Otherwise
 from pyswarm.common.docker.log_frames import STDERR, STDOUT, epoch_text, frame, time_text
 from pyswarm.common.errors import NotFound, VolumeInUse
@@ -425,6 +425,7 @@ class FakeEngine:
         if volume.used_by:
             raise VolumeInUse(f"remove {name}: volume is in use - [{', '.join(volume.used_by)}]")
         del self.stored[name]
+        self._happened("", VOLUME_REMOVED)
 
     async def mount_users(self) -> Sequence[MountUser]:
         """Returns the users of mounts that the test has put in ``bound``."""

@@ -7,6 +7,7 @@ from pyswarm.common.errors import (
     InvalidArgument,
     NotFound,
     PermissionDenied,
+    PyswarmError,
     WrongMembership,
     WrongUnlockKey,
 )
@@ -37,6 +38,8 @@ class FakeNode:
         self.unlock_key = b""
         self.pruned: ImagesPruned | None = None
         self.removal_check = RemovalCheck()
+        #: The volumes that tasks have mounted, or the error with which the daemon answers instead.
+        self.mounted_volumes: frozenset[str] | PyswarmError = frozenset()
 
     async def info(self) -> NodeInfo:
         return self.state
@@ -51,6 +54,11 @@ class FakeNode:
 
     async def check_image_removal(self, ref: str) -> RemovalCheck:
         return self.removal_check
+
+    async def task_volumes(self) -> frozenset[str]:
+        if isinstance(self.mounted_volumes, PyswarmError):
+            raise self.mounted_volumes
+        return self.mounted_volumes
 
     async def init(self, options: InitOptions) -> str:
         if self.state.local_state != "inactive":

@@ -111,8 +111,10 @@ class FakeEngineApi:
 
     async def _volumes(self, request: web.Request) -> web.Response:
         self.seen.append((request.method, request.raw_path, b""))
-        only_unused = "dangling" in json.loads(request.query.get("filters", "{}"))
-        names = [name for name in self.volumes if not (only_unused and name in self.used_volumes)]
+        names = self.volumes
+        if dangling := json.loads(request.query.get("filters", "{}")).get("dangling"):
+            wants_used = "true" not in dangling and "1" not in dangling
+            names = [name for name in names if (name in self.used_volumes) == wants_used]
         volumes = [{"Name": name, **self.volume_fields.get(name, {})} for name in names]
         return _json({"Volumes": volumes, "Warnings": None})
 

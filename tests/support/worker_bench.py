@@ -9,7 +9,7 @@ import msgspec
 import pytest
 from prometheus_client import CollectorRegistry
 
-from pyswarm.agent.agent import DATABASE
+from pyswarm.agent.agent import DATABASE, TASK_VOLUMES
 from pyswarm.agent.host.engine_monitor import EngineMonitor
 from pyswarm.agent.images.transfer import SwarmImages
 from pyswarm.agent.logs import LogFeed
@@ -18,6 +18,7 @@ from pyswarm.agent.secrets.files import TaskFiles
 from pyswarm.agent.tasks.db import TaskDB, TaskJournal
 from pyswarm.agent.tasks.reports import StatusReports
 from pyswarm.agent.tasks.worker import Assignment, Worker
+from pyswarm.agent.volumes.local.task_use import TaskUseRecord
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.security.tls import TLSIdentity
@@ -59,6 +60,7 @@ class WorkerBench:
         self._journal = TaskJournal(TaskDB(folder / DATABASE), self.clock, self._writing)
         metrics = AgentMetrics(self.collectors)
         self.logs = LogFeed(engine, self.clock)
+        self.task_use = TaskUseRecord(engine, folder / TASK_VOLUMES)
         self.worker = Worker(
             node_id=NODE,
             engine=engine,
@@ -72,6 +74,7 @@ class WorkerBench:
             files=TaskFiles(folders, self._tasks),
             logs=self.logs,
             volumes=plain_volumes(engine),
+            task_use=self.task_use,
             describe=lambda: msgspec.structs.replace(self.health.description, routes=self.routes),
             swarm_socket=SWARM_SOCKET,
         )

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 from support.fake_node import FakeNode
 
+from pyswarm.common.errors import Unavailable
 from pyswarm.common.nodes.control import JoinOptions, NodeInfo
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.daemon.controlserver import serve_node_control
@@ -44,5 +45,21 @@ async def test_a_node_finishes_joining_even_if_the_gateway_dies_meanwhile(tmp_pa
         async with asyncio.timeout(10):
             await node.ended.wait()
     finally:
+        await changes.stop()
+        await server.stop(grace=None)
+
+
+async def test_the_gateway_gets_the_volumes_of_tasks_or_the_reason_why_not(tmp_path: Path) -> None:
+    node, changes = FakeNode("unix:///nonexistent.sock"), TaskGroupOwner("changes")
+    server = await serve_node_control(node, tmp_path / "node.sock", changes)
+    gateway = NodeClient(str(tmp_path / "node.sock"))
+    try:
+        node.mounted_volumes = frozenset({"uploads", "shop_data"})
+        assert await gateway.task_volumes() == {"uploads", "shop_data"}
+        node.mounted_volumes = Unavailable("the agent does not run")
+        with pytest.raises(Unavailable, match="the agent does not run"):
+            await gateway.task_volumes()
+    finally:
+        await gateway.close()
         await changes.stop()
         await server.stop(grace=None)

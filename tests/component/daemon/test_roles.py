@@ -12,7 +12,7 @@ from support.pki import Pki
 from support.virtual_clock import VirtualClock
 
 from pyswarm.agent.engine import DockerEngine
-from pyswarm.common.errors import FailedPrecondition, PyswarmError
+from pyswarm.common.errors import FailedPrecondition, PyswarmError, Unavailable
 from pyswarm.common.nodes.control import InitOptions
 from pyswarm.daemon.hostsettings import Defaults, HostSettings
 from pyswarm.daemon.managerlock import ManagerLock
@@ -360,3 +360,15 @@ async def test_a_membership_that_cannot_be_saved_does_not_take_effect(tmp_path: 
     current.forget()
     assert (current.is_removed, current.error) == (False, "")
     await engine.close()
+
+
+async def test_a_node_that_does_not_run_cannot_tell_the_volumes_of_tasks_unless_it_is_in_no_swarm(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node = ScriptedNode(WORKER)
+    node.runs = False
+    async with serving(node, VirtualClock(), tmp_path, monkeypatch) as service:
+        with pytest.raises(Unavailable, match="cannot tell which volumes"):
+            await service.task_volumes()
+        node.membership = None
+        assert await service.task_volumes() == frozenset()

@@ -315,6 +315,61 @@ async def test_a_prune_without_the_leader_spares_the_volumes_of_the_swarm(
     assert answer == (200, {"VolumesDeleted": gone, "SpaceReclaimed": 100 * len(gone)})
 
 
+@pytest.mark.parametrize(
+    ("name", "labels", "wanted"),
+    [
+        ("shop_data", {"com.docker.compose.project": "shop"}, {"all": ["true"]}),
+        ("uploads", {}, {"all": ["true"]}),
+        ("2" * 64, {ANONYMOUS_LABEL: ""}, {}),
+    ],
+    ids=["moved in", "external", "moved in and anonymous"],
+)
+async def test_a_worker_spares_the_volume_of_a_service_that_has_no_label_of_the_swarm(
+    api: Api, name: str, labels: dict[str, str], wanted: dict[str, list[str]]
+) -> None:
+    engine = api.rig.engine
+    api.rig.node.become("worker")
+    api.rig.node.mounted_volumes = frozenset({name})
+    engine.newest_api = "1.45"
+    await api("GET", "/info")
+    engine.volume_fields = {
+        name: {"Labels": labels},
+        "other_data": {"Labels": {"com.docker.compose.project": "other"}},
+        "photos": {},
+        ANONYMOUS: {"Labels": {ANONYMOUS_LABEL: ""}},
+    }
+    engine.volumes = list(engine.volume_fields)
+    engine.answers["/system/df"] = {"Volumes": []}
+    _, answer = await api("POST", filtered("/v1.45/volumes/prune", **wanted))
+    assert answer["VolumesDeleted"] == (["other_data", "photos", ANONYMOUS] if wanted else [ANONYMOUS])
+
+
+@pytest.mark.parametrize("has_manager", [False, True], ids=["worker", "no leader"])
+async def test_without_the_leader_the_volumes_of_the_swarm_are_not_dangling(api: Api, has_manager: bool) -> None:
+    if has_manager:
+        api.rig.leaderless = True
+    else:
+        api.rig.node.become("worker")
+    api.rig.node.mounted_volumes = frozenset({"uploads"})
+    engine = api.rig.engine
+    engine.volume_fields = {"db": {"Labels": {VOLUME_LABEL: ""}}, "photos": {}, "uploads": {}, "used": {}}
+    engine.volumes, engine.used_volumes = list(engine.volume_fields), {"used"}
+    assert await docker(api, "volume", "ls", "-qf", "dangling=true") == "photos\n"
+    assert await docker(api, "volume", "ls", "-qf", "dangling=1") == "photos\n"
+    assert await docker(api, "volume", "ls", "-qf", "dangling=false") == "db\nuploads\nused\n"
+
+
+async def test_a_worker_that_cannot_tell_the_volumes_of_tasks_offers_none_for_removal(api: Api) -> None:
+    api.rig.node.become("worker")
+    api.rig.node.mounted_volumes = Unavailable("the agent does not run")
+    api.rig.engine.volumes = ["uploads"]
+    refused = (503, {"message": "the agent does not run"})
+    assert await api("POST", "/v1.41/volumes/prune") == refused
+    assert await api("GET", filtered("/volumes", dangling=["true"])) == refused
+    assert {method for method, _, _ in api.rig.engine.seen} == {"GET"}
+    assert (await api("GET", "/v1.41/volumes"))[0] == 200
+
+
 async def pyswarm(api: Api, *argv: str, code: int = 0) -> str:
     status, out, err = await run("pyswarm", *argv, PYSWARM_HOST=api.rig.host)
     assert (status, "Traceback" in err) == (code, False), f"{argv}: {status}\n{out}{err}"
