@@ -5,6 +5,7 @@
    image, if a service names the image with ``image``. All services with that image follow.
 3. A later command with ``--no-build`` stays with the registry's image, because a build that a host still has may
    be an earlier release. ``--pull never`` returns to the build.
+4. ``compose pull`` looks for a newer image only for a service that runs the registry's image already.
 """
 
 from __future__ import annotations

@@ -15,11 +15,12 @@ from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import fail_with, note, warn
 from pyswarm.cli.specs.registry_auth import registry_auth
 from pyswarm.common.docker.image import with_tag
+from pyswarm.common.docker.labels import PULLED_LABEL
 
 
 @command("pull", "pyswarm compose pull && pyswarm compose up\npyswarm compose pull --include-deps web")
 @services_argument
-@click.option("--ignore-buildable", is_flag=True, hidden=True, expose_value=False)
+@click.option("--ignore-buildable", is_flag=True, help="Skip all images that the project can build")
 @click.option("--ignore-pull-failures", is_flag=True, help="Go on if an image cannot be found, and exit with 0")
 @click.option("--include-deps", is_flag=True, help="Also pull the services that these depend on")
 @click.option("--parallel/--no-parallel", hidden=True, expose_value=False)
@@ -30,6 +31,7 @@ from pyswarm.common.docker.image import with_tag
 def pull(
     client: Client,
     services: tuple[str, ...],
+    ignore_buildable: bool,
     ignore_pull_failures: bool,
     include_deps: bool,
     policy: str | None,
@@ -37,7 +39,8 @@ def pull(
     with_registry_auth: bool,
 ) -> None:
     """Ask the registries for the newest version of each image. The next 'up' deploys these versions, and each
-    host then downloads what its tasks need. Images that the project builds are left out."""
+    host then downloads what its tasks need. An image that the project builds is skipped, unless its service
+    runs the registry's image already. 'up --no-build' then deploys the newest version."""
     from pyswarm.cli.deploy.move_in.record import moved_project
 
     project = moved_project(client, current_project(services))
@@ -51,7 +54,15 @@ def pull(
         present = service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"] if service is not None else ""
         is_deployed = present.partition("@")[0] == image
         rule = policy or project.model["services"][key].get("pull_policy", "")
-        if why := _skip_reason(image, rule, is_built=image in built, is_deployed=is_deployed):
+        # The swarm keeps a pulled digest until the service's image changes, which a new build does not do. So for
+        # a service that runs a build, the digest would later replace builds that are newer than the pull.
+        runs_pulled = service is not None and is_deployed and PULLED_LABEL in service["Spec"]["Labels"]
+        if image in built and (ignore_buildable or not runs_pulled):
+            has_advice = "image" in project.model["services"][key] and not ignore_buildable
+            advice = "; 'up --no-build --pull always' takes the registry's" if has_advice else ""
+            say(f" Image {image} Skipped Image can be built{advice}")
+            continue
+        if why := _skip_reason(image, rule, is_deployed=is_deployed):
             say(f" Image {image} Skipped {why}")
             continue
         if image not in found and image not in errors:
@@ -63,7 +74,7 @@ def pull(
                 errors[image] = f"cannot pull {image}: {exc}"
             else:
                 found[image] = f"{image}@{answer['Descriptor']['digest']}"
-                say(f" Image {image} Pulled ")
+                say(f" Image {image} Pulled " + ("for 'up --no-build'" if image in built else ""))
         # For any other service, "up" asks the registry by itself.
         if service is None or not is_deployed or image not in found:
             continue
@@ -75,11 +86,11 @@ def pull(
         fail_with([f"Error: {error}" for error in errors.values()])
 
 
-def _skip_reason(image: str, rule: str, *, is_built: bool, is_deployed: bool) -> str:
+def _skip_reason(image: str, rule: str, *, is_deployed: bool) -> str:
     """Returns why an image is not pulled, as the words that follow "Skipped" in the output; empty if the image is
     pulled. ``rule`` is the pull policy.
     """
-    if is_built or rule == "build":
+    if rule == "build":
         return "Image can be built"
     if "@" in image:
         return "Image is pinned to a digest"

@@ -8,7 +8,8 @@ from unittest import mock
 import pytest
 from support.simulated.world import World, simulated_swarm
 
-from pyswarm.cli.specs.digests import ImageResolver
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.common.docker.labels import ONE_OFF_LABEL
 
 FIRST, SECOND = (f"sha256:{digit * 64}" for digit in "12")
@@ -24,11 +25,17 @@ def world(tmp_path: Path) -> Iterator[World]:
 def registry(monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
     """The digests that the registry has, by image. Nothing is built."""
     digests = {"web:1": FIRST, "app-unnamed:latest": FIRST}
+    request = Client.request
 
-    def look_up(_resolver: ImageResolver, image: str, _auth: str) -> Any:
-        return {"Descriptor": {"digest": digests[image]}} if image in digests else None
+    def with_registry(client: Client, method: str, path: str, *args: Any, **kwargs: Any) -> Any:
+        if not path.startswith("/distribution/"):
+            return request(client, method, path, *args, **kwargs)
+        image = path.split("/")[2]
+        if image not in digests:
+            raise DaemonError(404, "manifest unknown")
+        return {"Descriptor": {"digest": digests[image]}}
 
-    monkeypatch.setattr(ImageResolver, "_look_up", look_up)
+    monkeypatch.setattr(Client, "request", with_registry)
     monkeypatch.setattr("pyswarm.cli.deploy.rollout.build_images", lambda *_args, **_options: [])
     return digests
 
@@ -43,6 +50,12 @@ def up(world: World, *options: str) -> str:
     outcome = world.pyswarm("compose", "up", "-d", *options)
     assert outcome.is_ok, outcome.output
     world.wait(30)
+    return outcome.output
+
+
+def pull(world: World, *options: str) -> str:
+    outcome = world.pyswarm("compose", "pull", *options)
+    assert outcome.is_ok, outcome.output
     return outcome.output
 
 
@@ -99,3 +112,66 @@ def test_a_one_off_job_without_a_build_runs_the_pulled_image(world: World) -> No
     assert outcome.is_ok, outcome.output
     (job,) = (service for service in world.store.view.services.values() if ONE_OFF_LABEL in service.spec.labels)
     assert job.spec.image == f"web:1@{FIRST}"
+
+
+def test_pull_finds_a_newer_image_for_services_that_run_the_pulled_image(
+    world: World, registry: dict[str, str]
+) -> None:
+    write(world)
+    up(world, "--no-build", "--pull", "always")
+    registry["web:1"] = SECOND
+    assert "Image web:1 Pulled for 'up --no-build'" in pull(world)
+    assert images(world) == {f"web:1@{FIRST}"}
+    registry.clear()
+    assert SECOND in world.pyswarm("compose", "diff", "--no-build").output
+    up(world, "--no-build")
+    assert images(world) == {f"web:1@{SECOND}"}
+    assert "Nothing to change" in up(world, "--no-build")
+
+
+def test_a_rollback_undoes_a_pull_until_the_next_pull(world: World, registry: dict[str, str]) -> None:
+    write(world)
+    assert world.pyswarm("compose", "up", "--no-build", "--pull", "always").is_ok
+    registry["web:1"] = SECOND
+    pull(world)
+    assert world.pyswarm("compose", "up", "--no-build").is_ok
+    outcome = world.pyswarm("compose", "rollback")
+    assert outcome.is_ok, outcome.output
+    up(world, "--no-build")
+    assert images(world) == {f"web:1@{FIRST}"}
+    pull(world)
+    up(world, "--no-build")
+    assert images(world) == {f"web:1@{SECOND}"}
+
+
+def test_a_failed_pull_of_the_pulled_image_is_an_error_unless_it_is_ignored(
+    world: World, registry: dict[str, str]
+) -> None:
+    write(world)
+    up(world, "--no-build", "--pull", "always")
+    registry.clear()
+    outcome = world.pyswarm("compose", "pull")
+    assert not outcome.is_ok
+    assert "cannot pull web:1: manifest unknown" in outcome.output
+    assert " Image web:1 Skipped Image can be built" in pull(world, "--ignore-buildable").splitlines()
+
+
+def test_pull_skips_a_build_and_names_the_command_that_replaces_it(world: World, registry: dict[str, str]) -> None:
+    write(world)
+    up(world)
+    registry.clear()
+    lines = pull(world).splitlines()
+    assert " Image app-unnamed:latest Skipped Image can be built" in lines
+    assert " Image web:1 Skipped Image can be built; 'up --no-build --pull always' takes the registry's" in lines
+
+
+def test_a_pull_does_not_replace_a_build_that_was_deployed_later(world: World, registry: dict[str, str]) -> None:
+    write(world)
+    up(world, "--no-build", "--pull", "always")
+    registry["web:1"] = SECOND
+    # The first pull finds the services with the registry's image, and the second finds them with the build.
+    for _ in range(2):
+        pull(world)
+        up(world, "--build")
+        up(world, "--no-build")
+        assert images(world) == {"web:1"}
