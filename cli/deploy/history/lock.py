@@ -30,6 +30,8 @@ class HeldProjectLock(NamedTuple):
 
     project: str
     token: str
+    #: The command's name, as other commands see it while they wait.
+    command: str
     #: Whether the project's last deployment was interrupted, or is incomplete.
     is_half_done: bool = False
 
@@ -58,16 +60,16 @@ def project_lock(
     """
     outlast_elections(client)
     path = project_path(project, "lock")
-    query = {"token": new_id(), "command": command, "client": machine_name()}
-    if (granted := _acquire(client, path, {**query, "store": str(int(not may_change_nothing))})) is None:
-        yield HeldProjectLock(project, "")
+    lock = HeldProjectLock(project, new_id(), command)
+    if (granted := _acquire(client, path, _query(lock, store=not may_change_nothing))) is None:
+        yield lock._replace(token="")
         return
     ended = threading.Event()
-    renewal = threading.Thread(target=_renew, args=(client, path, query, ended), name="lock", daemon=True)
+    renewal = threading.Thread(target=_keep_renewing, args=(client, lock, ended), name="lock", daemon=True)
     renewal.start()
     releasing = Client(client.host, _REQUEST_TIMEOUT_S)
     try:
-        yield HeldProjectLock(project, query["token"], granted.get("IsHalfDone", False))
+        yield lock._replace(is_half_done=granted.get("IsHalfDone", False))
         # The command's own client is used only after success. After an error, its connection may be in the middle
         # of a request, or lead to a host that is gone.
         releasing = client
@@ -75,9 +77,20 @@ def project_lock(
         ended.set()
         renewal.join(_REQUEST_TIMEOUT_S)
         with suppress(CliError):
-            releasing.delete(path, token=query["token"])
+            releasing.delete(path, token=lock.token)
         if releasing is not client:
             releasing.close()
+
+
+def renew(client: Client, lock: HeldProjectLock) -> None:
+    """Renews the lock and has the managers store it, so that it outlasts an election. A lock that was lost in an
+    election is taken again, unless another command has taken it meanwhile.
+    """
+    client.request("POST", project_path(lock.project, "lock"), _query(lock, store=True))
+
+
+def _query(lock: HeldProjectLock, *, store: bool) -> dict[str, str]:
+    return {"token": lock.token, "command": lock.command, "client": machine_name(), "store": str(int(store))}
 
 
 def _acquire(client: Client, path: str, query: dict[str, str]) -> Any:
@@ -100,11 +113,11 @@ def _acquire(client: Client, path: str, query: dict[str, str]) -> Any:
     return answer
 
 
-def _renew(client: Client, path: str, query: dict[str, str], ended: threading.Event) -> None:
+def _keep_renewing(client: Client, lock: HeldProjectLock, ended: threading.Event) -> None:
     """Renews the lock regularly until ``ended`` is set. Errors are ignored. While another command holds the lock,
     the leader refuses this command's requests to record a deployment or to roll back, but not its other requests.
     """
     with closing(Client(client.host, _REQUEST_TIMEOUT_S)) as own:
         while not ended.wait(RENEWAL_INTERVAL_S):
             with suppress(CliError):
-                own.request("POST", path, {**query, "store": "1"})
+                renew(own, lock)

@@ -5,7 +5,7 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.deploy.history.lock import HeldProjectLock, machine_name, project_path
+from pyswarm.cli.deploy.history.lock import HeldProjectLock, machine_name, project_path, renew
 from pyswarm.cli.shared.errors import CliError, ReportedError
 from pyswarm.cli.shared.output import note, warn
 from pyswarm.common.command_lines import command_line, option
@@ -41,6 +41,8 @@ class Recorder:
         of the backups that were taken just before.
         """
         if self._lock.token:
+            # So far, the lock may have been only in the memory of a leader that was lost.
+            renew(self._client, self._lock)
             path = project_path(self._lock.project, "deployments")
             body = {"Note": {**described, "Client": machine_name()}, "Backups": list(backups)}
             self._client.post(path, body, token=self._lock.token)

@@ -17,6 +17,7 @@ from support.programs import run
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.deploy.history import lock
+from pyswarm.cli.deploy.history.record import Recorder
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.secrets_configs import file_uses
@@ -293,6 +294,22 @@ async def test_present_roles_rights_and_stacks_apply(swarm: ComposeSwarm, tmp_pa
         code, said = await as_user(user, "rollback")
         assert (code, reason in said) == (1, True), said
     assert await states(swarm) == {1: "healthy", 2: "healthy"}
+
+
+async def test_a_deployment_begins_with_its_lock_although_the_leader_has_lost_it(
+    swarm: ComposeSwarm, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(lock, "RENEWAL_INTERVAL_S", 3600.0)
+    with ExitStack() as stack:
+        client = stack.enter_context(closing(Client(swarm.api.rig.host)))
+        locking = lock.project_lock(client, "app", "compose up", may_change_nothing=True)
+        held = await asyncio.to_thread(stack.enter_context, locking)
+        # An election has the same effect on a lock that is only in the leader's memory.
+        await call(swarm, "DELETE", f"{LOCK}?token={held.token}")
+        await asyncio.to_thread(Recorder(client, held).begin, {})
+        stored_tokens = [each.token for each in swarm.store.view.project_locks.values()]
+        await asyncio.to_thread(stack.close)
+    assert stored_tokens == [held.token]
 
 
 async def test_a_lock_lasts_while_its_command_runs(swarm: ComposeSwarm, monkeypatch: pytest.MonkeyPatch) -> None:
