@@ -5,15 +5,17 @@
    image, if a service names the image with ``image``. All services with that image follow.
 3. A later command with ``--no-build`` stays with the registry's image, because a build that a host still has may
    be an earlier release. ``--pull never`` returns to the build.
-4. ``compose pull`` looks for a newer image only for a service that runs the registry's image already.
+4. ``compose pull`` looks for a newer image only if the selected services with that image run the registry's image
+   already. If the ``pull_policy`` of one of these services allows the pull, the others follow.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING
 
 from pyswarm.cli.composefile.cluster.translate import always_pulls
+from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.deploy.stack.service_request import ServiceRequest, image_of
 from pyswarm.common.docker.image import with_tag
@@ -31,14 +33,34 @@ def policies_without_build(project: Project, deployed: Iterable[Service], pull: 
     """
     if pull == "never":
         return {}
-    policies = {}
-    for present in deployed:
-        if PULLED_LABEL in present["Spec"]["Labels"]:
-            policies[image_of(dict(present["Spec"])).partition("@")[0]] = "changed"
+    policies = dict.fromkeys(_marked_images(deployed), "changed")
     for service in project.model["services"].values():
         if service.get("image") and (pull == "always" or (pull is None and always_pulls(service))):
             policies[with_tag(service["image"])] = "always"
     return policies
+
+
+def runs_registry_image(project: Project, deployed: Mapping[str, Service], image: str) -> bool:
+    """Returns whether the selected services run the registry's version of an ``image`` that the project builds,
+    and would keep that version in ``up --no-build``. ``deployed`` has the project's services by their names in the
+    swarm.
+    """
+    has_digest = False
+    for key, given in project.model["services"].items():
+        if with_tag(project.image_of(key)) != image:
+            continue
+        # Only a deployment that includes a service with "build" treats the image as a build, and needs the label.
+        if "build" in given and image not in _marked_images(deployed.values()):
+            return False
+        service = deployed.get(service_name(project.name, key))
+        present = "" if service is None else image_of(dict(service["Spec"]))
+        # The swarm keeps a pulled digest until the service's image changes, which a new build does not do. So for
+        # a service that runs a build, the digest would later replace builds that are newer than the pull.
+        if present == image:
+            return False
+        if present.startswith(f"{image}@"):
+            has_digest = True
+    return has_digest
 
 
 def marked_if_pulled(request: ServiceRequest) -> ServiceRequest:
@@ -48,3 +70,9 @@ def marked_if_pulled(request: ServiceRequest) -> ServiceRequest:
     if "@" not in image_of(request.spec):
         return request
     return request._replace(spec={**request.spec, "Labels": {**request.spec["Labels"], PULLED_LABEL: "true"}})
+
+
+def _marked_images(deployed: Iterable[Service]) -> set[str]:
+    """Returns the images, without their digests, of the services that have ``PULLED_LABEL``."""
+    specs = (dict(service["Spec"]) for service in deployed if PULLED_LABEL in service["Spec"]["Labels"])
+    return {image_of(spec).partition("@")[0] for spec in specs}

@@ -2,6 +2,10 @@
 ``up``.
 """
 
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
 import click
 
 from pyswarm.cli.api.client import Client
@@ -15,7 +19,9 @@ from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import fail_with, note, warn
 from pyswarm.cli.specs.registry_auth import registry_auth
 from pyswarm.common.docker.image import with_tag
-from pyswarm.common.docker.labels import PULLED_LABEL
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.objects import Service
 
 
 @command("pull", "pyswarm compose pull && pyswarm compose up\npyswarm compose pull --include-deps web")
@@ -41,29 +47,36 @@ def pull(
     """Ask the registries for the newest version of each image. The next 'up' deploys these versions, and each
     host then downloads what its tasks need. An image that the project builds is skipped, unless its service
     runs the registry's image already. 'up --no-build' then deploys the newest version."""
+    from pyswarm.cli.deploy.builds.pulling import runs_registry_image
     from pyswarm.cli.deploy.move_in.record import moved_project
 
     project = moved_project(client, current_project(services))
     deployed = {service["Spec"]["Name"]: service for service in listed(client, "services", project.name)}
     built = {with_tag(project.image_of(key)) for key, given in project.all_services.items() if "build" in given}
+    images = {
+        key: with_tag(project.image_of(key))
+        for key in (services if services and not include_deps else project.model["services"])
+    }
+    skip_reasons = {}
+    for key, image in images.items():
+        given = project.model["services"][key]
+        if image in built and (ignore_buildable or not runs_registry_image(project, deployed, image)):
+            has_advice = "image" in given and not ignore_buildable
+            advice = "; 'up --no-build --pull always' takes the registry's" if has_advice else ""
+            skip_reasons[key] = f"Image can be built{advice}"
+        else:
+            is_deployed = _has_image(deployed.get(service_name(project.name, key)), image)
+            skip_reasons[key] = _skip_reason(
+                image, policy or given.get("pull_policy", ""), is_deployed=is_deployed
+            )
+    # All services of a built image follow its pull, whatever their own pull policy is.
+    pulled_builds = built & {image for key, image in images.items() if not skip_reasons[key]}
     say = (lambda _line: None) if quiet else note
     found: dict[str, str] = {}
     errors: dict[str, str] = {}
-    for key in services if services and not include_deps else project.model["services"]:
-        image, service = with_tag(project.image_of(key)), deployed.get(service_name(project.name, key))
-        present = service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"] if service is not None else ""
-        is_deployed = present.partition("@")[0] == image
-        rule = policy or project.model["services"][key].get("pull_policy", "")
-        # The swarm keeps a pulled digest until the service's image changes, which a new build does not do. So for
-        # a service that runs a build, the digest would later replace builds that are newer than the pull.
-        runs_pulled = service is not None and is_deployed and PULLED_LABEL in service["Spec"]["Labels"]
-        if image in built and (ignore_buildable or not runs_pulled):
-            has_advice = "image" in project.model["services"][key] and not ignore_buildable
-            advice = "; 'up --no-build --pull always' takes the registry's" if has_advice else ""
-            say(f" Image {image} Skipped Image can be built{advice}")
-            continue
-        if why := _skip_reason(image, rule, is_deployed=is_deployed):
-            say(f" Image {image} Skipped {why}")
+    for key, image in images.items():
+        if skip_reasons[key] and image not in pulled_builds:
+            say(f" Image {image} Skipped {skip_reasons[key]}")
             continue
         if image not in found and image not in errors:
             say(f" Image {image} Pulling ")
@@ -75,15 +88,25 @@ def pull(
             else:
                 found[image] = f"{image}@{answer['Descriptor']['digest']}"
                 say(f" Image {image} Pulled " + ("for 'up --no-build'" if image in built else ""))
+        service = deployed.get(service_name(project.name, key))
         # For any other service, "up" asks the registry by itself.
-        if service is None or not is_deployed or image not in found:
+        if service is None or not _has_image(service, image) or image not in found:
             continue
+        present = service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"]
         if found[image] != service.get("Pyswarm", {}).get("PulledImage", present):
             request(client, service, "pull", image=found[image])
     if ignore_pull_failures:
         warn(None, list(errors.values()))
     else:
         fail_with([f"Error: {error}" for error in errors.values()])
+
+
+def _has_image(service: Service | None, image: str) -> bool:
+    """Returns whether the service is deployed with this image, whatever its digest is."""
+    return (
+        service is not None
+        and service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"].partition("@")[0] == image
+    )
 
 
 def _skip_reason(image: str, rule: str, *, is_deployed: bool) -> str:

@@ -175,3 +175,88 @@ def test_a_pull_does_not_replace_a_build_that_was_deployed_later(world: World, r
         up(world, "--build")
         up(world, "--no-build")
         assert images(world) == {"web:1"}
+
+
+def write_with_inactive_builder(world: World) -> None:
+    """Writes a project in which a service of an inactive profile builds the image of ``web`` and ``worker``."""
+    builder = {"build": ".", "image": "web:1", "profiles": ["build"]}
+    world.write_project({"builder": builder, "web": {"image": "web:1"}, "worker": {"image": "web:1"}}, {})
+
+
+def test_pull_updates_a_service_that_was_deployed_without_its_builder(
+    world: World, registry: dict[str, str]
+) -> None:
+    write(world)
+    up(world, "--no-build", "--pull", "always")
+    up(world, "--no-build", "worker")
+    registry["web:1"] = SECOND
+    assert "web:1 Skipped" not in pull(world)
+    up(world, "--no-build")
+    assert images(world) == {f"web:1@{SECOND}"}
+
+
+def test_pull_updates_an_image_that_only_an_inactive_profile_builds(
+    world: World, registry: dict[str, str]
+) -> None:
+    write_with_inactive_builder(world)
+    up(world)
+    assert images(world) == {f"web:1@{FIRST}"}
+    registry["web:1"] = SECOND
+    assert "is up to date" in up(world)
+    pull(world)
+    up(world, "--no-build")
+    assert images(world) == {f"web:1@{SECOND}"}
+
+
+def test_pull_skips_an_inactive_profiles_build_that_is_in_no_registry(
+    world: World, registry: dict[str, str]
+) -> None:
+    registry.clear()
+    write_with_inactive_builder(world)
+    assert "web:1 Skipped" in pull(world)
+    up(world)
+    assert "web:1 Skipped" in pull(world)
+
+
+@pytest.mark.parametrize("policy", ["build", "never", "missing"])
+def test_all_services_of_a_built_image_follow_a_pull(world: World, registry: dict[str, str], policy: str) -> None:
+    write(world, pull_policy=policy)
+    up(world, "--no-build", "--pull", "always")
+    registry["web:1"] = SECOND
+    assert "web:1 Skipped" not in pull(world)
+    up(world, "--no-build")
+    assert images(world) == {f"web:1@{SECOND}"}
+
+
+def test_a_new_service_does_not_make_pull_report_its_image_as_skipped(
+    world: World, registry: dict[str, str]
+) -> None:
+    world.write_project({"web": {"build": ".", "image": "web:1"}}, {})
+    up(world, "--no-build", "--pull", "always")
+    registry["web:1"] = SECOND
+    write(world)
+    assert "web:1 Skipped" not in pull(world)
+    up(world, "--no-build")
+    assert images(world) == {f"web:1@{SECOND}"}
+
+
+def test_pull_skips_an_image_while_one_of_its_services_runs_the_build(
+    world: World, registry: dict[str, str]
+) -> None:
+    write(world)
+    up(world, "--no-build", "--pull", "always")
+    up(world, "web")
+    registry["web:1"] = SECOND
+    assert "Pulled" not in pull(world)
+    up(world, "--no-build", "--pull", "always")
+    assert images(world) == {f"web:1@{SECOND}"}
+
+
+def test_pull_skips_a_digest_from_before_the_project_built_the_image(
+    world: World, registry: dict[str, str]
+) -> None:
+    world.write_project({"web": {"image": "web:1"}, "worker": {"image": "web:1"}}, {})
+    up(world)
+    write(world)
+    registry.clear()
+    assert "web:1 Skipped" in pull(world)
