@@ -547,7 +547,7 @@ class Agent:
         elif event.action == "die":
             self._host.container_ended()
         elif event.action == VOLUME_REMOVED:
-            self.task_use.request_scan()
+            self.task_use.volume_removed(event.volume_name)
         self._volumes.foreign_use.engine_event(event)
         self._worker.engine_event(event)
 

@@ -119,11 +119,13 @@ class EngineEvent(msgspec.Struct, frozen=True):
 
     ``task_id`` is set for an event of a task's container, and empty for a standalone container and for the events
     of networks. ``container_id`` is empty if the event is about the engine itself or a volume.
+    ``volume_name`` is set for the removal of a volume.
     """
 
     task_id: str
     action: str
     container_id: str = ""
+    volume_name: str = ""
 
 
 class ExecProcess(msgspec.Struct, frozen=True):

@@ -540,7 +540,9 @@ def _event_of(event: Mapping[str, Any]) -> EngineEvent | None:
     if event.get("Type") == "daemon":
         return EngineEvent("", action)
     if event.get("Type") == "volume":
-        return EngineEvent("", VOLUME_REMOVED) if action == "destroy" else None
+        return (
+            EngineEvent("", VOLUME_REMOVED, volume_name=str(actor.get("ID", ""))) if action == "destroy" else None
+        )
     if event.get("Type") == "network":
         return EngineEvent("", action, str(attributes["container"])) if attributes.get("container") else None
     # The attributes are the container's labels and its name. A rename concerns the task that had the old name.

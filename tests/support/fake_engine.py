@@ -186,10 +186,10 @@ class FakeEngine:
         changed, self._log_event = self._log_event, asyncio.Event()
         changed.set()
 
-    def _happened(self, task_id: str, action: str) -> None:
+    def _happened(self, task_id: str, action: str, volume_name: str = "") -> None:
         self._log_changed()
         for stream in self._streams:
-            stream.put_nowait(EngineEvent(task_id, action))
+            stream.put_nowait(EngineEvent(task_id, action, volume_name=volume_name))
 
     def _name(self, reference: str) -> str:
         for name, info in self.found.items():
@@ -425,7 +425,7 @@ class FakeEngine:
         if volume.used_by:
             raise VolumeInUse(f"remove {name}: volume is in use - [{', '.join(volume.used_by)}]")
         del self.stored[name]
-        self._happened("", VOLUME_REMOVED)
+        self._happened("", VOLUME_REMOVED, volume_name=name)
 
     async def mount_users(self) -> Sequence[MountUser]:
         """Returns the users of mounts that the test has put in ``bound``."""

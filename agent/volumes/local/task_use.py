@@ -4,11 +4,14 @@ A worker cannot ask the leader in which volumes services keep data, and external
 in from Docker Compose have no label of the swarm. This record lets a prune spare them while no container exists.
 
 1. A volume is remembered if a task's container mounts it, or if a task in the agent's database names it.
-2. It is forgotten when it no longer exists, or when it has other labels. A volume's labels never change, so that
-   is a new volume of the same name. ``CreatedAt`` cannot tell, because older engines change it when files are
-   added to the volume.
-3. If the file cannot be read, all volumes that exist are remembered, because any of them may have been in it.
-4. Tasks never wait for the file, which is written in the background.
+2. It is forgotten when the engine has reported its removal and no longer lists it. A list alone proves nothing,
+   because it is incomplete while a volume plugin is not ready or the engine's data root is not mounted.
+3. It is also forgotten when it has other labels. A volume's labels never change, so that is a new volume of the
+   same name. ``CreatedAt`` cannot tell, because older engines change it when files are added to the volume.
+4. Removals are missed while the agent is stopped, so only ``MAX_UNLISTED`` volumes that the engine does not list
+   are remembered. Those that have been missing longest are forgotten first.
+5. If the file cannot be read, all volumes that exist are remembered, because any of them may have been in it.
+6. Tasks never wait for the file, which is written in the background.
 """
 
 import asyncio
@@ -29,6 +32,8 @@ log = get_logger("volumes")
 SCAN_PAUSE_S = 1.0
 #: The pause after a scan or a write that has failed.
 RETRY_S = 10.0
+#: How many volumes are remembered although the engine does not list them.
+MAX_UNLISTED = 10_000
 
 #: The labels of each volume, by its name.
 Volumes = dict[str, dict[str, str]]
@@ -43,6 +48,7 @@ class TaskUseRecord:
         #: None from a failure to read the file until the next scan.
         self._remembered = self._saved = _read(path)
         self._added_names: set[str] = set()
+        self._removed_names: set[str] = set()
         self._scan_is_due = asyncio.Event()
         # The result of an earlier scan must not replace that of a later one.
         self._scanning = asyncio.Lock()
@@ -55,13 +61,18 @@ class TaskUseRecord:
             self._added_names |= names
             self.request_scan()
 
+    def volume_removed(self, name: str) -> None:
+        """Has a volume forgotten by the next scan, unless the engine lists it again by then."""
+        self._removed_names.add(name)
+        self.request_scan()
+
     def request_scan(self) -> None:
         """Requests a scan of the engine's volumes and containers, which ``run`` carries out soon."""
         self._scan_is_due.set()
 
     async def names(self) -> frozenset[str]:
-        """Returns the names of the existing volumes that tasks have mounted. Raises EngineError if the engine does
-        not answer.
+        """Returns the names of the volumes that tasks have mounted, including those that the engine does not list
+        at the moment. Raises EngineError if the engine does not answer.
         """
         return frozenset(await self._scan())
 
@@ -88,18 +99,24 @@ class TaskUseRecord:
         async with self._scanning:
             # A volume that is added during the scan may be missing from the engine's list, so it has to wait.
             added_names, self._added_names = self._added_names, set()
+            removed_names = set(self._removed_names)
             try:
                 mounted = added_names | {user.source for user in await self._engine.mount_users() if user.is_task}
                 volumes = await self._engine.volumes()
             except BaseException:
                 self._added_names |= added_names
                 raise
+            self._removed_names -= removed_names
             before = self._remembered
-            self._remembered = {
+            listed = {
                 volume.name: volume.labels
                 for volume in volumes
                 if before is None or volume.name in mounted or before.get(volume.name) == volume.labels
             }
+            accounted_for = removed_names | {volume.name for volume in volumes}
+            unlisted = [(name, labels) for name, labels in (before or {}).items() if name not in accounted_for]
+            # The unlisted volumes come first, so the record begins with those that have been missing longest.
+            self._remembered = dict(unlisted[-MAX_UNLISTED:]) | listed
             return self._remembered
 
 

@@ -135,3 +135,42 @@ async def test_an_outage_of_the_engine_loses_no_volume(engine: FakeEngine, path:
         await record.names()
     engine.up = True
     assert await record.names() == {"uploads"}
+
+
+async def test_a_volume_that_the_engine_does_not_list_for_a_while_stays_in_the_record(
+    engine: FakeEngine, tmp_path: Path, path: Path
+) -> None:
+    path.write_bytes(msgspec.msgpack.encode({"uploads": {}, "photos": {}}))
+    unlisted = engine.stored.pop("uploads")
+    node = Node(Pki(), tmp_path)
+    node.engine = engine
+    async with node.running() as agent:
+        await until(lambda: engine.count("events") == 1, "the agent follows the engine's events")
+        await engine.remove_volume("photos", force=False)
+        await until(lambda: "photos" not in (saved(path) or ()), "the removed volume is forgotten")
+        assert saved(path) == {"uploads"}
+        engine.stored["uploads"] = unlisted
+        assert await agent.task_use.names() == {"uploads"}
+
+
+async def test_a_volume_that_is_created_again_at_once_stays_in_the_record(engine: FakeEngine, path: Path) -> None:
+    record = TaskUseRecord(engine, path)
+    record.add(TASK)
+    await record.names()
+    record.volume_removed("uploads")
+    assert await record.names() == {"uploads"}
+    del engine.stored["uploads"]
+    assert await record.names() == {"uploads"}
+
+
+async def test_beyond_the_limit_the_volume_that_has_been_unlisted_longest_is_forgotten(
+    engine: FakeEngine, path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pyswarm.agent.volumes.local.task_use.MAX_UNLISTED", 1)
+    await engine.create_volume("logs", {}, {})
+    path.write_bytes(msgspec.msgpack.encode({"logs": {}, "photos": {}, "uploads": {}}))
+    record = TaskUseRecord(engine, path)
+    del engine.stored["uploads"]
+    assert await record.names() == {"logs", "photos", "uploads"}
+    del engine.stored["photos"]
+    assert await record.names() == {"logs", "photos"}
