@@ -92,7 +92,9 @@ async def listing(request: web.Request) -> web.StreamResponse:
 async def _list_engine(request: web.Request, engine: str) -> web.StreamResponse:
     """Lists the engine's volumes without asking the cluster. The swarm's volumes do not count as dangling."""
     backend = request.app[BACKEND]
-    wanted = filters.parse(request.query.get("filters"), filters.VOLUMES)
+    text = request.query.get("filters")
+    # Without this filter, the engine alone decides which filters are valid.
+    wanted = filters.parse(text, filters.VOLUMES) if filters.has(text, "dangling") else {}
     if "dangling" not in wanted:
         return await backend.forward(request)
     listed = await backend.engine.ask_json(engine, "GET", f"/volumes?filters={_quoted(wanted)}")

@@ -112,7 +112,11 @@ class FakeEngineApi:
     async def _volumes(self, request: web.Request) -> web.Response:
         self.seen.append((request.method, request.raw_path, b""))
         names = self.volumes
-        if dangling := json.loads(request.query.get("filters", "{}")).get("dangling"):
+        try:
+            dangling = (json.loads(request.query.get("filters", "{}")) or {}).get("dangling")
+        except ValueError:
+            return web.json_response({"message": "invalid filter"}, status=400)
+        if dangling:
             wants_used = "true" not in dangling and "1" not in dangling
             names = [name for name in names if (name in self.used_volumes) == wants_used]
         volumes = [{"Name": name, **self.volume_fields.get(name, {})} for name in names]

@@ -359,6 +359,24 @@ async def test_without_the_leader_the_volumes_of_the_swarm_are_not_dangling(api:
     assert await docker(api, "volume", "ls", "-qf", "dangling=false") == "db\nuploads\nused\n"
 
 
+@pytest.mark.parametrize(
+    "text", ["null", '{"label":null}', '{"name":{"dangling":false}}', '{"colour":["red"]}', "{", "[]"]
+)
+async def test_a_worker_leaves_filters_without_dangling_to_the_engine(api: Api, text: str) -> None:
+    api.rig.node.become("worker")
+    path = "/v1.41/volumes?filters=" + quote(text)
+    await api("GET", path)
+    assert api.rig.engine.seen[-1] == ("GET", path, b"")
+
+
+async def test_a_worker_accepts_a_null_filter_beside_dangling(api: Api) -> None:
+    api.rig.node.become("worker")
+    api.rig.node.mounted_volumes = frozenset({"uploads"})
+    api.rig.engine.volumes = ["photos", "uploads"]
+    answer = await api("GET", "/v1.41/volumes?filters=" + quote('{"dangling":{"true":true},"name":null}'))
+    assert answer == (200, {"Volumes": [{"Name": "photos"}], "Warnings": None})
+
+
 async def test_a_worker_that_cannot_tell_the_volumes_of_tasks_offers_none_for_removal(api: Api) -> None:
     api.rig.node.become("worker")
     api.rig.node.mounted_volumes = Unavailable("the agent does not run")

@@ -1,8 +1,10 @@
 """Docker's JSON of the cluster's objects has the fields that clients read without checking that they exist."""
 
+import pytest
 from msgspec.structs import replace
 
 from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.types import (
     Cluster,
     ClusterExtras,
@@ -106,6 +108,17 @@ def test_filters_are_parsed_as_lists_and_as_maps() -> None:
     assert filters.parse('{"name":["x"]}', filters.SERVICES) == {"name": ["x"]}
     assert filters.parse('{"name":{"x":true,"y":false}}', filters.SERVICES) == {"name": ["x"]}
     assert filters.parse("", filters.SERVICES) == {}
+
+
+def test_null_in_filters_means_what_it_means_to_the_engine() -> None:
+    assert filters.parse("null", filters.VOLUMES) == {}
+    assert filters.parse('{"label":null,"name":["x",null]}', filters.VOLUMES) == {"name": ["x", ""]}
+
+
+@pytest.mark.parametrize("text", ['{"colour":null}', '{"label!":null}', '{"label":"x"}', "false", "[]"])
+def test_malformed_filters_never_count_as_no_filter_in_a_prune(text: str) -> None:
+    with pytest.raises(InvalidArgument, match="invalid filter"):
+        filters.parse(text, filters.VOLUMES_PRUNE)
 
 
 def test_a_node_shows_what_its_engine_has_and_how_it_is_drained() -> None:
