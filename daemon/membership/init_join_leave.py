@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING
 import msgspec
 from prometheus_client import CollectorRegistry
 
-from pyswarm.agent.engine import DockerEngine, EngineError
+from pyswarm.agent.engine import DockerEngine, EngineError, EngineUnavailable
 from pyswarm.agent.images.removal import ImageRemoval
 from pyswarm.agent.secrets.files import remove_leftover_files
 from pyswarm.common.backups.swarm_file import decode_backup
@@ -264,7 +264,8 @@ class NodeService:
 
     async def task_volumes(self) -> frozenset[str]:
         """Returns the names of this host's volumes that tasks have mounted, or no names if the host is in no
-        swarm. Raises Unavailable if the host is in a swarm, but its agent does not run.
+        swarm. Raises Unavailable if the host is in a swarm, but its agent does not run or its engine does not
+        answer.
         """
         if self._current.membership is None:
             return frozenset()
@@ -272,7 +273,11 @@ class NodeService:
             raise Unavailable(
                 "cannot tell which volumes services need, because this node is not running: 'docker info' says why"
             )
-        return await self._current.agent.task_use.names()
+        try:
+            return await self._current.agent.task_use.names()
+        except EngineUnavailable as exc:
+            # The gateway cannot rebuild the engine's errors from their code, and would answer with status 500.
+            raise Unavailable(str(exc)) from exc
 
     async def init(self, options: InitOptions) -> str:
         """Starts a new cluster with this node as its first manager, and returns the node's ID.

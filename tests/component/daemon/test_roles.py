@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
@@ -12,8 +13,11 @@ from support.pki import Pki
 from support.virtual_clock import VirtualClock
 
 from pyswarm.agent.engine import DockerEngine
+from pyswarm.agent.volumes.local.task_use import TaskUseRecord
 from pyswarm.common.errors import FailedPrecondition, PyswarmError, Unavailable
 from pyswarm.common.nodes.control import InitOptions
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.daemon.controlserver import serve_node_control
 from pyswarm.daemon.hostsettings import Defaults, HostSettings
 from pyswarm.daemon.managerlock import ManagerLock
 from pyswarm.daemon.membership.former_nodes import proofs_for
@@ -21,6 +25,7 @@ from pyswarm.daemon.membership.init_join_leave import NodeService
 from pyswarm.daemon.membership.role_follower import ROLE_RETRY_S, RoleFollower
 from pyswarm.daemon.membership.running import RunningMembership
 from pyswarm.daemon.state import Folders, Membership, load_membership, save_membership
+from pyswarm.gateway.node_client import NodeClient
 
 WORKER = Membership(node_id="n1", cluster_id="c1", role="worker", advertise_addr="192.0.2.1")
 MANAGER = replace(WORKER, role="manager")
@@ -372,3 +377,23 @@ async def test_a_node_that_does_not_run_cannot_tell_the_volumes_of_tasks_unless_
             await service.task_volumes()
         node.membership = None
         assert await service.task_volumes() == frozenset()
+
+
+async def test_the_gateway_is_told_that_the_volumes_of_tasks_are_unavailable_while_the_engine_is_stopped(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node, changes = ScriptedNode(WORKER), TaskGroupOwner("changes")
+    engine = DockerEngine(f"unix://{tmp_path}/stopped.sock")
+    agent = SimpleNamespace(task_use=TaskUseRecord(engine, tmp_path / "task-volumes"))
+    monkeypatch.setattr(node, "agent", agent, raising=False)
+    async with serving(node, VirtualClock(), tmp_path, monkeypatch) as service:
+        server = await serve_node_control(service, tmp_path / "node.sock", changes)
+        gateway = NodeClient(str(tmp_path / "node.sock"))
+        try:
+            with pytest.raises(Unavailable, match="is the engine running"):
+                await gateway.task_volumes()
+        finally:
+            await gateway.close()
+            await changes.stop()
+            await server.stop(grace=None)
+            await engine.close()
