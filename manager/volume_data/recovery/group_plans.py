@@ -20,6 +20,8 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence, Set
 from contextlib import contextmanager
 from datetime import datetime
+from functools import cached_property
+from itertools import chain
 
 from pyswarm.common.command_lines import in_quotes, quoted_command
 from pyswarm.common.docker.path_labels import CACHE, path_label
@@ -126,22 +128,38 @@ class GroupPlanner:
     def groups_on(self, node_id: str) -> list[Group]:
         """Returns the groups (volumes and service replicas that must be on one node) of the node's volumes. A
         volume counts only if its group has a replica that mounts it, if it has a backup or standby, or if it is
-        marked as a cache.
+        marked as a cache. Each group's first volume is on the node, and no volume is in two groups.
         """
         found: list[Group] = []
         seen: set[str] = set()
         for volume in self._volumes.get(node_id, ()):
             if volume.id in seen:
                 continue
-            group = self.groups.of_volume(volume)
+            group = self._groups_by_volume_id[volume.id]
             if group.slots or self._has_copy(volume) or volume.settings.is_cache:
-                member_ids = {member.id for member in group.volumes}
-                if not seen.isdisjoint(member_ids):
-                    # A restored volume that no task has used yet does not lead to the replica that will mount it.
-                    # The volume's own group is then only a part of that replica's group.
-                    found = [other for other in found if other.volumes[0].id not in member_ids]
-                seen |= member_ids
-                found.append(group)
+                seen.update(member.id for member in group.volumes)
+                others = (member for member in group.volumes if member.id != volume.id)
+                found.append(group._replace(volumes=(volume, *others)))
+        return found
+
+    @cached_property
+    def _groups_by_volume_id(self) -> dict[str, Group]:
+        """The one group of each volume in the swarm.
+
+        A replica leads to a restored volume that it will mount, but the volume leads back only once a task has
+        used it. The groups that are found from different volumes can therefore overlap, also across nodes, and
+        such groups are merged.
+        """
+        found: dict[str, Group] = {}
+        for volume in chain.from_iterable(self._volumes.values()):
+            if volume.id in found:
+                continue
+            group = self.groups.of_volume(volume)
+            overlapping = [found[member.id] for member in group.volumes if member.id in found]
+            if overlapping:
+                group = _merged([*overlapping, group])
+            for member in group.volumes:
+                found[member.id] = group
         return found
 
     def _has_copy(self, volume: Volume) -> bool:
@@ -520,6 +538,14 @@ class GroupPlanner:
                 remedy="free some space, or add a host with 'pyswarm node add'",
             )
         return None
+
+
+def _merged(groups: Sequence[Group]) -> Group:
+    """Returns one group with the replicas, services and volumes of all the ``groups``, each of them once."""
+    slots = {slot for group in groups for slot in group.slots}
+    services = {service.id: service for group in groups for service in group.services.values()}
+    volumes = {volume.id: volume for group in groups for volume in group.volumes}
+    return Group(tuple(sorted(slots)), services, tuple(volumes.values()))
 
 
 def _mount_target_of(path: str, group: Group) -> str:

@@ -1,12 +1,14 @@
 """The plan for the loss of a host, and its words."""
 
+from itertools import permutations
+
 import pytest
 from msgspec.structs import replace
 from support.loss_world import backup, node, running, service, volume
 from support.status_world import NOW, ago, status_in, view_of
 
 from pyswarm.common.nodes.engine_support import with_lacking
-from pyswarm.common.types import Cluster, Service, TaskState, User, VolumeClaim
+from pyswarm.common.types import Cluster, Service, TaskState, User, Volume, VolumeClaim
 from pyswarm.common.types.backup_store import BackupStore, BackupStores
 from pyswarm.common.types.container import DeviceMapping, HostOptions
 from pyswarm.common.types.host_loss import HostLossPlan
@@ -25,6 +27,7 @@ from pyswarm.manager.access.users import view_for
 from pyswarm.manager.consensus.state import Stored, View
 from pyswarm.manager.volume_data.recovery.host_loss import HostLossFacts, LossPlanner
 from pyswarm.manager.volume_data.recovery.loss_wording import advice_for, service_advice, visible_part, with_texts
+from pyswarm.manager.volume_data.recovery.placement import plan_recovery
 
 DB, WEB = service("db", "data"), service("web")
 DOWN = node("h1", is_down=True)
@@ -88,6 +91,50 @@ def test_a_restored_volume_that_no_task_has_used_is_planned_once() -> None:
     volumes = (restored, volume("wal", DB), backup("data"), backup("wal"))
     (group,) = plan_of(*running(outside_projects, "h1"), *volumes).groups
     assert (group.service_ids, sorted(planned.name for planned in group.volumes)) == (("db",), ["data", "wal"])
+
+
+def unused_restored(name: str) -> Volume:
+    return replace(volume(name, DB), claims=(), restore=RestoreState.COMPLETE)
+
+
+def outside_compose(name: str, own: str, *shared: str, host: str = "h1") -> list[Stored]:
+    """Returns a service that has used only its ``own`` volume, with its task, that volume and a backup."""
+    in_project = service(name, own, *shared)
+    return [*running(changed(in_project, labels={}), host), volume(own, in_project, on=host), backup(own)]
+
+
+@pytest.mark.parametrize("own_names", list(permutations("amz")))
+def test_services_that_are_linked_by_unused_restored_volumes_are_one_group(own_names: tuple[str, ...]) -> None:
+    first, second, third = own_names
+    (group,) = plan_of(
+        *outside_compose("one", first, "left"),
+        *outside_compose("two", second, "left", "right"),
+        *outside_compose("three", third, "right"),
+        *map(unused_restored, ("left", "right")),
+        *map(backup, ("left", "right")),
+    ).groups
+    assert (sorted(group.service_ids), group.problem) == (["one", "three", "two"], None)
+    assert sorted(planned.name for planned in group.volumes) == ["a", "left", "m", "right", "z"]
+
+
+def test_an_unused_restored_volume_joins_the_services_of_two_lost_hosts() -> None:
+    view = view_of(
+        DOWN,
+        node("h2", is_down=True),
+        *map(node, ("h3", "h4")),
+        *outside_compose("db", "wal", "data"),
+        *outside_compose("cron", "spool", "data", host="h2"),
+        unused_restored("data"),
+        backup("data"),
+    )
+    planned = {restore.name: restore.hostname for restore in plan_recovery(view).volumes}
+    assert planned == {"h1/data": "h3", "h1/wal": "h3", "h2/spool": "h3"}
+
+
+def test_an_unused_restored_volume_goes_to_the_remaining_volume_of_its_service() -> None:
+    cron = outside_compose("cron", "spool", "data", host="h3")
+    (group,) = plan_of(*cron, unused_restored("data"), backup("data")).groups
+    assert (group.service_ids, group.hostname) == (("cron",), "h3")
 
 
 def test_a_service_with_a_volume_on_each_host_finds_its_volume_after_it_was_created_again() -> None:
