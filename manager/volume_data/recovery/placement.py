@@ -5,13 +5,14 @@ from collections.abc import Iterator, Mapping, Sequence, Set
 from msgspec.structs import replace
 
 from pyswarm.common.command_lines import in_quotes
-from pyswarm.common.errors import InvalidArgument, NotFound
-from pyswarm.common.text import excerpt
+from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound
+from pyswarm.common.text import abridged, excerpt
 from pyswarm.common.types import Node, NodeState, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.host_loss import LossObstacle
 from pyswarm.common.types.hosts import PathInfo
 from pyswarm.common.types.recovery import LostNode, PlannedRestore, RecoveryPlan
+from pyswarm.common.types.volume import RestoreState
 from pyswarm.common.volumes.names import on_host, split_ref
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.copies import recovery_command
@@ -41,7 +42,8 @@ def plan_recovery(
     and the rest of its group goes to the standby's node.
 
     Raises NotFound if a ref names no lost node or ``target_ref`` no ready node, and InvalidArgument if
-    ``target_ref`` is ambiguous.
+    ``target_ref`` is ambiguous. Raises FailedPrecondition if no node can take a group that the removal of its lost
+    node would break up.
     """
     lost = _lost_nodes(view)
     chosen = [node for node in lost if not refs or node.id in refs or node.hostname in refs]
@@ -130,6 +132,8 @@ def _restores(view: View, planner: GroupPlanner, group: Group) -> Iterator[Plann
     target = planner.target(group, volumes, only=standby_node_id, may_wait=True)
     if isinstance(target, Node):
         planner.take(group, volumes, target)
+    else:
+        _require_retryable(view, group, volumes, target)
     for volume in volumes:
         planned = _described(view, planner, volume)
         if isinstance(target, LossObstacle):
@@ -142,4 +146,22 @@ def _restores(view: View, planner: GroupPlanner, group: Group) -> Iterator[Plann
                 backup_at=backup.fresh_at,
                 node_id=target.id,
                 hostname=hostname,
+            )
+
+
+def _require_retryable(view: View, group: Group, volumes: Sequence[Volume], obstacle: LossObstacle) -> None:
+    """Raises FailedPrecondition if the ``volumes`` of a group, which no node can take now, could not be recovered
+    with the group's services after their node has been removed.
+
+    Services find a restored volume that no task has used only while its node is in the swarm. A second attempt
+    would restore that volume by itself, and the services would start with an empty volume.
+    """
+    for volume in volumes:
+        is_unused_restore = volume.restore is not RestoreState.NONE and not volume.claims
+        if group.services and is_unused_restore and volume.removed_node is None:
+            names = abridged(sorted(service.spec.name for service in group.services.values()))
+            raise FailedPrecondition(
+                "nothing was recovered, because no node can take volume "
+                f"{on_host(hostname_of(view, volume), volume.spec.name)} together with {names}: "
+                f"{obstacle.cause}; {obstacle.remedy}"
             )
