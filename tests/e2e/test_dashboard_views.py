@@ -369,7 +369,7 @@ def test_a_node_is_drained_and_a_volume_backed_up(swarm: Cluster, page: Page) ->
     act(page, "Activate", "pyswarm node update --availability active")
     assert swarm.get("/nodes/h3")["Spec"]["Availability"] == "active"
 
-    visit(page, "/volumes")
+    visit(page, "/volumes?q=shop_data")
     act(page, "Back up", "pyswarm volume backup h2/shop_data")
     expect(page.get_by_role("table", name="backups")).to_contain_text("h2/shop_data")
     assert pyswarm(swarm, "backup", "ls", "-q", "shop_data")
