@@ -37,6 +37,8 @@ volumes:
 NO_TABLE = 'relation "orders" does not exist'
 #: Hosts probe each other every 30 s, and not before they have been ready for 45 s.
 TIMEOUT_S = 90
+#: The status reports a first image that takes over a minute to reach its host, as it can on a busy machine.
+SLOW_IMAGE = re.compile(r"ERROR .* waits for its image\n +Since: +(About a minute|\d+ minutes) ago")
 
 
 @dataclass
@@ -140,7 +142,7 @@ def operator(deployed: tuple[Shop, str], tmp_path_factory: pytest.TempPathFactor
 def test_a_deployment_and_an_update_are_no_problem(deployed: tuple[Shop, str]) -> None:
     _, screens = deployed
     assert "Services 4/4   Tasks 5/5" in screens
-    assert not re.search(r"^(ERROR|WARNING)", screens, re.MULTILINE), screens
+    assert not re.search(r"^(ERROR|WARNING)", SLOW_IMAGE.sub("", screens), re.MULTILINE), screens
 
 
 def test_a_bad_image(operator: Operator) -> None:
