@@ -56,6 +56,11 @@ class Rig(NamedTuple):
     def record(self) -> Synchronous | None:
         return self.store.view.volumes.find(VOLUME.id).replication.synchronous
 
+    async def reconcile(self) -> None:
+        """Runs a whole pass of the loop. A tick alone does nothing if the running loop has just begun its pass."""
+        await self.loop.begin(self.store.view)
+        await self.loop.tick()
+
 
 @pytest.fixture
 async def rig() -> AsyncIterator[Rig]:
@@ -112,7 +117,7 @@ async def test_no_other_node_gets_a_volume_by_reporting_later_roles(rig: Rig, li
     report = SyncReport(uid="uid", name="data", copy=DrbdCopy(roles=roles))
     await rig.clients[liar].report([report])
     assert rig.loop.reports.get(liar, "uid") == report
-    await rig.loop.tick()
+    await rig.reconcile()
     assert rig.record == VOLUME.replication.synchronous
 
 
@@ -121,7 +126,7 @@ async def test_a_node_does_not_become_the_standby_of_another_volume_of_its_name(
     await rig.store.update(lambda tx: tx.create(own))
     roles = Roles(generation=99, stage=Stage.ALONE, primary_id=PRIMARY, standby_id=OTHER)
     await rig.clients[OTHER].report([SyncReport(uid="own", name="data", copy=DrbdCopy(roles=roles))])
-    await rig.loop.tick()
+    await rig.reconcile()
     assert rig.record == VOLUME.replication.synchronous
 
 
