@@ -14,7 +14,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.compose.project import project_if_any, project_name
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.deploy.current.deployed import deployed_services
-from pyswarm.cli.deploy.current.sidecars import why_blocked
+from pyswarm.cli.deploy.current.sidecars import owner_of, why_blocked
 from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot, take_snapshot
 from pyswarm.cli.deploy.waiting.health import wanted_count
 from pyswarm.cli.deploy.waiting.watch import wait_for
@@ -40,7 +40,7 @@ def new_tasks(
 ) -> tuple[ProjectSnapshot, list[Task]]:
     """Waits until the service that the Compose files call ``key`` has a task with its present spec whose container
     runs, healthy or not. Returns the project's services and tasks at that moment, and all such tasks of the
-    service.
+    service. For a sidecar, it first waits for an update of the service whose network namespace the sidecar uses.
 
     With ``index``, only that replica counts. With ``every``, it waits for all replicas that are still to get such
     a task. Raises NotRunning if no such task is to come, and another CliError if, for example, the service is not
@@ -48,6 +48,10 @@ def new_tasks(
     """
     project = project_name()
     name, before = service_name(project, key), take_snapshot(client, project)
+    # A sidecar's tasks are replaced together with the tasks whose network namespace they use.
+    owner = owner_of(before.services[name]) if name in before.services else ""
+    if owner in before.services and not _is_replaced(before.services[owner], before):
+        before = wait_for(client, project, before, [owner], _is_replaced)
     if name not in before.services:
         deployed_services(client, project, [key])
 
@@ -60,7 +64,7 @@ def new_tasks(
         if not tasks and not coming:
             which = f" container #{index}" if index else ""
             raise NotRunning(f"service \"{key}\" is not running{which}; see 'pyswarm compose ps -a'")
-        if not tasks and service.get("UpdateStatus", {}).get("State") in ("paused", "rollback_paused"):
+        if not tasks and _is_update_paused(service):
             raise _old_version_error(key, service)
         return bool(tasks) and not (every and coming)
 
@@ -108,6 +112,16 @@ def _may_come(service: Service, snapshot: ProjectSnapshot, index: int | None) ->
     if is_stopped(service) or is_idle(service) or (index and of_replica(service, snapshot, settled, index)):
         return False
     return len(set(map(slot_of, settled))) < wanted
+
+
+def _is_replaced(service: Service, snapshot: ProjectSnapshot) -> bool:
+    """Returns whether no container with an earlier spec of the service runs any more, or the update is paused."""
+    is_up_to_date = all(task["ID"] in snapshot.up_to_date for task in snapshot.running(service))
+    return is_up_to_date or _is_update_paused(service)
+
+
+def _is_update_paused(service: Service) -> bool:
+    return service.get("UpdateStatus", {}).get("State") in ("paused", "rollback_paused")
 
 
 def _was_rolled_back(service: Service) -> bool:

@@ -20,7 +20,7 @@ def owners(services: Mapping[str, Service]) -> set[str]:
     """Returns the names of the services whose network namespace another service uses. A use by a job (a service
     that runs to completion) does not count.
     """
-    return {_owner_of(service) for service in services.values() if not is_job(mode_of(service["Spec"]))} - {""}
+    return {owner_of(service) for service in services.values() if not is_job(mode_of(service["Spec"]))} - {""}
 
 
 def why_blocked(service: Service, services: Mapping[str, Service], starting: Collection[str] = ()) -> str:
@@ -28,7 +28,7 @@ def why_blocked(service: Service, services: Mapping[str, Service], starting: Col
     removed, with the command that helps. Returns an empty text if there is no such obstacle. The services in
     ``starting`` are about to be started, and do not block.
     """
-    owner = _owner_of(service)
+    owner = owner_of(service)
     if not owner or owner in starting or (owner in services and not is_stopped(services[owner])):
         return ""
     state = "is stopped" if owner in services else "was removed"
@@ -36,6 +36,6 @@ def why_blocked(service: Service, services: Mapping[str, Service], starting: Col
     return f"{owner}, whose network it uses, {state}: run {command}"
 
 
-def _owner_of(service: Service) -> str:
+def owner_of(service: Service) -> str:
     """Returns the name of the service whose network namespace this service uses; empty if there is none."""
     return service["Spec"]["TaskTemplate"].get("Pyswarm", {}).get("NetworkService", "")

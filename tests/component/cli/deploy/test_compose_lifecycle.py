@@ -3,6 +3,7 @@
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 from msgspec.structs import replace
@@ -32,6 +33,15 @@ async def swarm(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
         yield swarm
 
 
+@pytest.fixture
+def entered_ids(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """The IDs of the tasks that ``compose exec`` has chosen. Agents in memory have no containers to enter."""
+    ids: list[str] = []
+    monkeypatch.setattr("pyswarm.cli.tasks.running.RunningTask.of", lambda task: ids.append(task["ID"]))
+    monkeypatch.setattr("pyswarm.cli.commands.compose.exec.execute", mock.Mock())
+    return ids
+
+
 async def test_rm_keeps_a_scheduled_job_until_kill_has_stopped_it(swarm: ComposeSwarm) -> None:
     swarm.write({"clean": NIGHTLY})
     await swarm.compose("up")
@@ -55,6 +65,32 @@ async def test_a_sidecar_of_a_stopped_service_is_no_problem_and_is_not_waited_fo
     assert swarm.service("app").spec == app.spec
     await swarm.compose("restart")
     assert sorted(swarm.running()) == ["app_app.1", "app_vpn.1"]
+
+
+async def test_exec_in_a_sidecar_waits_for_the_update_of_its_owner(
+    swarm: ComposeSwarm, entered_ids: list[str]
+) -> None:
+    swarm.write({"vpn": WEB, "app": SIDECAR})
+    await swarm.compose("up")
+    old_id = swarm.running()["app_app.1"]
+    # The old tasks go on running while the image of the owner's new task is pulled.
+    swarm.agents.pull_s = 1.0
+    swarm.write({"vpn": {**WEB, "image": "web:2"}, "app": SIDECAR})
+    await swarm.compose("up", "-d")
+    await swarm.compose("exec", "app", "true")
+    assert entered_ids == [swarm.running()["app_app.1"]] != [old_id]
+
+
+async def test_exec_enters_a_sidecar_although_the_update_of_its_owner_has_failed(
+    swarm: ComposeSwarm, entered_ids: list[str]
+) -> None:
+    swarm.write({"vpn": WEB, "app": SIDECAR})
+    await swarm.compose("up")
+    old_id = swarm.running()["app_app.1"]
+    swarm.write({"vpn": {**WEB, "image": "missing"}, "app": SIDECAR})
+    await swarm.compose("up", "-d")
+    await swarm.compose("exec", "app", "true")
+    assert entered_ids == [old_id]
 
 
 async def test_a_sidecar_in_a_profile_marks_its_owner_while_it_is_deployed(swarm: ComposeSwarm) -> None:
