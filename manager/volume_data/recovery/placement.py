@@ -17,6 +17,7 @@ from pyswarm.common.volumes.names import on_host, split_ref
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.copies import recovery_command
 from pyswarm.manager.resources.volume_records.groups import Group
+from pyswarm.manager.resources.volume_records.locations import follows_by_name
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.operations.steps import running_on, title
@@ -153,12 +154,15 @@ def _require_retryable(view: View, group: Group, volumes: Sequence[Volume], obst
     """Raises FailedPrecondition if the ``volumes`` of a group, which no node can take now, could not be recovered
     with the group's services after their node has been removed.
 
-    Services find a restored volume that no task has used only while its node is in the swarm. A second attempt
-    would restore that volume by itself, and the services would start with an empty volume.
+    A service that does not follow its volumes by name finds a restored volume that no task has used only while the
+    volume's node is in the swarm. A second attempt would restore that volume by itself, and the service would
+    start with an empty volume.
     """
+    if all(follows_by_name(service) for service in group.services.values()):
+        return
     for volume in volumes:
         is_unused_restore = volume.restore is not RestoreState.NONE and not volume.claims
-        if group.services and is_unused_restore and volume.removed_node is None:
+        if is_unused_restore and volume.removed_node is None:
             names = abridged(sorted(service.spec.name for service in group.services.values()))
             raise FailedPrecondition(
                 "nothing was recovered, because no node can take volume "

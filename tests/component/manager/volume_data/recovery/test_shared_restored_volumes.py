@@ -10,6 +10,8 @@ import pytest
 from support.simulated.host import Host
 from support.simulated.world import World, simulated_swarm
 
+from pyswarm.common.docker.labels import PROJECT_LABEL
+
 COMMANDS = ["node failover --force", "backup recover --force"]
 OWN_VOLUMES = {"db": "wal", "cron": "spool"}
 
@@ -85,3 +87,32 @@ def test_contradicting_constraints_are_refused_before_anything_changes(world: Wo
     run(world, "service update -d --constraint-rm node.hostname==h3 cron")
     run(world, f"{command} {lost.node_id}")
     assert_both_run_with_all_data(world, "data")
+
+
+def test_a_compose_service_that_no_host_can_take_does_not_hold_up_other_services(world: World) -> None:
+    lost = world.hosts[1]
+    constraint = f"node.hostname=={lost.name}"
+    create = f"service create -d --no-resolve-image --constraint {constraint}"
+    run(world, f"{create} --name other --mount type=volume,src=wal,dst=/own db")
+    lost.volumes["wal"].data = (1,)
+    run(world, "volume backup wal")
+    backup_id = run(world, "backup ls -q wal").split()[0]
+    run(world, f"service update -d --constraint-rm {constraint} other")
+    run(
+        world,
+        f"{create} --name p_db --label {PROJECT_LABEL}=p --replicas 0 --mount type=volume,src=data,dst=/d db",
+    )
+    run(world, f"volume restore {backup_id} {lost.name}/data")
+    run(world, "volume backup data")
+    world.run(world.lose(lost, for_good=True))
+    world.wait(30)
+
+    def data() -> dict[str, object]:
+        return {name: each.data for host in world.hosts if host.is_up for name, each in host.volumes.items()}
+
+    assert not world.pyswarm("backup", "recover", "--force", lost.node_id).is_ok
+    world.wait(20)
+    assert data() == {"wal": (1,)}
+    run(world, f"service update -d --constraint-rm {constraint} --replicas 1 p_db")
+    run(world, f"backup recover --force {lost.node_id}")
+    assert data() == {"wal": (1,), "data": (1,)}
