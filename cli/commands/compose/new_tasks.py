@@ -48,10 +48,8 @@ def new_tasks(
     """
     project = project_name()
     name, before = service_name(project, key), take_snapshot(client, project)
-    # A sidecar's tasks are replaced together with the tasks whose network namespace they use.
-    owner = owner_of(before.services[name]) if name in before.services else ""
-    if owner in before.services and not _is_replaced(before.services[owner], before):
-        before = wait_for(client, project, before, [owner], _is_replaced)
+    if name in before.services:
+        before = _wait_for_owner(client, project, before, name, index, every=every)
     if name not in before.services:
         deployed_services(client, project, [key])
 
@@ -71,7 +69,43 @@ def new_tasks(
     found = before
     if not has_new_tasks(before.services[name], before):
         found = wait_for(client, project, before, [name], has_new_tasks)
-    return found, _running(found.services[name], found, index)
+    service = found.services[name]
+    tasks = _running(service, found, index)
+    if every:
+        return found, tasks
+    return found, [task for task in tasks if not _has_old_owner(task, service, found)] or tasks
+
+
+def _wait_for_owner(
+    client: Client, project: str, before: ProjectSnapshot, name: str, index: int | None, *, every: bool
+) -> ProjectSnapshot:
+    """Waits until an update of a sidecar's owner, the service whose network namespace it uses, has reached a
+    replica that the command needs, or with ``every`` all of them. That update replaces the sidecar's tasks too.
+
+    Returns the latest snapshot. The wait also ends if the update does not proceed, as the sidecar then stays.
+    """
+    owner_name = owner_of(before.services[name])
+
+    def is_over(owner: Service, snapshot: ProjectSnapshot) -> bool:
+        if name not in snapshot.services or _is_update_paused(owner):
+            return True
+        sidecar = snapshot.services[name]
+        tasks = _running(sidecar, snapshot, index)
+        old = [task for task in tasks if _has_old_owner(task, sidecar, snapshot)]
+        return not old or (not every and len(old) < len(tasks))
+
+    if owner_name not in before.services or is_over(before.services[owner_name], before):
+        return before
+    return wait_for(client, project, before, [owner_name], is_over, may_give_up=True)
+
+
+def _has_old_owner(task: Task, service: Service, snapshot: ProjectSnapshot) -> bool:
+    """Returns whether the task is a sidecar, and the same replica of its owner still runs an earlier spec."""
+    owner = snapshot.services.get(owner_of(service))
+    if owner is None:
+        return False
+    old_slots = {slot_of(other) for other in snapshot.running(owner) if other["ID"] not in snapshot.up_to_date}
+    return slot_of(task) in old_slots
 
 
 def of_replica(service: Service, snapshot: ProjectSnapshot, tasks: list[Task], index: int | None) -> list[Task]:
@@ -112,12 +146,6 @@ def _may_come(service: Service, snapshot: ProjectSnapshot, index: int | None) ->
     if is_stopped(service) or is_idle(service) or (index and of_replica(service, snapshot, settled, index)):
         return False
     return len(set(map(slot_of, settled))) < wanted
-
-
-def _is_replaced(service: Service, snapshot: ProjectSnapshot) -> bool:
-    """Returns whether no container with an earlier spec of the service runs any more, or the update is paused."""
-    is_up_to_date = all(task["ID"] in snapshot.up_to_date for task in snapshot.running(service))
-    return is_up_to_date or _is_update_paused(service)
 
 
 def _is_update_paused(service: Service) -> bool:

@@ -128,13 +128,14 @@ def wait_for(
     is_done: Callable[[Service, ProjectSnapshot], bool],
     *,
     quiet: bool = False,
+    may_give_up: bool = False,
 ) -> ProjectSnapshot:
     """Polls the stack until ``is_done`` has been true for each of the services ``names``, and returns the last
     snapshot of its services and tasks.
 
     Raises CliError if a service that is not done yet fails or is stuck, by the rules of ``compose up``. Tasks that
     have already failed in the snapshot ``before`` do not count, unless the managers refuse to restart them.
-    Progress goes only to standard error.
+    With ``may_give_up``, the wait ends without an error in these cases. Progress goes only to standard error.
     """
     health = ProjectHealth(with_dependencies(names, before.services), before, datetime.now(UTC))
     late, shown, quiet_until_s = names, set(), time.monotonic() + _QUIET_S
@@ -144,9 +145,13 @@ def wait_for(
         if not late:
             return snapshot
         health.observe(snapshot, now)
-        if failed := [name for name in health.in_phase(Phase.FAILED) if name in late]:
+        failed = [name for name in health.in_phase(Phase.FAILED) if name in late]
+        blocked = [name for name in health.in_phase(Phase.BLOCKED) if name in late and health.is_stuck(now)]
+        if may_give_up and (failed or blocked):
+            return snapshot
+        if failed:
             fail_with(_report(client, health, failed, "failed"))
-        if health.is_stuck(now) and (blocked := [name for name in health.in_phase(Phase.BLOCKED) if name in late]):
+        if blocked:
             fail_with(_report(client, health, blocked, "cannot start"))
         if time.monotonic() > quiet_until_s and not quiet:
             for name in late:

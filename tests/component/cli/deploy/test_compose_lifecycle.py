@@ -19,6 +19,7 @@ from pyswarm.manager.monitoring.status.services import examine
 WEB: dict[str, Any] = {"image": "web", "pull_policy": "never", "deploy": {"update_config": {"monitor": "50ms"}}}
 NIGHTLY = {"image": "once", "pull_policy": "never", "labels": {"pyswarm.schedule": "0 3 1 1 *"}}
 SIDECAR = {**WEB, "network_mode": "service:vpn"}
+NOWHERE = {"constraints": ["node.labels.zone == none"]}
 
 
 @pytest.fixture
@@ -81,16 +82,41 @@ async def test_exec_in_a_sidecar_waits_for_the_update_of_its_owner(
     assert entered_ids == [swarm.running()["app_app.1"]] != [old_id]
 
 
-async def test_exec_enters_a_sidecar_although_the_update_of_its_owner_has_failed(
-    swarm: ComposeSwarm, entered_ids: list[str]
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"image": "missing"},
+        {"image": "web:2", "deploy": {"update_config": {"order": "start-first"}, "placement": NOWHERE}},
+    ],
+    ids=["failed", "pending"],
+)
+async def test_exec_enters_a_sidecar_although_the_update_of_its_owner_does_not_proceed(
+    swarm: ComposeSwarm, entered_ids: list[str], monkeypatch: pytest.MonkeyPatch, change: dict[str, Any]
 ) -> None:
     swarm.write({"vpn": WEB, "app": SIDECAR})
     await swarm.compose("up")
     old_id = swarm.running()["app_app.1"]
-    swarm.write({"vpn": {**WEB, "image": "missing"}, "app": SIDECAR})
+    swarm.write({"vpn": {**WEB, **change}, "app": SIDECAR})
     await swarm.compose("up", "-d")
+    monkeypatch.setattr("pyswarm.cli.deploy.waiting.health.BLOCKED_TIMEOUT_S", 0.2)
     await swarm.compose("exec", "app", "true")
     assert entered_ids == [old_id]
+
+
+async def test_exec_in_a_sidecar_waits_for_only_one_replica_of_its_owner(
+    swarm: ComposeSwarm, entered_ids: list[str]
+) -> None:
+    owner = {**WEB, "deploy": {"replicas": 2, "update_config": {"monitor": "50ms", "delay": "30s"}}}
+    sidecar = {**SIDECAR, "deploy": {"replicas": 2}}
+    swarm.write({"vpn": owner, "app": sidecar})
+    await swarm.compose("up")
+    old_ids = set(swarm.running().values())
+    swarm.write({"vpn": {**owner, "image": "web:2"}, "app": sidecar})
+    await swarm.compose("up", "-d")
+    await swarm.compose("exec", "app", "true")
+    (entered_id,) = entered_ids
+    assert entered_id not in old_ids
+    assert len(old_ids.intersection(swarm.running().values())) == 2
 
 
 async def test_a_sidecar_in_a_profile_marks_its_owner_while_it_is_deployed(swarm: ComposeSwarm) -> None:
