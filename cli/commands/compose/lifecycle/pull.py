@@ -2,10 +2,6 @@
 ``up``.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 import click
 
 from pyswarm.cli.api.client import Client
@@ -19,9 +15,6 @@ from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import fail_with, note, warn
 from pyswarm.cli.specs.registry_auth import registry_auth
 from pyswarm.common.docker.image import with_tag
-
-if TYPE_CHECKING:
-    from pyswarm.cli.api.types.objects import Service
 
 
 @command("pull", "pyswarm compose pull && pyswarm compose up\npyswarm compose pull --include-deps web")
@@ -49,26 +42,29 @@ def pull(
     runs the registry's image already. 'up --no-build' then deploys the newest version."""
     from pyswarm.cli.deploy.builds.pulling import runs_registry_image
     from pyswarm.cli.deploy.move_in.record import moved_project
+    from pyswarm.cli.deploy.stack.service_request import image_of
 
     project = moved_project(client, current_project(services))
     deployed = {service["Spec"]["Name"]: service for service in listed(client, "services", project.name)}
+    present_images = {name: image_of(dict(service["Spec"])) for name, service in deployed.items()}
     built = {with_tag(project.image_of(key)) for key, given in project.all_services.items() if "build" in given}
     images = {
         key: with_tag(project.image_of(key))
         for key in (services if services and not include_deps else project.model["services"])
     }
+    deployed_keys = set()
     skip_reasons = {}
     for key, image in images.items():
         given = project.model["services"][key]
+        if present_images.get(service_name(project.name, key), "").partition("@")[0] == image:
+            deployed_keys.add(key)
         if image in built and (ignore_buildable or not runs_registry_image(project, deployed, image)):
             has_advice = "image" in given and not ignore_buildable
             advice = "; 'up --no-build --pull always' takes the registry's" if has_advice else ""
             skip_reasons[key] = f"Image can be built{advice}"
         else:
-            is_deployed = _has_image(deployed.get(service_name(project.name, key)), image)
-            skip_reasons[key] = _skip_reason(
-                image, policy or given.get("pull_policy", ""), is_deployed=is_deployed
-            )
+            rule = policy or given.get("pull_policy", "")
+            skip_reasons[key] = _skip_reason(image, rule, is_deployed=key in deployed_keys)
     # All services of a built image follow its pull, whatever their own pull policy is.
     pulled_builds = built & {image for key, image in images.items() if not skip_reasons[key]}
     say = (lambda _line: None) if quiet else note
@@ -88,25 +84,16 @@ def pull(
             else:
                 found[image] = f"{image}@{answer['Descriptor']['digest']}"
                 say(f" Image {image} Pulled " + ("for 'up --no-build'" if image in built else ""))
-        service = deployed.get(service_name(project.name, key))
         # For any other service, "up" asks the registry by itself.
-        if service is None or not _has_image(service, image) or image not in found:
+        if key not in deployed_keys or image not in found:
             continue
-        present = service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"]
-        if found[image] != service.get("Pyswarm", {}).get("PulledImage", present):
-            request(client, service, "pull", image=found[image])
+        name = service_name(project.name, key)
+        if found[image] != deployed[name].get("Pyswarm", {}).get("PulledImage", present_images[name]):
+            request(client, deployed[name], "pull", image=found[image])
     if ignore_pull_failures:
         warn(None, list(errors.values()))
     else:
         fail_with([f"Error: {error}" for error in errors.values()])
-
-
-def _has_image(service: Service | None, image: str) -> bool:
-    """Returns whether the service is deployed with this image, whatever its digest is."""
-    return (
-        service is not None
-        and service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"].partition("@")[0] == image
-    )
 
 
 def _skip_reason(image: str, rule: str, *, is_deployed: bool) -> str:
