@@ -41,6 +41,7 @@ def new_tasks(
     """Waits until the service that the Compose files call ``key`` has a task with its present spec whose container
     runs, healthy or not. Returns the project's services and tasks at that moment, and all such tasks of the
     service. For a sidecar, it first waits for an update of the service whose network namespace the sidecar uses.
+    Without ``every``, tasks that this update is still to replace are returned only if there are no others.
 
     With ``index``, only that replica counts. With ``every``, it waits for all replicas that are still to get such
     a task. Raises NotRunning if no such task is to come, and another CliError if, for example, the service is not
