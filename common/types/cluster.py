@@ -153,6 +153,7 @@ class Cluster(Object, frozen=True):
         Since(4, when=lambda number: number >= 4),
         Since(5, when=lambda number: number >= 5),
         Since(6, when=lambda number: number >= 6),
+        Since(7, when=lambda number: number >= 7),
     ] = 0
     #: The S3 stores of backups, and the recovery key.
     backup_stores: Annotated[BackupStores, Since(3)] = BackupStores()
