@@ -19,7 +19,7 @@ from pyswarm.common.docker.secret_versions import version_id
 from pyswarm.common.types.volume import VolumeInfo
 from pyswarm.gateway.docker_json import service_views, views
 from pyswarm.gateway.docker_json.certificates import _tls_info
-from pyswarm.gateway.routes.volumes import _shown as volume_view
+from pyswarm.gateway.docker_json.volumes import volume_json
 
 SCALARS = {
     inspect.StrType: "x",
@@ -93,7 +93,7 @@ def shown() -> Iterator[tuple[type, views.Json]]:
     yield objects.Task, service_views.task(filled(stored.Task), {"x": network})
     yield objects.Swarm, views.swarm(filled(stored.Cluster), {})
     yield objects.Network, views.network(network, {}, [])
-    yield objects.VolumeList, {"Volumes": [volume_view(filled(VolumeInfo))], "Warnings": []}
+    yield objects.VolumeList, {"Volumes": [volume_json(filled(VolumeInfo))], "Warnings": []}
     yield objects.SecretOrConfig, views.secret(secret, history)
     yield objects.SecretOrConfig, views.config(filled(stored.Config), history)
 

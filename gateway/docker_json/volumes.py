@@ -1,0 +1,71 @@
+"""Converts volumes to Docker's JSON."""
+
+from collections.abc import Sequence
+from typing import Any
+
+import msgspec
+
+from pyswarm.common.types import VolumeInfo
+
+
+def prune_report(gone: Sequence[VolumeInfo], names: Sequence[str]) -> dict[str, Any]:
+    """Returns Docker's JSON for the result of a prune that has removed the volumes ``gone``, called ``names``."""
+    return {"VolumesDeleted": names, "SpaceReclaimed": sum(volume.size_bytes for volume in gone)}
+
+
+def _name(volume: VolumeInfo, own_node_id: str) -> str:
+    return volume.name if volume.node_id == own_node_id else f"{volume.hostname}/{volume.name}"
+
+
+def volume_json(volume: VolumeInfo, own_node_id: str = "") -> dict[str, Any]:
+    """Returns a volume as Docker's JSON, with the cluster's details under ``Pyswarm``. If this node's ID is given,
+    a volume of another node is named ``HOST/NAME``.
+    """
+    return {
+        "CreatedAt": volume.created_at,
+        "Driver": volume.driver,
+        "Labels": volume.labels or None,
+        "Mountpoint": volume.mountpoint,
+        "Name": _name(volume, own_node_id) if own_node_id else volume.name,
+        "Options": volume.options or None,
+        "Scope": volume.scope,
+        "Pyswarm": _cluster_details(volume),
+    }
+
+
+def _cluster_details(volume: VolumeInfo) -> dict[str, Any]:
+    """Returns the JSON of what Docker's volumes do not have, such as the node, the services' replicas that keep
+    data in the volume (``Claims``), and its copy on another node (``Standby``). Most details are left out if they
+    do not apply to the volume.
+    """
+    stored = volume.stored
+    view: dict[str, Any] = {
+        "NodeID": volume.node_id,
+        "Hostname": volume.hostname,
+        "UsedBy": volume.used_by,
+        "Claims": [
+            {"ServiceID": claim.service_id, "ServiceName": claim.service_name, "Slot": claim.slot}
+            for claim in volume.claims
+        ],
+    }
+    if volume.last_backup_at is not None:
+        view["LastBackupAt"] = volume.last_backup_at
+    if stored is not None and stored.restore.value:
+        view["Restore"] = stored.restore.value
+    if volume.standby is not None:
+        view["Standby"] = msgspec.to_builtins(volume.standby)
+    if volume.protection is not None:
+        view["Protection"] = msgspec.to_builtins(volume.protection)
+    if volume.set_members:
+        view["SetMembers"] = volume.set_members
+    if stored is not None and stored.spec.image_mount is not None:
+        view["ImageMount"] = msgspec.to_builtins(stored.spec.image_mount)
+    if stored is not None and stored.is_shadowed:
+        view["Shadowed"] = True
+    if stored is not None and stored.declared_at:
+        view["DeclaredAt"] = msgspec.to_builtins(stored.declared_at)
+    if volume.usage is not None:
+        view["Usage"] = msgspec.to_builtins(volume.usage)
+    if stored is not None and stored.uid:
+        view["Settings"] = msgspec.to_builtins(stored.settings)
+    return view
