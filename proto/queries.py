@@ -28,6 +28,7 @@ from pyswarm.common.types import (
     VolumeQuery,
 )
 from pyswarm.common.types.baseline import FilesQuery
+from pyswarm.common.types.copies import TrashEntry, Undeletion
 from pyswarm.common.types.domain_status import ListeningPort
 from pyswarm.common.types.execs import ContainerSignal
 from pyswarm.common.types.hosts import PathInfo, PathState
@@ -83,6 +84,10 @@ INSPECT_VOLUME = Query("volume.inspect", VolumeQuery, list[VolumeInfo])
 GROW_VOLUME = Query("volume.grow", VolumeResize, _EMPTY)
 REMOVE_VOLUME = Query("volume.remove", VolumeQuery, _EMPTY)
 PRUNE_VOLUMES = Query("volume.prune", VolumePrune, list[VolumeInfo])
+LIST_TRASH = Query("trash.list", _EMPTY, list[TrashEntry])
+UNDELETE_VOLUME = Query("trash.undelete", Undeletion, _EMPTY)
+#: Takes the ids of entries, and deletes their data for good. An id that is not in the trash is ignored.
+PURGE_TRASH = Query("trash.purge", list[str], _EMPTY)
 #: Takes the sources of bind mounts.
 INSPECT_BINDS = Query("bind.inspect", list[str], list[PathState])
 #: Takes paths that have, or may get, the record of a volume.

@@ -132,3 +132,8 @@ UNSENT_DATA: Final = 6
 IPV6_PORTS: Final = 6
 #: The store refuses to remove a secret that has a domain's passwords. An earlier manager would apply the removal.
 KEPT_PASSWORDS: Final = 6
+
+#: Records say which copies are set aside, who has made a volume, and which removed volumes it has replaced.
+DATA_IDENTITY: Final = 7
+#: Nodes keep deleted volumes in a trash, and the swarm has a setting for it.
+VOLUME_TRASH: Final = 7

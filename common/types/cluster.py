@@ -7,6 +7,7 @@ from pyswarm.common.types.backup_store import BackupStores
 from pyswarm.common.types.base import EPOCH, Object, Since, Version
 from pyswarm.common.types.ca import CASettings, RootRotation
 from pyswarm.common.types.container import Driver
+from pyswarm.common.types.copies import DEFAULT_TRASH_S
 from pyswarm.common.types.domain import ClosedPath, HttpsSettings
 from pyswarm.common.types.domain_certificate import HttpsKeys
 from pyswarm.common.types.notify import Notifications
@@ -51,6 +52,8 @@ class ClusterExtras(Object, frozen=True):
     volume_backup_every_s: Annotated[int, Since(4)] = 0
     #: Whether the routing mesh's ports answer over IPv6. On by default in a new swarm, and left off by an upgrade.
     ipv6_ports: Annotated[bool, Since(6)] = False
+    #: For how long the hosts' trash keeps deleted volumes; 0 turns the trash off.
+    volume_trash_s: Annotated[int, Since(7)] = DEFAULT_TRASH_S
 
 
 class RaftSettings(Object, frozen=True):
@@ -168,6 +171,9 @@ class Cluster(Object, frozen=True):
     notifications: Annotated[Notifications, Since(5)] = Notifications()
     #: The protected paths of domains that have lost their service, and answer 403.
     closed_paths: Annotated[tuple[ClosedPath, ...], Since(5)] = ()
+    #: Whether the records of the copies that earlier releases have set aside say so. From then on, the name of a
+    #: record means nothing.
+    has_marked_copies: Annotated[bool, Since(7)] = False
 
     def __repr__(self) -> str:
         return f"Cluster(id={self.id!r}, version={self.version.index})"

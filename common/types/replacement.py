@@ -7,6 +7,7 @@ from typing import Annotated
 import msgspec
 
 from pyswarm.common.types.base import Object
+from pyswarm.common.types.copies import SetAside
 
 #: An inode number that a node reports.
 Inode = Annotated[int, msgspec.Meta(ge=0)]
@@ -40,6 +41,8 @@ class Swap(Object, frozen=True):
     epoch: int = 0
     #: For a path behind a symbolic link: where the link has to lead. ``incoming`` and ``kept`` have no links.
     real_path: str = ""
+    #: What the replaced data is marked with. None while a manager of release 0.6 may continue the operation.
+    set_aside: SetAside | None = None
 
     @property
     def location(self) -> str:

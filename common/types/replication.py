@@ -6,6 +6,7 @@ from typing import Annotated
 import msgspec
 
 from pyswarm.common.types.base import Object, Since
+from pyswarm.common.types.copies import SetAside
 from pyswarm.common.types.sync_status import SyncStatus
 from pyswarm.common.types.synchronous import Synchronous
 
@@ -68,6 +69,8 @@ class ReplicaOrder(Object, frozen=True):
     set_id: str = ""
     #: The ``uid`` of every volume in that round.
     set_uids: tuple[str, ...] = ()
+    #: What a copy is marked with if the order sets it aside. Without it, the node notes what it knows itself.
+    set_aside: SetAside | None = None
 
 
 class Replica(Object, frozen=True):

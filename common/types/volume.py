@@ -7,6 +7,7 @@ from datetime import datetime
 from typing import Annotated
 
 from pyswarm.common.types.base import EPOCH, Object, Since, Version
+from pyswarm.common.types.copies import CopyState, Predecessor, Provenance, SetAside
 from pyswarm.common.types.replication import Replication, StandbyStatus
 from pyswarm.common.types.synchronous import Stage, Synchronous
 
@@ -152,18 +153,8 @@ class OutdatedCopy(Object, frozen=True):
     #: For a path: whether the copy has writes that the volume lacks. After a move, the former node's copy has
     #: none.
     is_unsent: Annotated[bool, Since(6)] = False
-
-
-class RemovedVolume(Object, frozen=True):
-    """What the swarm remembers of a removed volume, for the next volume of the same name."""
-
-    uid: str = ""
-    name: str = ""
-    outdated: tuple[OutdatedCopy, ...] = ()
-    epoch: int = 0
-    claims: tuple[VolumeClaim, ...] = ()
-    #: The node that may still have the volume, because the volume was given up while that node did not answer.
-    given_up_on: str = ""
+    #: What the copy is marked with when its node sets it aside. None if the copy became outdated before format 7.
+    set_aside: Annotated[SetAside | None, Since(7)] = None
 
 
 class RemovedStandby(Object, frozen=True):
@@ -245,6 +236,12 @@ class Volume(Object, frozen=True):
     #: The services that have last mounted the volume at a ``VOLUME`` of their image, each with that path and
     #: without a slot.
     declared_at: Annotated[tuple[ImageMount, ...], Since(6)] = ()
+    #: Set if the record is that of a copy which was set aside, such as ``NAME-unsent``.
+    set_aside: Annotated[SetAside | None, Since(7)] = None
+    #: None for a record that an earlier release has made, until the leader has migrated it.
+    provenance: Annotated[Provenance | None, Since(7)] = None
+    #: The project's removed volumes whose place this volume has taken, the latest first.
+    predecessors: Annotated[tuple[Predecessor, ...], Since(7)] = ()
 
     @property
     def is_on_drbd(self) -> bool:
@@ -263,6 +260,23 @@ class Volume(Object, frozen=True):
         """
         last = self.replacement
         return last is not None and copied_at < last.at and not (backup_id and backup_id == last.backup_id)
+
+
+class RemovedVolume(Object, frozen=True):
+    """What the swarm remembers of a removed volume, for the next volume of the same name."""
+
+    uid: str = ""
+    name: str = ""
+    outdated: tuple[OutdatedCopy, ...] = ()
+    epoch: int = 0
+    claims: tuple[VolumeClaim, ...] = ()
+    #: The node that may still have the volume, because the volume was given up while that node did not answer.
+    given_up_on: str = ""
+    #: The volume's last record, from which ``volume undelete`` restores its identity and its settings.
+    record: Annotated[Volume | None, Since(7)] = None
+    removed_at: Annotated[datetime | None, Since(7)] = None
+    #: Whether Docker Compose has taken the data back, so that it was not deleted.
+    is_moved_out: Annotated[bool, Since(7)] = False
 
 
 class TaskVolume(Object, frozen=True):
@@ -341,6 +355,12 @@ class VolumeInfo(Object, frozen=True):
     protection: Protection | None = None
     #: The other volumes of its backup set, with their host. Only a request for one name gets them.
     set_members: tuple[str, ...] = ()
+    #: Set if the volume is a copy that was set aside. Nodes of release 0.6 do not report it.
+    set_aside: SetAside | None = None
+    #: For how long its host's trash would keep the volume after a deletion; 0 if the data would not be kept.
+    trash_s: int = 0
+    #: The managers fill in the state. It is None in a node's answer.
+    state: CopyState | None = None
 
 
 class ForeignUse(Object, frozen=True):
@@ -367,6 +387,10 @@ class VolumeQuery(Object, frozen=True):
     name: str = ""
     #: Docker's ``force`` for a removal.
     force: bool = False
+    #: Whether a removal deletes the data at once, and not by way of the trash.
+    purge: bool = False
+    #: The identity of the volume to remove, which its entry in the trash keeps.
+    uid: str = ""
 
 
 class VolumePrune(Object, frozen=True):
@@ -380,6 +404,10 @@ class VolumePrune(Object, frozen=True):
     keep: tuple[str, ...] = ()
     #: Whether only anonymous volumes are removed.
     anonymous: bool = False
+    #: The names of the volumes that need no trash, such as caches.
+    purge: tuple[str, ...] = ()
+    #: The identities of the node's recorded volumes by name, which their entries in the trash keep.
+    uids: dict[str, str] = {}
 
 
 def is_anonymous(name: str, labels: Mapping[str, str]) -> bool:

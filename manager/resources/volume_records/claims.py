@@ -41,7 +41,7 @@ from pyswarm.manager.resources.volume_records.managed import (
     without_former_cache,
 )
 from pyswarm.manager.resources.volume_records.mounts import claim_of, named_volumes, volume_id
-from pyswarm.manager.resources.volume_records.outdated import may_have_successor, remember_removed
+from pyswarm.manager.resources.volume_records.removed import may_have_successor, remember_removed
 from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.resources.volume_records.successors import as_successor, predecessor_for
 

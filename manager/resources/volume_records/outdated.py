@@ -12,21 +12,18 @@ from msgspec.structs import replace
 
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by
-from pyswarm.common.types import Volume, VolumeClaim, VolumeSpec
+from pyswarm.common.types import Volume, VolumeSpec
 from pyswarm.common.types.replacement import KEPT_DIRECTORY
 from pyswarm.common.types.volume import OutdatedCopy, RemovedVolume
 from pyswarm.common.volumes.epochs import successor_epoch
 from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.consensus.state import Transaction, View
-from pyswarm.manager.resources.volume_records.locations import is_per_node
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.stranded import is_gone, last_seen_at
 
 #: How many outdated copies are remembered for each volume, and how many claims for a removed volume. Most lost
 #: hosts never return.
 MAX_REMEMBERED = 8
-#: The number of removed volumes that are remembered. Those with outdated copies are forgotten last.
-MAX_REMOVED = 200
 _UNSENT_NAME = re.compile(r"(.+)-unsent(-\d+)?")
 
 
@@ -146,44 +143,6 @@ def is_overwritten(view: View, volume: Volume, copy: OutdatedCopy) -> bool:
         return True
     present = view.volumes.get(volume_id(copy.node_id, volume.spec.name))
     return present is not None and present.has_data
-
-
-def remember_removed(tx: Transaction, removed: Volume, *, is_given_up: bool) -> None:
-    """Adds a volume whose record is deleted to the swarm's list of removed volumes, if nodes have outdated copies
-    of it, or if its services would create a new volume of its name. That new volume must not start with one of the
-    outdated copies.
-
-    ``is_given_up`` says that the volume's node has not answered, and may still have the data. For a host path,
-    that data is then noted as an outdated copy.
-    """
-    cluster = tx.view.cluster
-    if is_given_up and is_path(removed.spec.name):
-        removed, is_given_up = replace(removed, outdated=with_own_copy(tx, removed)), False
-    if cluster is None or not (removed.outdated or may_have_successor(tx, removed)):
-        return
-    kept = RemovedVolume(
-        uid=removed.uid,
-        name=removed.spec.name,
-        outdated=removed.outdated,
-        epoch=removed.replication.epoch,
-        claims=tuple(
-            VolumeClaim(service_name=c.service_name, slot=c.slot) for c in removed.claims[:MAX_REMEMBERED]
-        ),
-        given_up_on=removed.node_id if is_given_up else "",
-    )
-    volumes = [*cluster.removed_volumes, kept]
-    if len(volumes) > MAX_REMOVED:
-        volumes.remove(next((candidate for candidate in volumes if not candidate.outdated), volumes[0]))
-    tx.update(replace(cluster, removed_volumes=tuple(volumes)))
-
-
-def may_have_successor(tx: Transaction, removed: Volume) -> bool:
-    """Returns whether the service replicas that have used a removed volume would get a new volume of the same name
-    in its place. It is False until all managers can store that relation.
-    """
-    is_followed = bool(removed.claims) and not is_per_node(removed, tx.view.services.get)
-    is_named = bool(removed.uid) and removed.spec.image_mount is None
-    return is_followed and is_named and tx.can_store(features.OUTDATED_COPIES)
 
 
 def given_up_on(view: View, node_id: str, name: str) -> RemovedVolume | None:

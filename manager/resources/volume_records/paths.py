@@ -37,8 +37,9 @@ from pyswarm.manager.resources.volume_records.copies import copies_of, is_lost
 from pyswarm.manager.resources.volume_records.locations import follows_by_name, is_of_project
 from pyswarm.manager.resources.volume_records.managed import with_mount_settings, without_former_cache
 from pyswarm.manager.resources.volume_records.mounts import innermost, unrecorded_binds, volume_id
-from pyswarm.manager.resources.volume_records.outdated import is_unsent, remember_removed
+from pyswarm.manager.resources.volume_records.outdated import is_unsent
 from pyswarm.manager.resources.volume_records.path_stacks import with_stacks
+from pyswarm.manager.resources.volume_records.removed import remember_removed
 from pyswarm.manager.resources.volume_records.settings import check_settings
 
 #: How services use paths, by the name of the service and then by path.
