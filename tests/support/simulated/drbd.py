@@ -15,6 +15,7 @@ from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.asyncio_tasks import wait_at_most
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Task
+from pyswarm.common.types.copies import SetAsideReason
 from pyswarm.common.types.synchronous import (
     DrbdConnection,
     DrbdCopy,
@@ -252,8 +253,10 @@ def _take_locally(step: DrbdStep, each: Resource, order: SyncOrder) -> None:
             each.set(metadata_generation=0)
         case DrbdStep.SET_ASIDE:
             assert each.image is not None
-            suffix = "unsent" if roles.primary_id else "standby"
-            host.volumes[f"{each.name}-{suffix}"], each.image = each.image, None
+            reason = SetAsideReason.UNSENT if roles.primary_id else SetAsideReason.STANDBY
+            name = f"{each.name}-{reason.value}"
+            host.volumes[name], each.image = each.image, None
+            host.mark(name, None, reason, order.uid, each.name)
             each.set(metadata_generation=0)
         case _:
             raise AssertionError(step)

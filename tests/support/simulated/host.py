@@ -3,18 +3,25 @@
 import itertools
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from datetime import datetime, timedelta
 from typing import Any
 
+from msgspec.structs import replace
+
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.docker.host_paths import why_left_out
 from pyswarm.common.docker.image_volumes import added_volumes
-from pyswarm.common.docker.labels import VOLUME_LABEL
+from pyswarm.common.docker.labels import VOLUME_LABEL, has_label
 from pyswarm.common.docker.recorded_paths import is_within
-from pyswarm.common.errors import FailedPrecondition, NotFound, VolumeInUse
-from pyswarm.common.types import Task, VolumeInfo, VolumeQuery
+from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound, VolumeInUse
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.types import Task, VolumeInfo, VolumePrune, VolumeQuery, timestamp
+from pyswarm.common.types.copies import DEFAULT_TRASH_S, SetAside, SetAsideReason, TrashEntry, Undeletion
 from pyswarm.common.types.hosts import PathInfo, PathState
-from pyswarm.common.types.replacement import KEPT_DIRECTORY
+from pyswarm.common.types.replacement import KEPT_DIRECTORY, STAGING_SUFFIX
 from pyswarm.common.types.replication import ReplicaOrder
-from pyswarm.common.types.volume import ForeignUse, VolumeUsage
+from pyswarm.common.types.volume import ForeignUse, VolumeUsage, is_anonymous
 from pyswarm.common.volumes.names import is_path
 
 #: The writes that a volume has had, by their numbers. Older data is a prefix of newer data.
@@ -50,6 +57,16 @@ class Directory:
     #: Its data at the moment of the last set.
     snapshot: Data = ()
     inode: int = field(default_factory=lambda: next(_inodes))
+    #: The mark of a copy that was set aside. Paths have none.
+    set_aside: SetAside | None = None
+
+
+@dataclass
+class Trashed:
+    """A deleted volume in a simulated host's trash."""
+
+    entry: TrashEntry
+    directory: Directory
 
 
 @dataclass
@@ -92,12 +109,14 @@ class Container:
 class Host:
     """A simulated host: its volumes, standbys, backups and containers, and its answers to the leader's queries.
 
-    ``on_deleted`` is told of all data that the host deletes on an order, and whether it was a backup.
+    ``on_deleted`` is told of all data that the host deletes on an order, and whether it was a backup. Data
+    that goes into the trash counts as deleted.
     """
 
     name: str
     node_id: str
     on_deleted: Callable[["Host", Data, bool], None]
+    clock: Clock
     memory_bytes: int = 0
     is_up: bool = True
     is_destroyed: bool = False
@@ -127,6 +146,17 @@ class Host:
     free_bytes: int = 2**40
     #: How long it takes to answer a query about its paths.
     inspection_s: float = 0.0
+    #: The storage format that its node announces. A host of release 0.6 has no trash, and marks no copies.
+    format: int = NEWEST_FORMAT
+    #: For how long its trash keeps a volume, as the swarm has last told it.
+    trash_s: int = DEFAULT_TRASH_S
+    #: By the entry's ID, the oldest first.
+    trash: dict[str, Trashed] = field(default_factory=dict)
+    #: The IDs of the entries that it has undeleted.
+    undeleted: set[str] = field(default_factory=set)
+
+    def now(self) -> datetime:
+        return timestamp(self.clock.now())
 
     def copies(self) -> Iterator[Data]:
         """Yields all data on the host's disk that a user can get to: of volumes, standbys and backups."""
@@ -157,7 +187,19 @@ class Host:
         for container in self.users(name):
             del self.containers[container.task.id]
 
-    def delete(self, name: str) -> None:
+    def mark(self, name: str, given: SetAside | None, reason: SetAsideReason, uid: str, original: str) -> None:
+        """Marks the volume ``name`` as a copy that is set aside, with the mark that the leader has ``given``, or
+        else with what the host knows.
+        """
+        if self.format >= features.DATA_IDENTITY and not is_path(name):
+            self.volumes[name].set_aside = given or SetAside(reason=reason, at=self.now(), uid=uid, name=original)
+
+    def delete_redundant(self, name: str) -> None:
+        """Deletes a volume without the trash, unless the volume is set aside."""
+        if name in self.volumes and self.volumes[name].set_aside is None:
+            self._delete(name)
+
+    def _delete(self, name: str) -> None:
         assert not is_path(name), f"{self.name} was told to delete {name}"
         if (directory := self.volumes.pop(name, None)) is not None:
             self.on_deleted(self, directory.data, False)
@@ -173,6 +215,8 @@ class Host:
                 labels=each.labels if each.is_foreign else {**each.labels, VOLUME_LABEL: ""},
                 used_by=tuple(container.task.id for container in self.users(name)),
                 usage=VolumeUsage(size_bytes=each.size_bytes, file_system="btrfs") if each.size_bytes else None,
+                set_aside=each.set_aside,
+                trash_s=self._trash_s_for(each),
             )
             for name, each in self.volumes.items()
             if query.name in ("", name) and not is_path(name)
@@ -223,4 +267,66 @@ class Host:
             self.directory(query.name)
         if self.users(query.name):
             raise VolumeInUse(f"remove {query.name}: volume is in use")
-        self.delete(query.name)
+        self._trash(query.name, query.uid, purge=query.purge)
+
+    def prune_volumes(self, order: VolumePrune) -> list[VolumeInfo]:
+        gone = [volume for volume in self.list_volumes(VolumeQuery()) if self._is_pruned(volume, order)]
+        for volume in gone:
+            self._trash(volume.name, order.uids.get(volume.name, ""), purge=volume.name in order.purge)
+        return gone
+
+    def _is_pruned(self, volume: VolumeInfo, order: VolumePrune) -> bool:
+        if volume.set_aside is not None or volume.name.endswith(STAGING_SUFFIX) or volume.name in order.keep:
+            return False
+        if volume.used_by or volume.options or self.volumes[volume.name].foreign_use.containers:
+            return False
+        if order.anonymous and not is_anonymous(volume.name, volume.labels):
+            return False
+        has_all = all(has_label(volume.labels, text) for text in order.labels)
+        return has_all and not any(has_label(volume.labels, text) for text in order.without)
+
+    # --- the trash ---
+
+    def _trash_s_for(self, directory: Directory) -> int:
+        return self.trash_s if self.format >= features.VOLUME_TRASH and not directory.options else 0
+
+    def _trash(self, name: str, uid: str, *, purge: bool) -> None:
+        directory = self.volumes.get(name)
+        if directory is not None and not purge and self._trash_s_for(directory):
+            entry = TrashEntry(
+                id=f"{next(_inodes):012x}",
+                name=name,
+                labels=self.list_volumes(VolumeQuery(name=name))[0].labels,
+                uid=uid,
+                deleted_at=self.now(),
+                disk_bytes=directory.used_bytes,
+                size_bytes=directory.size_bytes,
+                file_system="btrfs" if directory.size_bytes else "",
+                set_aside=directory.set_aside,
+            )
+            self.trash[entry.id] = Trashed(entry, directory)
+        self._delete(name)
+
+    def list_trash(self) -> list[TrashEntry]:
+        """Deletes the entries of the trash that have expired, and returns the others."""
+        kept_for = timedelta(seconds=self.trash_s)
+        entries = [
+            replace(each.entry, expires_at=each.entry.deleted_at + kept_for) for each in self.trash.values()
+        ]
+        self.purge_trash([entry.id for entry in entries if entry.expires_at <= self.now()])
+        return [entry for entry in entries if entry.id in self.trash]
+
+    def purge_trash(self, entry_ids: list[str]) -> None:
+        for entry_id in entry_ids:
+            self.trash.pop(entry_id, None)
+
+    def undelete_volume(self, order: Undeletion) -> None:
+        if order.entry_id in self.undeleted:
+            return
+        if order.entry_id not in {entry.id for entry in self.list_trash()}:
+            raise NotFound(f"the trash has no entry {order.entry_id}")
+        if order.name in self.volumes:
+            raise AlreadyExists(f"a volume {order.name} exists already")
+        directory = self.volumes[order.name] = self.trash.pop(order.entry_id).directory
+        directory.set_aside = order.set_aside or directory.set_aside
+        self.undeleted.add(order.entry_id)

@@ -33,6 +33,7 @@ from pyswarm.common.types.backup import (
     Survey,
 )
 from pyswarm.common.types.conversion import VolumeConversion
+from pyswarm.common.types.copies import SetAsideReason
 from pyswarm.common.types.hosts import PathState
 from pyswarm.common.types.move import MovedVolume, MoveRound
 from pyswarm.common.types.operation import JobOrder
@@ -130,7 +131,7 @@ class Job:
         for moved in order:
             self._require_stopped(moved.name)
             self._host.remove_containers(moved.name)
-            self._host.delete(moved.name)
+            self._host.delete_redundant(moved.name)
 
     def conversion_prepare(self, order: VolumeConversion) -> None:
         if self._host.directory(order.name).size_bytes:
@@ -226,7 +227,7 @@ class Job:
 
     def replica_undo_promotion(self, order: ReplicaOrder) -> None:
         if (live := self._live(order)) is not None and live.epoch == order.epoch + 1 and live.is_unused:
-            self._host.delete(order.name)
+            self._host.delete_redundant(order.name)
 
     def replica_release(self, order: ReplicaOrder) -> str:
         standby = self._host.standbys.pop(order.uid, None)
@@ -234,6 +235,7 @@ class Job:
             return ""
         name = self._free_name(f"{standby.name}-standby")
         self._volumes[name] = Directory(standby.data, standby.labels, standby.size_bytes)
+        self._host.mark(name, order.set_aside, SetAsideReason.STANDBY, order.uid, standby.name)
         return name
 
     def replica_drop(self, order: ReplicaOrder) -> None:
@@ -247,14 +249,15 @@ class Job:
     def replica_set_aside(self, order: ReplicaOrder) -> str:
         if (live := self._live(order)) is None or live.epoch >= order.epoch:
             return ""
-        return self._set_aside(order.name)
+        return self._set_aside(order)
 
     def replica_set_aside_by_name(self, order: ReplicaOrder) -> str:
         if self._live(order) is not None:
             return self.replica_set_aside(order)
-        return self._set_aside(order.name) if order.name in self._volumes else ""
+        return self._set_aside(order) if order.name in self._volumes else ""
 
-    def _set_aside(self, name: str) -> str:
+    def _set_aside(self, order: ReplicaOrder) -> str:
+        name = order.name
         if containers := self._volumes[name].foreign_use.containers:
             raise VolumeInUse(f"container {containers[0]} uses the outdated copy of volume {name}: remove it")
         self._host.require_no_link(name)
@@ -262,6 +265,7 @@ class Job:
         new_name = self._free_name(f"{kept_stem(name, is_mount_point=self._host.is_mount_point(name))}-unsent")
         self._volumes[new_name] = self._volumes.pop(name)
         self._volumes[new_name].uid = ""
+        self._host.mark(new_name, order.set_aside, SetAsideReason.UNSENT, order.uid, name)
         return new_name
 
     # --- backups ---
@@ -355,7 +359,7 @@ class Job:
     def backup_discard(self, order: str) -> None:
         is_own = order in self._volumes and self._volumes[order].labels.get(RESTORE_LABEL) == self._order.key
         if is_own and not is_path(order):
-            self._host.remove_volume(VolumeQuery(name=order))
+            self._host.remove_volume(VolumeQuery(name=order, purge=True))
 
     # --- restore --replace ---
 
@@ -384,11 +388,13 @@ class Job:
             self.replacement_check(order)
             new = self._volumes[order.name] = self._volumes.pop(order.incoming)
             new.labels, new.uid, new.epoch = order.labels, order.uid if order.is_sized else "", order.epoch
+            new.set_aside = None
             if former is not None:
                 former.labels, former.uid = order.kept_labels, ""
                 self._volumes[order.kept] = former
+                self._host.mark(order.kept, order.set_aside, SetAsideReason.REPLACED, order.uid, order.name)
         return FormerData.INTACT if order.kept in self._volumes else FormerData.MISSING
 
     def replacement_discard(self, order: Swap) -> None:
-        if order.is_staged:
+        if order.is_staged and self._volumes.get(order.incoming, Directory()).set_aside is None:
             self._volumes.pop(order.incoming, None)

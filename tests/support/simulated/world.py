@@ -133,7 +133,7 @@ class World:
         self.loop, self._folder, self._observer = loop, folder, observer
         self.store, self._proposer = local_store(loop)
         self._pki = Pki()
-        self.manager = Host("m1", ids.new_id(), observer.deleted)
+        self.manager = Host("m1", ids.new_id(), observer.deleted, loop)
         self.hosts = [self.manager]
         self._network = self.drbd = DrbdNetwork(self.store, loop, self.hosts, rng)
         self._agents = DrbdAgents(self.store, loop, self.hosts, observer, self.drbd)
@@ -335,7 +335,7 @@ class World:
 
     def add_host(self, memory_bytes: int = 0) -> Host:
         """Adds a worker to the swarm, and returns its host. Workers are named h1, h2 and so on."""
-        host = Host(f"h{len(self.hosts)}", ids.new_id(), self._observer.deleted, memory_bytes)
+        host = Host(f"h{len(self.hosts)}", ids.new_id(), self._observer.deleted, self.loop, memory_bytes)
         self.hosts.append(host)
         self._join(host)
         return host
@@ -352,7 +352,7 @@ class World:
         host.is_up = False
         if for_good:
             host.is_destroyed = True
-            for kept in (host.volumes, host.standbys, host.repositories, host.containers):
+            for kept in (host.volumes, host.standbys, host.repositories, host.containers, host.trash):
                 kept.clear()
         self._agents.wake_in(0)
 
