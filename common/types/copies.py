@@ -57,6 +57,8 @@ class SetAside(Object, frozen=True):
     uid: str = ""
     #: The name or path of that volume.
     name: str = ""
+    #: Whether ``volume restore-unsent`` has given the volume this data again. Only the managers' records have it.
+    is_returned: bool = False
 
 
 class Provenance(Object, frozen=True):
