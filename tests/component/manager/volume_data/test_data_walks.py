@@ -8,8 +8,7 @@ from pathlib import Path
 
 import pytest
 from support.simulated.admin import Admin
-from support.simulated.model import Model
-from support.simulated.walk import (
+from support.simulated.draws import (
     LAYOUT_CHAINS,
     LAYOUT_WEIGHTS,
     OUTAGE_CHAINS,
@@ -21,8 +20,9 @@ from support.simulated.walk import (
     UNSENT_WEIGHTS,
     WEIGHTS,
     draw,
-    walking,
 )
+from support.simulated.model import Model
+from support.simulated.walk import walking
 from support.simulated.world import simulated_swarm
 
 STEPS, OUTAGE_STEPS = 20, 12

@@ -1,0 +1,137 @@
+"""The kinds of walks: how often each kind draws a step, and which sequences of steps it has."""
+
+import random
+from collections.abc import Mapping, Sequence
+
+#: How often each step is drawn.
+WEIGHTS = {
+    "up": 5,
+    "down": 2,
+    "down_with_volumes": 0.4,
+    "update": 2,
+    "scale": 1,
+    "change_mounts": 1,
+    "rename": 0.5,
+    "protect": 1,
+    "crash": 1,
+    "drain": 1.5,
+    "pause": 0.5,
+    "activate": 1.5,
+    "move": 2,
+    "back_up": 1.5,
+    "pass_time": 3,
+    "restore": 1,
+    "replace": 2,
+    "fail_over": 2,
+    "fail_over_node": 2,
+    "recover": 2,
+    "remove_volume": 1,
+    "follow_advice": 3,
+    "lose_host": 2,
+    "destroy_host": 1,
+    "bring_back": 2,
+    "remove_host": 1,
+    "delete_on_host": 1,
+    "elect": 0.5,
+    "fail_during_next": 2,
+    "back_up_swarm": 1,
+    "restore_swarm": 1,
+}
+#: Sequences that single draws would hit too rarely. A walk has a few of them.
+CHAINS = (
+    # 'up' refuses to create a service whose data is on a paused host, so there it has to exist already.
+    ("down", "scale_to_zero", "pause", "scale_to_one"),
+    ("down", "delete_on_host", "up"),
+    ("destroy_host", "remove_host", "follow_advice"),
+    ("protect", "pass_round", "delete_original", "remove_volume"),
+    ("pass_round", "lose_host", "fail_over", "bring_back"),
+    ("back_up", "back_up", "replace", "destroy_host", "recover"),
+    ("back_up", "back_up_swarm", "back_up", "restore_swarm", "destroy_host", "recover"),
+    ("pass_round", "lose_host", "fail_over_node", "bring_back"),
+    ("keep_one_backup", "pass_time", "pass_time", "destroy_host", "fail_over_node"),
+)
+#: Other walks are about outages. Their database writes to two volumes.
+OUTAGE_WEIGHTS = {
+    **{step: weight / 3 for step, weight in WEIGHTS.items()},
+    **dict.fromkeys(("leave_stray", "adopt", "follow_plan", "fail_over_node", "pass_time", "lose_host"), 2),
+    **dict.fromkeys(("pin", "unpin", "retire", "turn_backups_off"), 1),
+}
+OUTAGE_CHAINS = (
+    ("pin", "pass_time", "lose_host", "unpin", "fail_over_node"),
+    ("leave_stray", "leave_stray", "leave_stray", "destroy_host", "follow_plan"),
+    ("leave_stray", "adopt", "pass_time", "destroy_host", "fail_over_node"),
+    ("pass_time", "retire", "retire", "destroy_host", "fail_over_node"),
+    ("back_up", "lose_host", "update", "fail_over_node", "bring_back"),
+    ("turn_backups_off", "pass_time", "lose_host", "follow_plan", "bring_back"),
+    ("protect", "pass_time", "lose_host", "change_mounts", "follow_plan"),
+    ("pass_time", "back_up", "destroy_host", "recover"),
+)
+#: Yet others undo deployments.
+ROLLBACK_WEIGHTS = {
+    **{step: weight / 4 for step, weight in WEIGHTS.items()},
+    **dict.fromkeys(("update", "change_mounts", "rename", "roll_back", "roll_back_data", "pass_time"), 2),
+}
+ROLLBACK_CHAINS = (
+    ("update", "pass_time", "roll_back_data", "up"),
+    ("change_mounts", "pass_time", "roll_back", "pass_time", "roll_back"),
+    ("rename", "pass_time", "roll_back", "up"),
+    ("update", "down", "roll_back"),
+    ("update", "move", "roll_back_data", "destroy_host", "recover"),
+    ("update", "elect_soon", "roll_back_data"),
+)
+#: With paths. A former host keeps its copy, which the next ones have to get past.
+PATH_CHAINS = (
+    ("back_up", "lose_host", "fail_over_node", "bring_back") * 3,
+    ("pass_time", "lose_host", "fail_over_node", "bring_back", "down", "up"),
+    ("move", "move", "move", "down_with_volumes", "up"),
+    ("move", "down", "remove_volume", "up"),
+    *CHAINS[:3],
+    *OUTAGE_CHAINS,
+)
+#: With paths behind links and on disks of their own, and hosts that answer late. Plans are compared with commands.
+LAYOUT_WEIGHTS = {
+    **{step: weight / 6 for step, weight in WEIGHTS.items() if step != "restore_swarm"},
+    **dict.fromkeys(("plan_and_roll_back", "plan_and_fail_over", "ask_status_and_replace"), 2.5),
+    **dict.fromkeys(("update", "pass_time", "lose_host", "bring_back", "move"), 1.5),
+    **dict.fromkeys(("change_link", "accept_link", "answer_late", "answer_in_time"), 1),
+}
+LAYOUT_CHAINS = (
+    ("update", "pass_time", "plan_and_roll_back", "ask_status_and_replace"),
+    ("update", "change_link", "plan_and_roll_back", "ask_status_and_replace", "accept_link", "plan_and_roll_back"),
+    (
+        "back_up",
+        "lose_host",
+        "answer_late",
+        "answer_late",
+        "plan_and_fail_over",
+        "answer_in_time",
+        "plan_and_fail_over",
+    ),
+    ("back_up", "lose_host", "plan_and_fail_over", "bring_back") * 3,
+    ("update", "answer_late", "plan_and_roll_back", "answer_in_time", "lose_host", "plan_and_roll_back"),
+    ("move", "move", "move", "back_up", "ask_status_and_replace"),
+)
+#: With hosts that come back after a failover, and whose unsent data returns.
+UNSENT_WEIGHTS = {
+    **{step: weight / 6 for step, weight in WEIGHTS.items() if step != "restore_swarm"},
+    **dict.fromkeys(("restore_unsent", "bring_back", "pass_time", "move"), 2),
+}
+UNSENT_CHAINS = (
+    ("pass_time", "lose_host", "fail_over_node", "bring_back", "restore_unsent") * 2,
+    ("pass_time", "lose_host", "fail_over_node", "bring_back") * 3 + ("restore_unsent",),
+    ("pass_time", "lose_host", "fail_over_node", "bring_back", "move", "move", "restore_unsent"),
+    ("pass_time", "lose_host", "fail_over_node", "bring_back", "elect_soon", "restore_unsent"),
+)
+
+
+def draw(
+    seed: int, count: int, weights: Mapping[str, float] = WEIGHTS, chains: Sequence[Sequence[str]] = CHAINS
+) -> list[tuple[str, int]]:
+    """Returns a random walk of at least ``count`` steps, as (step, seed) pairs. Each step has its own seed, so
+    that leaving one out changes the others little.
+    """
+    rng = random.Random(seed)
+    steps = list(chains[seed % len(chains)])
+    while len(steps) < count:
+        steps += rng.choice(chains) if rng.random() < 0.1 else rng.choices(list(weights), list(weights.values()))
+    return [(step, rng.getrandbits(32)) for step in ("pass_time", *steps, "repair")]
