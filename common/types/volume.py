@@ -242,6 +242,9 @@ class Volume(Object, frozen=True):
     provenance: Annotated[Provenance | None, Since(7)] = None
     #: The project's removed volumes whose place this volume has taken, the latest first.
     predecessors: Annotated[tuple[Predecessor, ...], Since(7)] = ()
+    #: The entry of a host's trash from which the volume's data has come, so that ``volume undelete`` can be
+    #: repeated. While the volume is missing, the entry that has its data.
+    trash_entry_id: Annotated[str, Since(7)] = ""
 
     @property
     def is_on_drbd(self) -> bool:
@@ -361,6 +364,8 @@ class VolumeInfo(Object, frozen=True):
     trash_s: int = 0
     #: The managers fill in the state. It is None in a node's answer.
     state: CopyState | None = None
+    #: The managers fill it in. It is None in a node's answer.
+    provenance: Provenance | None = None
 
 
 class ForeignUse(Object, frozen=True):
