@@ -52,6 +52,9 @@ def deploy_project(
     planner = Planner(client, project, translation, choices, deployed)
     # The plan is made before the builds too, so that a refusal does not come after minutes.
     plan = planner.plan()
+    # ``--keep-data`` removes a renamed service itself, and only its images show which service that is.
+    if choices.data.answer != "keep":
+        planner.guard_databases(plan)
     if build != "never" and build_images(client, project, force=build == "always", quiet=quiet_build):
         # Another clone may have deployed its password during the builds.
         generate_secrets(client, project)

@@ -84,6 +84,13 @@ def is_live(task: Task) -> bool:
     return is_wanted(task) and not has_ended(task)
 
 
+def may_run(task: Task) -> bool:
+    """Returns whether the task's container runs or may still start. A task without a node does not count once the
+    managers have told it to stop, as it is then deleted.
+    """
+    return is_live(task) or (not has_ended(task) and rank(state_of(task)) >= rank("assigned"))
+
+
 # --- running and ended
 
 

@@ -18,6 +18,10 @@ _DATA_DIRECTORIES = {
 }
 #: A template's field that differs between the replicas on one host.
 _PER_REPLICA = re.compile(r"\{\{[^}]*\.Task\.")
+#: A template's field that differs between services.
+_PER_SERVICE = re.compile(r"\{\{[^}]*\.(Service|Task)\.(ID|Name)")
+#: A command line that starts a database server. The official images pass options to their server.
+_SERVER_COMMAND = re.compile(r"^(-|$)|(^|[\s/;&])(postgres|postmaster|mysqld(_safe)?|mariadbd|mongod)([\s;]|$)")
 
 
 def database_at(path: str) -> str:
@@ -73,6 +77,41 @@ def _shared_by_replicas(spec: ServiceSpec) -> Iterator[tuple[Mount, str]]:
     for mount, database in database_mounts(container):
         if mount.source and not _PER_REPLICA.search(mount.source) and (not is_one_per_host or _is_remote(mount)):
             yield mount, database
+
+
+def shared_database(spec: ServiceSpec, other: ServiceSpec) -> tuple[Mount, str] | None:
+    """Returns the mount of ``spec`` in which both services would run a known database server on the same data,
+    with the name of that server. Returns None if there is no such mount.
+
+    A job is no server. Neither is a tool, whose command names no server and runs another program than the other
+    service's command does.
+    """
+    if spec.mode.is_job or other.mode.is_job:
+        return None
+    ours, theirs = spec.task_template.container_spec, other.task_template.container_spec
+    our_words, their_words = (*ours.command, *ours.args), (*theirs.command, *theirs.args)
+    are_servers = all(_SERVER_COMMAND.search(" ".join(words)) for words in (our_words, their_words))
+    if not are_servers and our_words[:1] != their_words[:1]:
+        return None
+    their_paths = [_data_path(theirs, mount) for mount, _ in database_mounts(theirs)]
+    for mount, database in database_mounts(ours):
+        path = _data_path(ours, mount)
+        if not mount.source or _PER_SERVICE.search(str(path)):
+            continue
+        if any(path.is_relative_to(their_path) or their_path.is_relative_to(path) for their_path in their_paths):
+            return mount, database
+    return None
+
+
+def _data_path(container: ContainerSpec, mount: Mount) -> PurePosixPath:
+    """Returns where a mount has a database's data: at a path of the host, or at a relative path that begins with
+    the name of a volume.
+    """
+    path = PurePosixPath(mount.source, mount.volume_options.subpath if mount.volume_options is not None else "")
+    data_directory = PurePosixPath(_variable(container, "PGDATA"))
+    if data_directory.is_relative_to(clean_path(mount.target)):
+        return path / data_directory.relative_to(clean_path(mount.target))
+    return path
 
 
 def _variable(container: ContainerSpec, name: str) -> str:

@@ -30,7 +30,7 @@ def diff(client: Client, exit_code: bool, **options: Any) -> None:
     from pyswarm.cli.deploy.storage.data_guard.facts import DataChoice
 
     project, translation, choices = selected(client, options)
-    choices = choices._replace(data=DataChoice(may_pull=False), command=typed_up())
+    choices = choices._replace(data=DataChoice(command=typed_up(), may_pull=False), command=typed_up())
     planner = Planner(client, project, translation, choices)
     plan = planner.plan()
     builds = [] if options["no_build"] else outdated(client, project)

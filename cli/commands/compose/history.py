@@ -85,9 +85,11 @@ def rollback(client: Client, number: int | None, data: bool, dry_run: bool, forc
     if dry_run:
         _show(client, project, number or 0, with_data=data, waits=False)
         return
+    from pyswarm.cli.deploy.applying.stopping import stop_databases
     from pyswarm.cli.deploy.current.snapshot import poll_snapshot
     from pyswarm.cli.deploy.history.rollback import apply, remove_added
     from pyswarm.cli.deploy.move_in.guard import require_no_compose
+    from pyswarm.cli.deploy.planning.databases import replaced_by_rollback, require_known_end
     from pyswarm.cli.deploy.project_data import restore
     from pyswarm.cli.deploy.waiting.watch import wait_until_up
 
@@ -95,6 +97,9 @@ def rollback(client: Client, number: int | None, data: bool, dry_run: bool, forc
         plan, restoring = _show(client, project, number or 0, with_data=data, waits=True)
         if any(step.is_created for step in plan.services):
             require_no_compose(client, project, "a rollback would start the project beside them")
+        present = poll_snapshot(client, project)
+        databases = replaced_by_rollback(present, plan)
+        require_known_end(present, databases)
         if restoring is not None and not (force or is_confirmed(client)):
             raise CliError("nothing was rolled back")
         recorder, change = Recorder(client, lock), f"rollback to {plan.number}{' with data' if data else ''}"
@@ -105,6 +110,7 @@ def rollback(client: Client, number: int | None, data: bool, dry_run: bool, forc
                 again = command_line(compose, "rollback", option("--data"), str(plan.number))
                 note(f"If this command is interrupted, the project may stay stopped until you run: {again}")
                 restore.run(client, restoring, stay_stopped=True)
+            stop_databases(client, project, databases, replaced=databases)
             before = poll_snapshot(client, project)
             apply(client, lock, plan, with_data=data)
         with recorder.waiting():

@@ -18,6 +18,7 @@ from pyswarm.cli.commands.compose.project import current_project
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.parsing.base import command, pass_client, refused
+from pyswarm.cli.parsing.typed_command import typed_up
 from pyswarm.cli.shared.errors import CliError, DaemonError, RemoteExit, UsageError
 from pyswarm.cli.shared.output import emit
 
@@ -122,6 +123,7 @@ def _create(
     from pyswarm.cli.deploy.one_off.job import finish_spec, with_job
     from pyswarm.cli.deploy.planning.plan import Choices
     from pyswarm.cli.deploy.rollout import build_mode, deploy_project
+    from pyswarm.cli.deploy.storage.data_guard.facts import DataChoice
     from pyswarm.cli.deploy.waiting.watch import wait_until_up
 
     project, name = with_job(moved_project(client, project), job), service_name(project.name, job.key)
@@ -133,7 +135,7 @@ def _create(
         client,
         project,
         translation,
-        Choices(keep_existing=True, may_pull_builds=options["no_build"]),
+        Choices(keep_existing=True, may_pull_builds=options["no_build"], data=DataChoice(command=typed_up())),
         build_mode(build=options["build"], no_build=options["no_build"]),
         quiet_build=options["quiet_build"],
     )

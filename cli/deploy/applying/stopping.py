@@ -9,9 +9,10 @@ from typing import TYPE_CHECKING
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.deploy.current.dependencies import dependencies_of, in_groups
 from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot, poll_snapshot, take_snapshot
+from pyswarm.cli.deploy.planning.databases import require_known_end
 from pyswarm.cli.shared.errors import CliError, Unsupported
 from pyswarm.cli.shared.output import emit, note, warn
-from pyswarm.cli.tasks.states import has_ended, is_live, is_stopped, rank, state_of
+from pyswarm.cli.tasks.states import is_live, is_stopped, may_run
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service, Task
@@ -68,7 +69,7 @@ def stop_at_once(
     until_s = time.monotonic() + _REPORT_S + 2 * max(timeout_s or 0, *map(_grace_s, services))
     while True:
         now = poll_snapshot(client, stack)
-        left = [task for service in services for task in now.tasks_of(service) if _may_run(task)]
+        left = [task for service in services for task in now.tasks_of(service) if may_run(task)]
         late = [task for task in left if is_live(task) or not now.is_lost(task)]
         if not late:
             break
@@ -102,6 +103,17 @@ def stop_before_removal(client: Client, stack: str, names: Collection[str] | Non
         warn(None, [f"the services end at once, not in the reverse order of depends_on: {exc}"])
 
 
+def stop_databases(client: Client, stack: str, names: Collection[str], replaced: Collection[str]) -> None:
+    """Stops the database services ``names``, which are about to be removed, and waits until their tasks have
+    ended. A removal does not wait, so the next server could start on the data while the old one still writes.
+
+    Raises CliError if one of the ``replaced`` services, whose data such a server gets, may still run afterwards.
+    """
+    if names:
+        stop_services(client, stack, take_snapshot(client, stack), names, None)
+        require_known_end(poll_snapshot(client, stack), replaced)
+
+
 def start_services(client: Client, before: ProjectSnapshot, names: Collection[str]) -> None:
     """Starts the stopped services ``names``, without waiting. The swarm delays each service's tasks until its
     ``depends_on`` conditions are met.
@@ -110,13 +122,6 @@ def start_services(client: Client, before: ProjectSnapshot, names: Collection[st
         for name in group:
             emit(f"Starting service {name}")
             request(client, before.services[name], "start")
-
-
-def _may_run(task: Task) -> bool:
-    """Returns whether the task's container runs or may still start. A task without a node does not count once the
-    managers have told it to stop, as it is then deleted.
-    """
-    return is_live(task) or (not has_ended(task) and rank(state_of(task)) >= rank("assigned"))
 
 
 def _grace_s(service: Service) -> float:

@@ -1,18 +1,31 @@
-"""Refuses a deployment that starts a second database server on one data directory. Pure."""
+"""Keeps a deployment from starting a second database server on one data directory. Pure.
+
+1. The replicas of one service do not begin to share a database's data.
+2. A service does not get the data of an orphaned database service that stays. That holds even if the orphan is
+   stopped, because it could be started again.
+3. If an earlier release has deployed such a pair, the service is started or updated only while the orphan has no
+   tasks.
+4. A database service that is removed is stopped first. Its data goes to another service only if its tasks are
+   known to have ended.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.common.docker.databases import shared_database_warnings
+from pyswarm.cli.tasks.states import is_stopped, may_run, slot_of
+from pyswarm.common.command_lines import option, quoted_command
+from pyswarm.common.docker.databases import database_mounts, shared_database, shared_database_warnings
 from pyswarm.common.types import ServiceSpec
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
+    from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
+    from pyswarm.common.types.deployment import RollbackPlan
 
 
 def require_one_writer(specs: Iterable[Mapping[str, Any]], deployed: Mapping[str, Service]) -> None:
@@ -21,7 +34,86 @@ def require_one_writer(specs: Iterable[Mapping[str, Any]], deployed: Mapping[str
     """
     for spec in specs:
         present = deployed.get(spec["Name"])
-        before = msgspec.convert(present["Spec"], ServiceSpec) if present is not None else None
+        before = _spec_of(present) if present is not None else None
         refusals = list(shared_database_warnings(msgspec.convert(spec, ServiceSpec), before))
         if refusals:
             raise CliError(refusals[0])
+
+
+def starting_specs(
+    before: ProjectSnapshot, changed: Mapping[str, Mapping[str, Any]], selected: Iterable[str]
+) -> list[ServiceSpec]:
+    """Returns the specs with which a deployment starts tasks: the ``changed`` specs, and the present specs of the
+    other ``selected`` services that are stopped.
+    """
+    specs = [msgspec.convert(spec, ServiceSpec) for spec in changed.values()]
+    for name in selected:
+        if name not in changed and name in before.services and is_stopped(before.services[name]):
+            specs.append(_spec_of(before.services[name]))
+    return specs
+
+
+def require_no_orphan_on_data(
+    before: ProjectSnapshot, orphans: Collection[Service], starting: Iterable[ServiceSpec], command: str
+) -> None:
+    """Raises CliError if one of the ``starting`` services would run a database server on the data of one of the
+    ``orphans``. ``command`` is the ``compose up`` to which the message adds ``--remove-orphans``.
+    """
+    for spec in starting:
+        present = before.services.get(spec.name)
+        for orphan in orphans:
+            orphan_spec = _spec_of(orphan)
+            shared = shared_database(spec, orphan_spec)
+            if shared is None:
+                continue
+            was_shared = present is not None and shared_database(_spec_of(present), orphan_spec) is not None
+            if was_shared and not any(map(may_run, before.tasks_of(orphan))):
+                continue
+            mount, database = shared
+            raise CliError(
+                f"{spec.name} would share {mount.source} with {orphan_spec.name}, which the files no longer "
+                f"define, and two writers corrupt the data of {database}: to stop and remove such services first, "
+                f"run {quoted_command(command, option('--remove-orphans'))}"
+            )
+
+
+def databases_among(services: Iterable[Service]) -> list[str]:
+    """Returns the names of the services that write to the data of a known database server, except jobs."""
+    specs = [spec for spec in map(_spec_of, services) if not spec.mode.is_job]
+    return [spec.name for spec in specs if any(database_mounts(spec.task_template.container_spec))]
+
+
+def replaced_databases(gone: Iterable[Service], starting: Collection[ServiceSpec]) -> list[str]:
+    """Returns the names of those services in ``gone`` on whose data one of the ``starting`` services runs a
+    database server.
+    """
+    return [old.name for old in map(_spec_of, gone) if any(shared_database(new, old) for new in starting)]
+
+
+def replaced_by_rollback(before: ProjectSnapshot, plan: RollbackPlan) -> list[str]:
+    """Returns the names of the services that a rollback removes, and on whose data it starts a database server."""
+    changed = {step.wanted.name: msgspec.to_builtins(step.wanted) for step in plan.services}
+    recreated = [step.wanted.name for step in plan.services if step.is_created]
+    removed = {*plan.removed_first, *plan.removed_last, *recreated}
+    gone = [service for name, service in before.services.items() if name in removed]
+    return replaced_databases(gone, starting_specs(before, changed, plan.running))
+
+
+def require_known_end(snapshot: ProjectSnapshot, names: Iterable[str]) -> None:
+    """Raises CliError if one of the services ``names`` may still run on a node that is down, where nothing can
+    stop it. A task does not count once its slot has continued on another node, as after a failover.
+    """
+    for name in names:
+        if name not in snapshot.services:
+            continue
+        tasks = snapshot.tasks_of(snapshot.services[name])
+        for task in {slot_of(task): task for task in tasks if "NodeID" in task}.values():
+            if may_run(task) and snapshot.is_lost(task) and task["NodeID"] in snapshot.nodes:
+                raise CliError(
+                    f"{snapshot.name(task)} may still write to its database on {snapshot.hostname(task)}, which "
+                    "is down: try again once that node is back, or once the service has failed over"
+                )
+
+
+def _spec_of(service: Service) -> ServiceSpec:
+    return msgspec.convert(service["Spec"], ServiceSpec)

@@ -12,12 +12,20 @@ from pyswarm.cli.composefile.convert.contents import read_contents
 from pyswarm.cli.composefile.convert.host import check_policy
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.project.model import MovedIn, Project
+from pyswarm.cli.deploy.applying.stopping import stop_databases
 from pyswarm.cli.deploy.builds.pulling import marked_if_pulled, policies_without_build
 from pyswarm.cli.deploy.current.ownership import is_foreign, orphans
 from pyswarm.cli.deploy.current.sidecars import owners
 from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot, take_snapshot
 from pyswarm.cli.deploy.planning.contents import ContentChanges, compare_contents, file_references
-from pyswarm.cli.deploy.planning.databases import require_one_writer
+from pyswarm.cli.deploy.planning.databases import (
+    databases_among,
+    replaced_databases,
+    require_known_end,
+    require_no_orphan_on_data,
+    require_one_writer,
+    starting_specs,
+)
 from pyswarm.cli.deploy.planning.protection import left_unprotected
 from pyswarm.cli.deploy.planning.spec_diff import Difference, differences
 from pyswarm.cli.deploy.planning.unapplied import changed_networks
@@ -56,6 +64,7 @@ from pyswarm.cli.specs.digests import ImageResolver
 from pyswarm.cli.specs.mode import mode_of
 from pyswarm.cli.specs.registry_auth import registry_auth
 from pyswarm.cli.specs.schedule import has_schedule, is_scheduled
+from pyswarm.common import types
 from pyswarm.common.docker.image import with_tag
 from pyswarm.common.docker.image_volumes import UNCHECKED, RemountedVolume
 from pyswarm.common.docker.labels import DOMAIN_SECRET_LABELS, HAS_SIDECARS_LABEL, STACK_LABEL
@@ -287,11 +296,23 @@ class Planner:
         decision = guard_services(self._client, project, plan.before, requests, self.moves)
         specs = {name: request.spec for name, request in self._requests.items()}
         self.moves = with_shared(self.moves | decision.moves, specs)
+        self.guard_databases(plan, {rename.old for rename in decision.renames})
         return decision.renames
+
+    def guard_databases(self, plan: ProjectPlan, renamed: Collection[str] = ()) -> None:
+        """Raises CliError if the plan could start a database server on data to which a service that the files no
+        longer define may still write. The ``renamed`` services are removed before the plan is applied.
+        """
+        starting = self._starting_specs(plan)
+        if not self._choices.remove_orphans:
+            staying = orphans(plan.before.services, self._defined.union(renamed))
+            require_no_orphan_on_data(plan.before, staying, starting, self._choices.data.answered_command)
+        require_known_end(plan.before, replaced_databases(plan.steps.gone, starting))
 
     def apply(self, plan: ProjectPlan) -> None:
         """Carries out the plan: prepares the volumes, sends the user's edits in the project's directories, and
-        creates, updates and removes the swarm's objects. It does not wait for tasks.
+        creates, updates and removes the swarm's objects. It waits only for the tasks of the databases that it
+        removes.
         """
         update_volumes(self._client, [change for change in plan.volumes if not change.is_adoption])
         record_paths(self._client, plan.recordings)
@@ -302,12 +323,19 @@ class Planner:
         for live_edits in plan.live_edits:
             apply_live_edits(self._client, live_edits)
         if any(plan.steps):
+            replaced = replaced_databases(plan.steps.gone, self._starting_specs(plan))
+            stop_databases(self._client, self._project.name, databases_among(plan.steps.gone), replaced)
             self._deployment.apply(plan.steps, lambda spec, _present: plan.services[spec["Name"]].request)
         # The new label restarts the tasks anyway, and so the adoption needs no restart of its own.
         update_volumes(self._client, [change for change in plan.volumes if change.is_adoption])
         connect_others(self._client, self._stack)
         # This comes last because it reads whole directories, and a project that moves in is down until here.
         store_first_states(self._client, self._live_copies)
+
+    def _starting_specs(self, plan: ProjectPlan) -> list[types.ServiceSpec]:
+        changed = {name: change.request.spec for name, change in plan.services.items()}
+        selected = {spec["Name"] for spec in self._stack.services} - self._choices.left_out
+        return starting_specs(plan.before, changed, sorted(selected))
 
     def _earlier_moves(self, present: dict[str, Service]) -> dict[str, list[RemountedVolume]]:
         """Returns, by service, what earlier deployments have decided about data at paths that the service's image
