@@ -41,7 +41,14 @@ from pyswarm.manager.resources.volume_records.managed import (
     without_former_cache,
 )
 from pyswarm.manager.resources.volume_records.mounts import claim_of, named_volumes, volume_id
-from pyswarm.manager.resources.volume_records.removed import may_have_successor, remember_removed
+from pyswarm.manager.resources.volume_records.predecessors import in_place_of, with_predecessors
+from pyswarm.manager.resources.volume_records.provenance import as_used_by, provenance_of
+from pyswarm.manager.resources.volume_records.removed import (
+    has_lasting_identity,
+    may_have_successor,
+    remember_removed,
+    removed_with,
+)
 from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.resources.volume_records.successors import as_successor, predecessor_for
 
@@ -108,6 +115,7 @@ def keep(tx: Transaction, task: Task, node_id: str) -> None:
     if not task.service_id or not task.spec.container_spec.mounts:
         return
     replaceable = _replaceable_names(tx.view, task, node_id)
+    used_names = {spec.name for spec in named_volumes(task) if _has_claims(tx.view, node_id, spec.name)}
     for volume in claims_for(tx.view, task, node_id):
         put_volume(tx, volume)
     service = tx.view.services.get(task.service_id)
@@ -119,6 +127,9 @@ def keep(tx: Transaction, task: Task, node_id: str) -> None:
         if spec.name in managed:
             volume = with_mount_settings(volume, managed[spec.name])
         volume = _with_uid(tx, task, spec.name, volume, is_managed=spec.name in managed)
+        volume = as_used_by(tx, volume, task, is_first_use=spec.name not in used_names)
+        if spec.name not in used_names:
+            volume = with_predecessors(tx, volume, replace(task, node_id=node_id))
         if spec.name in replaceable and volume.is_missing:
             volume = replace(volume, has_data=False, is_missing=False)
         volume = replace(volume, last_used_on="")
@@ -134,6 +145,11 @@ def keep(tx: Transaction, task: Task, node_id: str) -> None:
             for_agent.append(task_volume)
     if for_agent:
         tx.update(replace(task, volumes=tuple(for_agent)))
+
+
+def _has_claims(view: View, node_id: str, name: str) -> bool:
+    volume = view.volumes.get(volume_id(node_id, name))
+    return volume is not None and bool(volume.claims)
 
 
 def _replaceable_names(view: View, task: Task, node_id: str) -> set[str]:
@@ -273,6 +289,7 @@ def forget_node(tx: Transaction, node_id: str, removed: RemovedNode | None = Non
         if removed is not None and outlives_node(tx.view, volume):
             tx.update(replace(volume, removed_node=removed))
         else:
+            remember_removed(tx, volume)
             tx.delete(volume)
 
 
@@ -285,7 +302,9 @@ def outlives_node(view: View, volume: Volume) -> bool:
     return (is_used and not is_per_node(volume, view.services.get)) or bool(copies_of(view, volume))
 
 
-def release_volume(tx: Transaction, node_id: str, name: str, *, is_given_up: bool = False) -> None:
+def release_volume(
+    tx: Transaction, node_id: str, name: str, *, is_given_up: bool = False, is_moved_out: bool = False
+) -> None:
     """Deletes the record of a volume that was removed from its node.
 
     If a service replica that keeps data in the volume still has a task on that node, the task gets a new volume of
@@ -303,10 +322,24 @@ def release_volume(tx: Transaction, node_id: str, name: str, *, is_given_up: boo
         emptied = replace(volume, uid=uid, has_data=False, is_missing=False, replication=Replication())
         if may_have_successor(tx, volume):
             emptied = as_successor(emptied, volume.uid)
+        if has_lasting_identity(tx, volume):
+            # The record that stays keeps the outdated copies.
+            remember_removed(tx, replace(volume, outdated=()), is_moved_out=is_moved_out)
+            emptied = _after_removal(tx, emptied, volume.uid)
         tx.update(replace(emptied, claims=kept, restore=RestoreState.NONE, replacement=None, is_labelled=False))
     else:
-        remember_removed(tx, volume, is_given_up=is_given_up)
+        remember_removed(tx, volume, is_given_up=is_given_up, is_moved_out=is_moved_out)
         tx.delete(volume)
+
+
+def _after_removal(tx: Transaction, emptied: Volume, removed_uid: str) -> Volume:
+    """Returns a record that stays for a new volume, with the removed volume as a predecessor if that was a
+    project's own.
+    """
+    removed, provenance = removed_with(tx.view, removed_uid), provenance_of(tx.view, emptied)
+    if removed is None or not provenance.made_for or provenance.is_external:
+        return emptied
+    return in_place_of(tx.view, emptied, [removed])
 
 
 def _remove_standby(tx: Transaction, volume: Volume) -> None:
@@ -331,6 +364,10 @@ def with_history(tx: Transaction, restored: Volume, backup: Backup | None) -> Vo
     uid = backup.repository.volume_id
     if any(volume.uid == uid for volume in tx.view.volumes.values()):
         return restored
+    if (removed := removed_with(tx.view, uid)) is not None and removed.record is not None:
+        restored = replace(
+            restored, provenance=removed.record.provenance, predecessors=removed.record.predecessors
+        )
     return replace(restored, uid=uid, replacement=Replacement(at=tx.now, backup_id=backup.original_id))
 
 

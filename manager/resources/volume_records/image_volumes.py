@@ -23,6 +23,8 @@ from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.claims import volumes_named
 from pyswarm.manager.resources.volume_records.image_mounts import recorded_volumes, with_image_volumes
 from pyswarm.manager.resources.volume_records.mounts import claim_of, named_volumes, volume_id
+from pyswarm.manager.resources.volume_records.predecessors import with_predecessors
+from pyswarm.manager.resources.volume_records.provenance import as_used_by
 
 #: The most volumes that are recorded for one slot, and the longest path. They bound what a node can make the
 #: managers store.
@@ -128,6 +130,7 @@ def _record(tx: Transaction, task: Task, service: Service | None, path: str, nam
     claim = replace(claim_of(task), service_id=service.id if service is not None else "")
     uid = volume.uid or volume_id(task.id, name)
     volume = replace(volume, spec=spec, claims=volume.claims or (claim,), uid=uid, has_data=True)
+    volume = with_predecessors(tx, as_used_by(tx, volume, task, is_first_use=True), task)
     if stored is None:
         tx.create(volume)
     else:

@@ -16,9 +16,8 @@ from msgspec.structs import replace
 
 from pyswarm.common.docker.escaped_braces import unescaped
 from pyswarm.common.docker.image_volumes import added_volumes, keeps_image_volumes
-from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
+from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.name_templates import expand_names
-from pyswarm.common.docker.ownership import EXTERNAL_VOLUME_LABEL
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, decode_paths, is_within, source_of
 from pyswarm.common.docker.templates import TemplateValues, has_template
 from pyswarm.common.docker.volume_drivers import is_off_host_disk
@@ -96,6 +95,12 @@ def named_volumes(task: Task) -> tuple[VolumeSpec, ...]:
         if name is not None:
             found.setdefault(name, _volume_of(mount, name, task))
     return (*found.values(), *(VolumeSpec(name=path) for path in dict.fromkeys(paths) if path))
+
+
+def mounts_of_volume(task: Task, name: str) -> list[Mount]:
+    """Returns the task's mounts of the named volume ``name``."""
+    mounts = tuple(mount for mount in task.spec.container_spec.mounts if holds_data(mount))
+    return [mount for mount, mounted in zip(mounts, _names(mounts, task), strict=True) if mounted == name]
 
 
 def unrecorded_binds(service: Service) -> list[Mount]:
@@ -185,9 +190,7 @@ def _volume_of(mount: Mount, name: str, task: Task) -> VolumeSpec:
     labels = {key: unescaped(text) for key, text in options.labels.items()} if options is not None else {}
     stack = task.service_labels.get(STACK_LABEL, "")
     if stack and name.startswith(f"{stack}_"):
-        if STACK_LABEL not in labels and PROJECT_LABEL in task.service_labels:
-            labels[EXTERNAL_VOLUME_LABEL] = "true"
-        # With this label, the data still belongs to the stack when the service is gone.
+        # With this label, the stack's users still reach the data when the service is gone.
         labels = {**labels, STACK_LABEL: labels.get(STACK_LABEL) or stack}
     return VolumeSpec(
         name=name,

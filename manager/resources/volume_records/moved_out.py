@@ -163,4 +163,4 @@ def release(tx: Transaction, record_id: str, data: NodeData) -> None:
     record = tx.view.volumes.find(record_id)
     if record.node_id != data.node_id:
         tx.update(replace(record, outdated=with_own_copy(tx, record)))
-    release_volume(tx, record.node_id, record.spec.name)
+    release_volume(tx, record.node_id, record.spec.name, is_moved_out=True)

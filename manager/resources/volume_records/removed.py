@@ -1,20 +1,36 @@
-"""Remembers removed volumes, so that their identity outlasts their removal. Pure."""
+"""Remembers removed volumes, so that their identity outlasts their removal. Pure.
+
+1. The list is part of the cluster's object, so an entry has only what an undeletion or a later volume needs.
+2. A full list forgets the oldest entry that has the least to lose. Volumes whose data a host's trash or a backup
+   may still have stay longer, and those with outdated copies longest.
+"""
+
+from collections.abc import Mapping
+from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
 from pyswarm.common.compatibility import features
+from pyswarm.common.docker.labels import IMAGE_VOLUME_LABEL, STACK_LABEL
 from pyswarm.common.types import Volume, VolumeClaim
+from pyswarm.common.types.replication import Replication
 from pyswarm.common.types.volume import RemovedVolume
 from pyswarm.common.volumes.names import is_path
-from pyswarm.manager.consensus.state import Transaction
+from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.locations import is_per_node
-from pyswarm.manager.resources.volume_records.outdated import MAX_REMEMBERED, with_own_copy
+from pyswarm.manager.resources.volume_records.mounts import volume_id
+from pyswarm.manager.resources.volume_records.outdated import MAX_REMEMBERED, removed_volumes, with_own_copy
+from pyswarm.manager.resources.volume_records.provenance import provenance_of
 
-#: The number of removed volumes that are remembered. Those with outdated copies are forgotten last.
+#: The number of removed volumes that are remembered.
 MAX_REMOVED = 200
+#: The labels that a record may have although its volume lacks them. The trash keeps the volume's own labels.
+_RECORDED_LABELS = (STACK_LABEL, IMAGE_VOLUME_LABEL)
 
 
-def remember_removed(tx: Transaction, removed: Volume, *, is_given_up: bool) -> None:
+def remember_removed(
+    tx: Transaction, removed: Volume, *, is_given_up: bool = False, is_moved_out: bool = False
+) -> None:
     """Adds a volume whose record is deleted to the swarm's list of removed volumes, if it had data, if nodes have
     outdated copies of it, or if its services would create a new volume of its name. That new volume must not start
     with one of the outdated copies.
@@ -25,7 +41,7 @@ def remember_removed(tx: Transaction, removed: Volume, *, is_given_up: bool) -> 
     cluster = tx.view.cluster
     if is_given_up and is_path(removed.spec.name):
         removed, is_given_up = replace(removed, outdated=with_own_copy(tx, removed)), False
-    keeps_record = removed.has_data and bool(removed.uid) and tx.can_store(features.DATA_IDENTITY)
+    keeps_record = has_lasting_identity(tx, removed)
     if cluster is None or not (keeps_record or removed.outdated or may_have_successor(tx, removed)):
         return
     kept = RemovedVolume(
@@ -39,11 +55,89 @@ def remember_removed(tx: Transaction, removed: Volume, *, is_given_up: bool) -> 
         given_up_on=removed.node_id if is_given_up else "",
     )
     if keeps_record:
-        kept = replace(kept, record=replace(removed, claims=kept.claims, outdated=()), removed_at=tx.now)
-    volumes = [*cluster.removed_volumes, kept]
-    if len(volumes) > MAX_REMOVED:
-        volumes.remove(next((candidate for candidate in volumes if not candidate.outdated), volumes[0]))
-    tx.update(replace(cluster, removed_volumes=tuple(volumes)))
+        kept = replace(kept, record=_trimmed(tx.view, removed), removed_at=tx.now, is_moved_out=is_moved_out)
+    volumes = list(cluster.removed_volumes)
+    if len(volumes) >= MAX_REMOVED:
+        volumes.remove(_first_to_forget(tx.view, tx.now))
+    tx.update(replace(cluster, removed_volumes=(*volumes, kept)))
+
+
+def has_lasting_identity(tx: Transaction, volume: Volume) -> bool:
+    """Returns whether the volume's record is remembered after its removal."""
+    return volume.has_data and bool(volume.uid) and tx.can_store(features.DATA_IDENTITY)
+
+
+def _trimmed(view: View, volume: Volume) -> Volume:
+    labels = {key: text for key, text in volume.spec.labels.items() if key in _RECORDED_LABELS}
+    return Volume(
+        id=volume.id,
+        spec=replace(volume.spec, labels=labels),
+        node_id=volume.node_id,
+        uid=volume.uid,
+        settings=volume.settings,
+        replacement=volume.replacement,
+        is_shadowed=volume.is_shadowed,
+        last_used_on=volume.last_used_on,
+        set_aside=volume.set_aside,
+        provenance=provenance_of(view, volume),
+        predecessors=volume.predecessors,
+    )
+
+
+def _first_to_forget(view: View, now: datetime) -> RemovedVolume:
+    backed_up = backed_up_uids(view)
+
+    def worth(removed: RemovedVolume) -> tuple[bool, bool]:
+        return bool(removed.outdated), removed.uid in backed_up or may_be_in_trash(view, removed, now)
+
+    return min(removed_volumes(view), key=worth)
+
+
+def backed_up_uids(view: View) -> set[str]:
+    """Returns the identities of the present and removed volumes that have a backup which may be intact."""
+    return {backup.repository.volume_id for backup in view.backups.values() if backup.may_be_intact}
+
+
+def may_be_in_trash(view: View, removed: RemovedVolume, now: datetime) -> bool:
+    """Returns whether the volume was deleted so recently that its host's trash may still have it."""
+    if view.cluster is None or removed.removed_at is None or removed.is_moved_out or removed.given_up_on:
+        return False
+    is_recent = now - removed.removed_at < timedelta(seconds=view.cluster.spec.volume_trash_s)
+    return is_recent and not is_path(removed.name)
+
+
+def removed_with(view: View, uid: str) -> RemovedVolume | None:
+    """Returns the latest removal of the volume with this identity, or None if its record is not remembered."""
+    remembered = (removed for removed in reversed(removed_volumes(view)) if removed.record is not None)
+    return next((removed for removed in remembered if removed.uid == uid), None)
+
+
+def undelete_record(tx: Transaction, uid: str, node_id: str, labels: Mapping[str, str]) -> Volume | None:
+    """Stores the record of a removed volume again, on the node whose trash has given its data back, and returns
+    that record. ``labels`` are the volume's labels on the node.
+
+    Returns None, and changes nothing, if the record is not remembered, or if another volume has the identity by
+    now, as after a restore. Raises AlreadyExists if the node has a record of that name.
+    """
+    cluster, removed = tx.view.cluster, removed_with(tx.view, uid)
+    if cluster is None or removed is None or removed.record is None:
+        return None
+    if any(volume.uid == uid for volume in tx.view.volumes.values()):
+        return None
+    volume = replace(
+        removed.record,
+        id=volume_id(node_id, removed.name),
+        spec=replace(removed.record.spec, labels={**labels, **removed.record.spec.labels}),
+        node_id=node_id,
+        claims=removed.claims,
+        has_data=True,
+        replication=Replication(epoch=removed.epoch),
+        outdated=removed.outdated,
+    )
+    tx.create(volume)
+    remaining = tuple(other for other in cluster.removed_volumes if other != removed)
+    tx.update(replace(cluster, removed_volumes=remaining))
+    return tx.view.volumes.find(volume.id)
 
 
 def may_have_successor(tx: Transaction, removed: Volume) -> bool:

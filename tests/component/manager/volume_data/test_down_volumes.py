@@ -117,7 +117,7 @@ def test_an_external_volume_stays_that_an_earlier_release_has_recorded_and_moved
         run(world, "compose down")
     # Release 0.5 gives the record and the moved volume only the stack's label.
     (record,) = world.store.view.volumes.values()
-    earlier = replace(record, spec=replace(record.spec, labels={STACK_LABEL: PROJECT}))
+    earlier = replace(record, spec=replace(record.spec, labels={STACK_LABEL: PROJECT}), provenance=None)
     world.run(world.store.update(lambda tx: tx.update(earlier)))
     target.volumes[NAME].labels = {STACK_LABEL: PROJECT}
     world.wait(70)
