@@ -102,7 +102,7 @@ def may_be_in_trash(view: View, removed: RemovedVolume, now: datetime) -> bool:
     """Returns whether the volume was deleted so recently that its host's trash may still have it."""
     if view.cluster is None or removed.removed_at is None or removed.is_moved_out or removed.given_up_on:
         return False
-    is_recent = now - removed.removed_at < timedelta(seconds=view.cluster.spec.volume_trash_s)
+    is_recent = now - removed.removed_at < timedelta(seconds=view.cluster.spec.pyswarm.volume_trash_s)
     return is_recent and not is_path(removed.name)
 
 
