@@ -73,6 +73,8 @@ class Part(Object, frozen=True):
     spared: tuple[str, ...] = ()
     #: The host on which the volume is restored, if its own host is gone.
     new_host: str = ""
+    #: What a restore's plan says about the backups of the removed volumes whose place the volume has taken.
+    note: str = ""
 
 
 class ProjectData(Object, frozen=True):

@@ -47,7 +47,9 @@ def plan_restore(
     answer = ask(client, project, "restore", body, plan="1")
     parts, left_out, running = (answer.get(key, []) for key in ("Parts", "LeftOut", "Operations"))
     if not parts and not running:
-        reason = f"{left_out[0]['Volume']}: {_why_left_out(left_out[0])}" if left_out else "it has no data"
+        reasons = [f"{part['Volume']}: {_why_left_out(part)}" for part in left_out]
+        # The longest reason is the one that names a command, if any does.
+        reason = max(reasons, key=len, default="it has no data")
         raise CliError(escaped(f"nothing of project {project} can be restored: {reason}"))
     return RestorePlan(
         project, parts, left_out, replaced, running[0] if running else "", answer.get("MountPoints", [])
@@ -79,6 +81,8 @@ def show(plan: RestorePlan) -> None:
     for part in plan.parts:
         if part.get("NewHost"):
             emit(escaped(f"{part['Volume']} is restored on {part['NewHost']}, as its host is gone."))
+        if part.get("Note"):
+            emit(escaped(f"{part['Volume']}: {part['Note']}."))
     warn(None, [escaped(f"{part['Volume']} stays as it is: {_why_left_out(part)}") for part in plan.left_out])
     if not plan.replaced:
         since = min(parse_time(part["At"]) for part in plan.parts).astimezone()

@@ -97,6 +97,14 @@ def named_volumes(task: Task) -> tuple[VolumeSpec, ...]:
     return (*found.values(), *(VolumeSpec(name=path) for path in dict.fromkeys(paths) if path))
 
 
+def stand_in(spec: ServiceSpec, slot: int, node_id: str = "") -> Task:
+    """Returns a task that has the mounts of a replica of the service, which need not exist."""
+    template = spec.task_template
+    return Task(
+        id="", service_name=spec.name, service_labels=spec.labels, slot=slot, node_id=node_id, spec=template
+    )
+
+
 def mounts_of_volume(task: Task, name: str) -> list[Mount]:
     """Returns the task's mounts of the named volume ``name``."""
     mounts = tuple(mount for mount in task.spec.container_spec.mounts if holds_data(mount))

@@ -9,7 +9,6 @@
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.docker.labels import PROJECT_LABEL
 from pyswarm.common.types import Task, Volume, VolumeSpec
 from pyswarm.common.types.copies import Predecessor, Provenance
@@ -24,35 +23,28 @@ MAX_PREDECESSORS = 8
 
 def with_predecessors(tx: Transaction, volume: Volume, task: Task) -> Volume:
     """Returns the record of a volume that the task is the first to use, with its predecessors."""
-    own = Provenance(made_for=task.service_labels.get(PROJECT_LABEL, ""))
-    if volume.provenance != own or not tx.can_store(features.DATA_IDENTITY):
+    if volume.provenance != Provenance(made_for=task.service_labels.get(PROJECT_LABEL, "")):
         return volume
     is_shared = follows_by_name(tx.view.services.get(task.service_id))
-    return in_place_of(tx.view, volume, removed_before(tx.view, volume.spec, task, is_shared=is_shared))
+    found = [r for r in removed_volumes(tx.view) if is_predecessor(r, volume.spec, task, is_shared=is_shared)]
+    return in_place_of(tx.view, volume, found)
 
 
-def removed_before(view: View, spec: VolumeSpec, task: Task, *, is_shared: bool) -> list[RemovedVolume]:
-    """Returns the removed volumes whose place a new volume of the task would take, the latest first. ``is_shared``
-    says that all tasks of the project use one volume of that name.
+def is_predecessor(removed: RemovedVolume, spec: VolumeSpec, task: Task, *, is_shared: bool) -> bool:
+    """Returns whether the task's new volume with this spec would take the place of the removed volume.
+    ``is_shared`` says that all tasks of the project use one volume of that name.
     """
-    project = task.service_labels.get(PROJECT_LABEL)
-    found = []
-    for removed in reversed(removed_volumes(view)):
-        record = removed.record
-        if not project or record is None or record.provenance != Provenance(made_for=project):
-            continue
-        if record.set_aside is not None or record.spec.image_mount != spec.image_mount:
-            continue
-        if spec.image_mount is None and removed.name != spec.name:
-            continue
-        is_of_slot = any((c.service_name, c.slot) == (task.service_name, task.slot) for c in removed.claims)
-        if is_shared or (is_of_slot and (task.slot or record.node_id == task.node_id)):
-            found.append(removed)
-    return found
+    record, project = removed.record, task.service_labels.get(PROJECT_LABEL)
+    if not project or record is None or record.provenance != Provenance(made_for=project):
+        return False
+    if record.spec.image_mount != spec.image_mount or (spec.image_mount is None and removed.name != spec.name):
+        return False
+    is_of_slot = any((c.service_name, c.slot) == (task.service_name, task.slot) for c in removed.claims)
+    return is_shared or (is_of_slot and (bool(task.slot) or record.node_id == task.node_id))
 
 
 def in_place_of(view: View, volume: Volume, removed: list[RemovedVolume]) -> Volume:
-    """Returns the record with the ``removed`` volumes, the latest first, and their predecessors as its own."""
+    """Returns the record with the ``removed`` volumes and their predecessors as its own predecessors."""
     known = list(volume.predecessors)
     for former in removed:
         if former.record is not None and former.removed_at is not None:

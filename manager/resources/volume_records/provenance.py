@@ -21,7 +21,7 @@ from pyswarm.common.docker.ownership import EXTERNAL_VOLUME_LABEL, is_volume_of_
 from pyswarm.common.types import Task, Volume
 from pyswarm.common.types.copies import Provenance
 from pyswarm.manager.consensus.state import Transaction, View
-from pyswarm.manager.resources.volume_records.mounts import mounts_of_volume
+from pyswarm.manager.resources.volume_records.mounts import mounts_of_volume, stand_in
 
 
 def provenance_of(view: View, volume: Volume) -> Provenance:
@@ -108,9 +108,7 @@ def _possible_users(view: View, volume: Volume) -> Iterator[Task]:
         slots = {claim.slot for claim in volume.claims if claim.service_name == spec.name}
         if slots or any(mount.source == volume.spec.name for mount in spec.task_template.container_spec.mounts):
             for slot in slots or (1,):
-                yield Task(
-                    id="", service_name=spec.name, service_labels=spec.labels, slot=slot, spec=spec.task_template
-                )
+                yield stand_in(spec, slot)
 
 
 def _declared(volume: Volume, tasks: Iterable[Task]) -> Provenance:

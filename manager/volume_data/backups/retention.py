@@ -12,7 +12,8 @@
 5. A gap in a volume's backups may mean that the clock has jumped, so its keep rules wait for a day, unless it has
    ``_MAX_HELD`` scheduled backups or more.
 6. Backups by the swarm's default schedule, and those from before deployments, expire a week after their volume was
-   removed, unless ``last_backups.py`` has exempted them.
+   removed, unless ``last_backups.py`` has exempted them. A backup that a deployment names gets another week for as
+   long as a volume has taken the removed volume's place.
 """
 
 from collections.abc import Container, Iterator, Mapping, Sequence
@@ -193,6 +194,8 @@ def after_removals(
     backups of volumes that it has never known.
     """
     uids, in_a_week = {volume.uid for volume in view.volumes.values()}, now + KEEP_AFTER_REMOVAL
+    remade = {predecessor.uid for volume in view.volumes.values() for predecessor in volume.predecessors}
+    held = held_backups(view)
     for backup in view.backups.values():
         if not backup.expires_with_volume or backup.is_removed:
             continue
@@ -206,4 +209,5 @@ def after_removals(
             if backup.expires_at != in_a_week:
                 yield replace(backup, expires_at=in_a_week)
         elif backup.expires_at <= now:
-            yield replace(backup, is_removed=True)
+            is_needed = backup.original_id in held and backup.repository.volume_id in remade
+            yield replace(backup, expires_at=in_a_week) if is_needed else replace(backup, is_removed=True)

@@ -21,7 +21,7 @@ from pyswarm.manager.volume_data.backups import records, replacement
 from pyswarm.manager.volume_data.backups.replacement_plan import ReplacementPlan, plan_replacement
 from pyswarm.manager.volume_data.operations.restorability import PathReports, recorded_inside, room_for
 from pyswarm.manager.volume_data.operations.targets import candidate_nodes
-from pyswarm.manager.volume_data.projects import data
+from pyswarm.manager.volume_data.projects import data, predecessor_backups
 from pyswarm.manager.volume_data.recovery.moments import CopyChooser
 
 #: Why a user who is limited to stacks gets no backup or restore of a volume.
@@ -46,7 +46,7 @@ def choose(
     nothing is chosen, and the plan's ``waits_for`` names it.
 
     Raises NotFound if a backup that was asked for is unknown, damaged or out of reach, as the other volumes' data
-    would not fit together without it.
+    would not fit together without it. Raises FailedPrecondition if no volume is there to get such a backup.
     """
     volumes = data.volumes_of(view, project)
     if running := data.running_backup(view, volumes):
@@ -56,19 +56,25 @@ def choose(
     _require_backups(view, request.backups, (backup for own in backups.values() for backup in own))
 
     def copies(volume: Volume) -> list[RecoveryCopy]:
-        return sorted(_copies(volume, backups.get(volume.uid, ()), request), key=lambda copy: copy.at)[::-1]
+        candidates = [*backups.get(volume.uid, ()), *predecessor_backups.inherited(volume, backups, request)]
+        return sorted(_copies(volume, candidates, request), key=lambda copy: copy.at)[::-1]
+
+    wanted = [backup for own in backups.values() for backup in own if backup.original_id in request.backups]
+    used = [copy.backup for volume in volumes for copy in copies(volume)] if wanted else []
+    predecessor_backups.require_volumes(view, project, (b for b in wanted if b not in used), volumes)
 
     chooser, parts, left_out = CopyChooser(view, copies, is_consistent=True), [], []
     sources: list[tuple[Volume, Backup | Volume]] = []
     for volume in volumes:
         name, copy = data.shown(view, volume), next(iter(chooser.copies(volume)), None)
         source: Backup | Volume | None = copy.backup if copy is not None else None
+        note = predecessor_backups.note_for(view, project, volume, backups, copy.backup if copy else None)
         if request.replaced:
-            source = replacement.replaced_data(view, volume, request.replaced)
+            source, note = replacement.replaced_data(view, volume, request.replaced), ""
         if volume.id in withheld_ids:
             left_out.append(Part(volume=name, reason=OF_OTHER_STACKS))
         elif source is None:
-            left_out.append(Part(volume=name, reason=_why_none(request)))
+            left_out.append(Part(volume=name, reason="; ".join(filter(None, (_why_none(request), note)))))
         elif is_path(volume.spec.name) and (inner := recorded_inside(view, volume.node_id, volume.spec.name)):
             reason = f"it contains {path_for_caller(view, inner[0])}, which is kept by itself"
             left_out.append(Part(volume=name, reason=reason))
@@ -78,7 +84,7 @@ def choose(
         else:
             sources.append((volume, source))
             if isinstance(source, Backup) and copy is not None:
-                parts.append(Part(volume=name, backup_id=source.original_id, at=copy.at))
+                parts.append(Part(volume=name, backup_id=source.original_id, at=copy.at, note=note))
             else:
                 parts.append(Part(volume=name))
     return RestoreChoice(ProjectData(parts=tuple(parts), left_out=tuple(left_out)), sources)
