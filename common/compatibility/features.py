@@ -137,3 +137,5 @@ KEPT_PASSWORDS: Final = 6
 DATA_IDENTITY: Final = 7
 #: Nodes keep deleted volumes in a trash, and the swarm has a setting for it.
 VOLUME_TRASH: Final = 7
+#: Services remember their last recovery, after which they start in the order of their dependencies.
+RECOVERY_ORDER: Final = 7

@@ -8,6 +8,9 @@ from typing import Annotated
 
 from pyswarm.common.types.base import EPOCH, Object, Since, Version
 
+#: The kinds of operations that bring back lost data, or give a volume the data of a backup.
+RECOVERY_KINDS = frozenset({"failover", "node-failover", "project-restore", "replacement", "restore"})
+
 
 class OperationState(enum.Enum):
     """Whether a long operation on volumes, such as a backup or a move, is still running, or how it has ended."""

@@ -384,6 +384,15 @@ class ServiceStop(Object, frozen=True):
     grace_ns: int | None = None
 
 
+class ServiceRecovery(Object, frozen=True):
+    """Records that a recovery, such as a failover or a restore, has last brought a service back."""
+
+    #: When the service's tasks could start again, or began to wait for their dependencies.
+    at: datetime = EPOCH
+    #: Whether its new tasks still wait for the dependencies that a recovery brings back too.
+    is_waiting: bool = False
+
+
 class Service(Object, frozen=True):
     """The stored record of a service: the user's spec, and the state that the cluster keeps for it."""
 
@@ -418,6 +427,7 @@ class Service(Object, frozen=True):
     #: The recorded paths that contain the service's mounts. These are paths of a host that the swarm keeps like
     #: volumes.
     paths: Annotated[tuple[str, ...], Since(5)] = ()
+    recovery: Annotated[ServiceRecovery | None, Since(7)] = None
 
     @property
     def schedule(self) -> ScheduleStatus | None:

@@ -40,6 +40,7 @@ import of_provision
 import of_proxy_path
 import of_proxy_process
 import of_proxy_requests
+import of_recovery_order
 import of_remote
 import of_replacements
 import of_replication
@@ -110,6 +111,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_domains.MUTANTS,
     *of_proxy_process.MUTANTS,
     *of_proxy_requests.MUTANTS,
+    *of_recovery_order.MUTANTS,
     *of_domain_options.MUTANTS,
     *of_domain_status.MUTANTS,
     *of_support.MUTANTS,

@@ -20,6 +20,7 @@ from pyswarm.common.types import (
     TaskState,
     TaskStatus,
 )
+from pyswarm.common.types.service import ServiceRecovery
 from pyswarm.manager.consensus.state import MAX_CHANGES, Store, Transaction, View
 from pyswarm.manager.consensus.state.taskhistory import HELD, MADE, RELEASED, STOPPED, given_up, with_history_event
 from pyswarm.manager.resources.fileversions.following import followed
@@ -105,7 +106,7 @@ def carry_out(tx: Transaction, step: Step) -> bool:
     """Applies a step (a group of planned changes to a service and its tasks) to the transaction, and returns True.
 
     Returns False, and changes nothing, if one of the step's tasks has changed since planning, or if its service
-    was removed, updated, stopped or started, or has another job status.
+    was removed, updated, stopped, started or recovered, or has another job status.
     """
     service = None
     if step.service is not None:
@@ -127,12 +128,12 @@ def carry_out(tx: Transaction, step: Step) -> bool:
     return True
 
 
-def _requested_state(service: Service) -> tuple[ServiceSpec, int, bool, JobStatus | None]:
+def _requested_state(service: Service) -> tuple[ServiceSpec, int, bool, JobStatus | None, ServiceRecovery | None]:
     """Returns the fields of a service that must not change between planning a step and committing it.
 
     The spec's version is among them, because a user may send the same spec again.
     """
-    return service.spec, service.spec_version, service.stopped is None, service.job_status
+    return service.spec, service.spec_version, service.stopped is None, service.job_status, service.recovery
 
 
 def _is_unchanged(view: View, task: Task) -> bool:
@@ -153,7 +154,10 @@ def _changed_service(tx: Transaction, service: Service, action: ServiceAction) -
         note_version(tx, service, action)
         return service
     if isinstance(action, MeetDependencies):
-        return replace(service, dependencies_met=tx.now)
+        recovery = service.recovery
+        if recovery is not None and recovery.is_waiting:
+            recovery = ServiceRecovery(at=tx.now)
+        return replace(service, dependencies_met=tx.now, recovery=recovery)
     if isinstance(action, SetJobStatus):
         if _iteration(service) != action.status.job_iteration.index:
             service = replace(service, spec=with_newest(tx.view, service.spec), dependencies_met=None)

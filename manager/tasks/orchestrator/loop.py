@@ -22,10 +22,11 @@ from pyswarm.manager.tasks.orchestrator.dependents import Dependents
 from pyswarm.manager.tasks.orchestrator.drain import drains_start_first, is_leaving
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness, overbooked
 from pyswarm.manager.tasks.orchestrator.plan import plan_removed, plan_service, plan_touched
-from pyswarm.manager.tasks.orchestrator.plan_dependencies import is_gated, waits_for
+from pyswarm.manager.tasks.orchestrator.plan_dependencies import is_gated, waits_after_recovery, waits_for
 from pyswarm.manager.tasks.orchestrator.plan_rollback import is_active
 from pyswarm.manager.tasks.orchestrator.plan_sidecar import plan_sidecar
 from pyswarm.manager.tasks.orchestrator.plan_slots import NONE_OMITTED, OmittedSlots
+from pyswarm.manager.tasks.orchestrator.recovery_order import waits_for_recovery
 from pyswarm.manager.tasks.orchestrator.timers import PlanTimers
 from pyswarm.manager.tasks.orchestrator.update_progress import GROUP_WAIT_S, UpdateProgress
 from pyswarm.manager.tasks.orchestrator.version_order import dependency_gone_back, waits_for_versions
@@ -247,7 +248,10 @@ class Orchestrator(StoreLoop):
             return Plan(
                 (Step(service, (RollBack(f"update rolled back: its dependency {dependency} went back"),)),)
             )
-        waiting = waits_for(service, partial(self._find, service))
+        if waits_after_recovery(service):
+            waiting = waits_for_recovery(view, service, timestamp(now_s))
+        else:
+            waiting = waits_for(service, partial(self._find, service))
         if not waiting and not is_gated(service):
             waiting = waits_for_versions(view, service)
         plan = partial(

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from pyswarm.common.types import Node, Service, Task, TaskState
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.actions import Plan, Step
-from pyswarm.manager.tasks.orchestrator.plan_dependencies import is_gated
+from pyswarm.manager.tasks.orchestrator.plan_dependencies import is_gated, waits_after_recovery
 from pyswarm.manager.tasks.orchestrator.plan_domain_port import plan_domain_port
 from pyswarm.manager.tasks.orchestrator.plan_global import plan_global, plan_nodes_only
 from pyswarm.manager.tasks.orchestrator.plan_jobs import plan_job
@@ -16,6 +16,10 @@ from pyswarm.manager.tasks.orchestrator.plan_scheduled import plan_scheduled
 from pyswarm.manager.tasks.orchestrator.plan_slots import NONE_OMITTED, OmittedSlots, PlanContext
 from pyswarm.manager.tasks.orchestrator.plan_stopped import plan_stopped
 from pyswarm.manager.tasks.orchestrator.version_watch import has_new_crash
+
+#: How often a service is planned while a recovery has gated it. It also waits for operations and for indirect
+#: dependencies, whose changes do not have it planned.
+RECOVERY_POLL_S = 1.0
 
 
 def plan_service(
@@ -51,6 +55,8 @@ def plan_service(
     planning = PlanContext(
         service, nodes, now_s, waits_for, overbooked, leading_since_s, is_upgraded, emptying, omitted
     )
+    if waits_after_recovery(service):
+        planning.wake_at(now_s + RECOVERY_POLL_S)
     if (status := service.job_status) is not None and status.schedule is not None:
         return plan_scheduled(planning, status, status.schedule, tasks)
     if planning.is_job:

@@ -3,7 +3,8 @@
 - New tasks are prepared but not started until all dependencies meet their conditions. Until then the service is
   *gated*.
 - After that its tasks do not wait again if one of the other services fails or stops. The service can become gated
-  again, for example when it gets other dependencies, is started after a stop, or is a job that runs again.
+  again, for example when it gets other dependencies, is started after a stop, or is a job that runs again. A
+  recovery gates it too, but only for some of its dependencies (``recovery_order.py``).
 - An update of a service that is not gated still waits while a job that the service depends on runs again, because
   that job often prepares the update. A rollback does not wait.
 """
@@ -22,7 +23,14 @@ def is_gated(service: Service) -> bool:
     """Returns whether the service depends on other services and has no record yet that they have met their
     conditions, so that its new tasks must not start.
     """
-    return bool(service.spec.pyswarm.depends_on) and service.dependencies_met is None
+    is_first_start = bool(service.spec.pyswarm.depends_on) and service.dependencies_met is None
+    return is_first_start or waits_after_recovery(service)
+
+
+def waits_after_recovery(service: Service) -> bool:
+    """Returns whether a recovery has gated the service, whose dependencies were met before."""
+    is_waiting = service.recovery is not None and service.recovery.is_waiting
+    return is_waiting and bool(service.spec.pyswarm.depends_on) and service.dependencies_met is not None
 
 
 def watches_dependencies(service: Service) -> bool:
@@ -45,7 +53,14 @@ def waits_for(service: Service, find: Find) -> str:
         dependencies = tuple(d for d in _awaited_jobs(service) if find(d.service) is not None)
     # The agent holds a sidecar for its owner, whose task may not run before the sidecar listens on its port.
     owner = service.spec.task_template.pyswarm.network_service
-    missing = [text for text in (_describe_unmet(d, find) for d in dependencies if d.service != owner) if text]
+    missing = []
+    for dependency in dependencies:
+        if dependency.service == owner:
+            continue
+        if (found := find(dependency.service)) is None:
+            missing.append(f"{dependency.service}, which does not exist")
+        elif text := describe_unmet(dependency, *found):
+            missing.append(text)
     return f"waiting for {', '.join(missing)}" if missing else ""
 
 
@@ -67,18 +82,14 @@ def _awaited_jobs(service: Service) -> Iterator[Dependency]:
         yield from (d for d in service.spec.pyswarm.depends_on if d.condition == "completed")
 
 
-def _describe_unmet(dependency: Dependency, find: Find) -> str:
+def describe_unmet(dependency: Dependency, service: Service, tasks: Sequence[Task]) -> str:
     """Describes an unmet dependency on another service, as in ``db to be healthy (0 of 1 tasks)``; returns an
     empty string if it is met.
 
-    A dependency on a scheduled job counts as met, unless it asks for the job's completion. ``find`` returns a
-    service and its tasks by name.
+    A dependency on a scheduled job counts as met, unless it asks for the job's completion. ``tasks`` are all
+    stored tasks of ``service``, which is depended on.
     """
     name = dependency.service
-    found = find(name)
-    if found is None:
-        return f"{name}, which does not exist"
-    service, tasks = found
     if dependency.condition == "completed" and not service.spec.mode.is_job:
         return f"{name} to be completed, which is no job"
     if dependency.condition != "completed" and service.schedule is not None:

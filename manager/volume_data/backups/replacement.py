@@ -37,6 +37,7 @@ from pyswarm.manager.resources.volume_records.claims import put_volume
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.outdated import with_own_copy
 from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
+from pyswarm.manager.tasks.orchestrator.recovery_order import start_in_order
 from pyswarm.manager.volume_data.backups import records, restore
 from pyswarm.manager.volume_data.backups.replacement_plan import ReplacementPlan, require_name_free
 from pyswarm.manager.volume_data.operations import steps
@@ -297,6 +298,7 @@ def _swapped(tx: Transaction, op: Operation, data: _Data, former: FormerData) ->
     warnings = op.warnings
     if before.node_id == data.node_id:
         tx.update(volume)
+        start_in_order(tx, (claim.service_id for claim in volume.claims))
     else:
         old = f"{hostname_of(tx.view, before)}/{name}-unsent"
         fate = "" if is_path(name) else f": if that returns, it keeps it as {old}"
@@ -402,11 +404,12 @@ def _clear_standby(view: View, op: Operation, data: _Data, volume: Volume) -> Ru
     )
 
 
-def _why_not_started(task: Task) -> str:
+def _why_not_started(view: View, task: Task) -> str:
     """Returns what keeps a task from starting. It is an empty text if nothing does, or if the task only waits for
-    an operation on its volume.
+    an operation on its volume, or for the services that are recovered with it.
     """
-    if task.waiting_for:
+    service = view.services.get(task.service_id)
+    if task.waiting_for and service is not None and service.dependencies_met is None:
         return task.waiting_for
     return "" if task.status.err.startswith(HELD) else task.status.err
 
@@ -424,7 +427,7 @@ def _await_tasks(view: View, op: Operation, _data: _Data, volume: Volume) -> Run
         # What has failed before the swap says nothing about the new data.
         since = volume.replacement.at if volume.replacement is not None else op.created_at
         tried = [task for task in tasks if task.is_wanted or task.created_at >= since]
-        reasons = map(_why_not_started, tried)
+        reasons = (_why_not_started(view, task) for task in tried)
         obstacle = "its node is down" if is_gone(view, volume.node_id) else next(filter(None, reasons), "")
         name = f"{claim.service_name}.{wanted[0].slot_name}"
         if not obstacle:

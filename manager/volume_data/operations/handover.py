@@ -12,6 +12,7 @@ from pyswarm.manager.resources.volume_records.groups import group_of
 from pyswarm.manager.resources.volume_records.relocation import move_record, relocated
 from pyswarm.manager.resources.volume_records.stopped import tasks_using
 from pyswarm.manager.tasks.orchestrator.plan_rollback import with_new_deadline
+from pyswarm.manager.tasks.orchestrator.recovery_order import start_in_order
 from pyswarm.manager.tasks.orchestrator.replacement import replace_tasks
 
 _REASON = "failover of its volume"
@@ -20,7 +21,7 @@ _REASON = "failover of its volume"
 def hand_over(tx: Transaction, volume: Volume, node_id: str, replication: Replication) -> Volume:
     """Stores that the volume is now on the node ``node_id``, with its ``uid`` and the service replicas that keep
     data in it, and returns the new ``Volume`` object. The tasks on the former node that use it, or must run beside
-    it, are replaced without waiting for that node to stop them.
+    it, are replaced without waiting for that node to stop them, and start in the order of their dependencies.
     """
     slots, services, _ = group_of(tx.view, volume)
     for service in services.values():
@@ -34,4 +35,5 @@ def hand_over(tx: Transaction, volume: Volume, node_id: str, replication: Replic
     for task in {task.id: task for task in (*of_group, *tasks_using(tx.view, volume))}.values():
         if task.is_placed and not task.status.state.ended:
             tx.update(given_up(task, tx.now, f"volume {volume.spec.name} has failed over to another node"))
+    start_in_order(tx, services)
     return move_record(tx, volume, replace(relocated(volume, node_id), has_data=True, replication=replication))

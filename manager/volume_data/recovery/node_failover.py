@@ -30,6 +30,7 @@ from pyswarm.manager.consensus.state import MAX_CHANGES, Transaction, View
 from pyswarm.manager.consensus.state.taskhistory import given_up
 from pyswarm.manager.resources.volume_records.mounts import named_volumes, volume_id
 from pyswarm.manager.resources.volume_records.stranded import is_gone
+from pyswarm.manager.tasks.orchestrator.recovery_order import start_in_order
 from pyswarm.manager.volume_data.backups import records, restore
 from pyswarm.manager.volume_data.operations import failover, steps
 from pyswarm.manager.volume_data.operations.path_targets import making_room
@@ -114,6 +115,8 @@ def begin(tx: Transaction, plan: HostLossPlan, token: str) -> Operation:
     for group in plan.groups:
         if group.problem is None:
             set_port_host(tx, group.service_ids, group.node_id)
+            if not group.volumes:
+                start_in_order(tx, group.service_ids)
     stateless_ids = []
     for service in plan.services:
         if service.problem is None and (service.outcome is LossOutcome.CONTINUES or not service.volumes):
