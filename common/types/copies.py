@@ -72,11 +72,10 @@ class Provenance(Object, frozen=True):
 
 
 class Predecessor(Object, frozen=True):
-    """Names a removed volume whose place a project's new volume has taken, and the period in which it existed."""
+    """Names a removed volume whose place a project's new volume has taken, and says until when it existed."""
 
     uid: str = ""
     name: str = ""
-    created_at: datetime = EPOCH
     removed_at: datetime = EPOCH
 
 

@@ -34,6 +34,7 @@ from pyswarm.manager.control.validate.thread import run_check
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.claims import put_volume, volumes_named
 from pyswarm.manager.resources.volume_records.mounts import follows, named_volumes, volume_id
+from pyswarm.manager.resources.volume_records.provenance import as_found
 from pyswarm.manager.tasks.scheduler.constraints import fits, readable
 from pyswarm.proto.queries import LIST_VOLUMES
 
@@ -76,7 +77,8 @@ async def record_existing(
                 continue
             node_ids = _holders(tx.view, spec, volume, listed)
             if len(node_ids) == 1:
-                _claim(tx, node_ids[0], volume, VolumeClaim(service_name=spec.name, slot=slot))
+                info = listed[volume.name][node_ids[0]]
+                _claim(tx, node_ids[0], volume, VolumeClaim(service_name=spec.name, slot=slot), info)
 
     holders = {volume.name: _holders(store.view, spec, volume, listed) for _, volume in wanted}
     if any(len(found) == 1 for found in holders.values()):
@@ -232,7 +234,7 @@ def _nodes_with_given_up_data(view: View, name: str) -> set[str]:
     return node_ids
 
 
-def _claim(tx: Transaction, node_id: str, mounted: VolumeSpec, claim: VolumeClaim) -> None:
+def _claim(tx: Transaction, node_id: str, mounted: VolumeSpec, claim: VolumeClaim, listed: VolumeInfo) -> None:
     """Adds ``claim``, which says that a service's replica keeps data in a volume, to the swarm's record of the
     node's volume. Creates that record if there is none.
 
@@ -244,4 +246,5 @@ def _claim(tx: Transaction, node_id: str, mounted: VolumeSpec, claim: VolumeClai
         id=object_id, node_id=node_id, spec=replace(mounted, options={})
     )
     labels = volume.spec.labels if volume.claims else {**mounted.labels, **volume.spec.labels}
-    put_volume(tx, replace(volume, spec=replace(volume.spec, labels=labels), claims=(*volume.claims, claim)))
+    claimed = replace(volume, spec=replace(volume.spec, labels=labels), claims=(*volume.claims, claim))
+    put_volume(tx, claimed if volume.claims else as_found(tx, claimed, listed.labels))

@@ -137,7 +137,7 @@ class VolumeControl:
                 claims = _claims(view, node_id, volume.name)
                 stored = view.volumes.get(volume_id(node_id, volume.name))
                 shown = replace(volume, node_id=node_id, hostname=hostname, claims=claims, stored=stored)
-                shown = with_recorded_labels(shown, node)
+                shown = with_recorded_labels(view, shown, node)
                 if stored is not None and stored.restore is RestoreState.FAILED:
                     shown = replace(shown, usage=VolumeUsage(problem=restore_problem(stored, hostname)))
                 elif stored is not None and stored.removed_node is not None:

@@ -23,10 +23,11 @@ from pyswarm.manager.control.asked_nodes import left_out
 from pyswarm.manager.control.volumes.filters import Filters
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.moved_out import compose_projects_of, reports_foreign_use
+from pyswarm.manager.resources.volume_records.provenance import provenance_of
 from pyswarm.proto.queries import FOREIGN_USE
 
 
-def with_recorded_labels(volume: VolumeInfo, node: Node) -> VolumeInfo:
+def with_recorded_labels(view: View, volume: VolumeInfo, node: Node) -> VolumeInfo:
     """Returns a listed volume with labels added from the managers' record of it, as a Docker engine cannot add
     labels to a volume.
 
@@ -39,9 +40,9 @@ def with_recorded_labels(volume: VolumeInfo, node: Node) -> VolumeInfo:
     spec = volume.stored.spec
     if spec.image_mount is not None:
         return replace(volume, labels={**spec.labels, **volume.labels})
-    if mark := spec.labels.get(EXTERNAL_VOLUME_LABEL):
-        volume = replace(volume, labels={**volume.labels, EXTERNAL_VOLUME_LABEL: mark})
-    stack = spec.labels.get(STACK_LABEL)
+    stack, provenance = spec.labels.get(STACK_LABEL), provenance_of(view, volume.stored)
+    if stack and (provenance.is_external or provenance.made_for != stack):
+        volume = replace(volume, labels={**volume.labels, EXTERNAL_VOLUME_LABEL: "true"})
     if stack and is_volume_of_compose(volume.name, volume.labels, stack) and reports_foreign_use(node):
         return replace(volume, labels={STACK_LABEL: stack, **volume.labels})
     return volume

@@ -23,9 +23,9 @@ from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.nodes.queries import QueryBroker
+from pyswarm.manager.resources.volume_records import provenance
 from pyswarm.manager.resources.volume_records.claims import volumes_named
 from pyswarm.manager.resources.volume_records.copies import copies_of
-from pyswarm.manager.resources.volume_records.external import mark_external, unmarked_external_volumes
 from pyswarm.manager.resources.volume_records.links import with_first_target
 from pyswarm.manager.resources.volume_records.locations import is_per_node
 from pyswarm.manager.resources.volume_records.mounts import volume_id
@@ -46,7 +46,7 @@ class PresenceWatcher(StoreLoop):
 
     It asks each node with volumes once a minute. It also asks at once after some events, for example when the node
     comes back, creates a volume, or rejects a task whose volumes should have data. Once a minute, it also
-    marks the records of external volumes (``external.py``).
+    migrates the records that have no provenance (``provenance.py``).
     """
 
     name = "volume-presence"
@@ -79,16 +79,17 @@ class PresenceWatcher(StoreLoop):
             and isinstance(old, Node)
             and read_by(old.description) != read_by(new.description)
         ):
-            # After the upgrade of the last manager, the links of all paths can be recorded.
-            self._due |= {volume.node_id for volume in self.store.view.volumes.values()}
+            # After the upgrade of the last manager, provenances and the links of all paths can be recorded.
+            self._round_at_s = 0.0
 
     async def tick(self) -> None:
         now_s = self.clock.monotonic()
         if now_s >= self._round_at_s:
             self._due |= {node.id for node in self.store.view.nodes.values()}
             self._round_at_s = now_s + INTERVAL_S
-            if external := unmarked_external_volumes(self.store.view):
-                await self.store.update_each(external, mark_external, reason="external volume")
+            can_store = self.store.can_store(features.DATA_IDENTITY)
+            if lacking := provenance.unmigrated(self.store.view, can_store=can_store):
+                await self.store.update_each(lacking, provenance.migrate, reason="volume provenance")
         if now_s >= self._retry_at_s:
             self._due, self._retried = self._due | self._retried, set()
         due, self._due = self._due, set()
