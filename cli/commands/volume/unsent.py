@@ -3,6 +3,7 @@ after a failover, with the writes that never reached the new host.
 """
 
 from collections.abc import Sequence
+from datetime import UTC
 from typing import Any
 from urllib.parse import quote
 
@@ -16,6 +17,7 @@ from pyswarm.cli.deploy.project_data.restore import show_replaced, show_stop, wa
 from pyswarm.cli.parsing.base import command, is_confirmed, pass_client
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import emit, note, table, truncated_id
+from pyswarm.cli.shared.units import parse_time
 from pyswarm.cli.tasks.progress.operation import follow
 from pyswarm.common.command_lines import command_line
 from pyswarm.common.text import escaped
@@ -35,19 +37,14 @@ _ROUTE = "/pyswarm/unsent/restore"
 def restore_unsent(client: Client, refs: tuple[str, ...], force: bool) -> None:
     """Go back to the data that a failover has left on a node.
 
-    Name all volumes and paths that one task writes, as 'pyswarm status' does. They are backed up, and then
-    restored together where the task runs now. The present data is kept.
+    Name the volumes and paths from one failover, as 'pyswarm status' does, and all of those that one task writes.
+    They are backed up, and then restored together where their tasks run now. The present data is kept.
     """
     plan = client.post(_ROUTE, {"Copies": refs}, plan="1")
     project = plan.get("Project", "")
     if project:
         click.get_current_context().with_resource(project_lock(client, project, "volume restore-unsent"))
-    emit(
-        table(
-            [["VOLUME", "GETS"], *([escaped(part["Volume"]), escaped(part["Unsent"])] for part in plan["Parts"])]
-        )
-    )
-    emit("This undoes all writes since the failover.")
+    _show_plan(plan["Parts"])
     show_stop(project, plan.get("MountPoints", []))
     if not force and not is_confirmed(client):
         raise CliError("nothing was restored")
@@ -62,6 +59,21 @@ def restore_unsent(client: Client, refs: tuple[str, ...], force: bool) -> None:
     _show_removal(plan["Parts"], backup_ids)
     if project:
         wait_until_restarted(client, project)
+
+
+def _show_plan(parts: Sequence[Any]) -> None:
+    rows = [["VOLUME", "GETS", "DATA FROM"]]
+    for part in parts:
+        date = _date(part["At"]) if part.get("At") else "its failover"
+        rows.append([escaped(part["Volume"]), escaped(part["Unsent"]), date])
+    emit(table(rows))
+    times = [part["At"] for part in parts if part.get("At")]
+    period = f", from {_date(min(times, key=parse_time))} until now" if times else ""
+    emit(f"This undoes all writes since the failover{period}.")
+
+
+def _date(text: str) -> str:
+    return f"{parse_time(text).astimezone(UTC):%Y-%m-%d %H:%M} UTC"
 
 
 def _back_up(client: Client, ref: str) -> str:

@@ -27,7 +27,7 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from pyswarm.common.nodes.reboots import is_rebooting, requires_reboot
-from pyswarm.common.types import EPOCH, Node, NodeAvailability, NodeState, TaskDiagnosis, Volume
+from pyswarm.common.types import EPOCH, Node, NodeAvailability, NodeState, TaskDiagnosis, Volume, VolumeInfo
 from pyswarm.common.types.host_loss import HostLossPlan
 from pyswarm.common.types.paths import HostNetwork
 from pyswarm.common.types.status import (
@@ -111,8 +111,8 @@ class StatusFacts:
     refused_hosts: Mapping[str, Sequence[RefusedHost]] = field(default_factory=dict)
     #: The faults of each node's own network, by its id.
     host_networks: Mapping[str, HostNetwork] = field(default_factory=dict)
-    #: The names of the volumes that each node has set aside after a failover, by its id.
-    unsent: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    #: The volumes that each node has set aside after a failover, by its id.
+    unsent: Mapping[str, Sequence[VolumeInfo]] = field(default_factory=dict)
     #: Who uses each outdated copy of a volume, by the id of its node and by its name.
     outdated_uses: Mapping[str, Mapping[str, ForeignUse]] = field(default_factory=dict)
     #: By how much the clock of each node is ahead of the leader's, by its id.

@@ -64,7 +64,7 @@ def with_own_copy(tx: Transaction, lost: Volume, *, loses_writes: bool = False) 
     return (*(copy for copy in lost.outdated if copy.node_id != lost.node_id), own)[-MAX_REMEMBERED:]
 
 
-def with_passed_over_copies(tx: Transaction, lost: Volume) -> tuple[OutdatedCopy, ...]:
+def with_passed_over_copies(tx: Transaction, lost: Volume, _recovery: object) -> tuple[OutdatedCopy, ...]:
     """Returns the outdated copies, the data that nodes still have under the volume's name, that the volume
     ``lost`` has once a backup replaces it. These include the data on its present node, and a newer copy on another
     node that could not be reached.

@@ -178,7 +178,7 @@ def _restored(tx: Transaction, op: Operation, data: _Data) -> Operation:
         volume = with_history(tx, volume, data.backup)
         tx.update(replace(volume, uid=volume.uid or new_id(), has_data=True, restore=RestoreState.COMPLETE))
     else:
-        outdated = with_passed_over_copies(tx, lost)
+        outdated = with_passed_over_copies(tx, lost, op)
         note_inner_copies(tx, lost, volume.node_id)
         volume = hand_over(tx, lost, volume.node_id, Replication(epoch=successor_epoch(lost)))
         if data.backup is not None and _passes_over_copy(tx, lost, data.backup):

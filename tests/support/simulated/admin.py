@@ -12,8 +12,8 @@ from contextlib import contextmanager
 from pyswarm.common.types import EPOCH, Task, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.deployment import Deployment
+from pyswarm.common.volumes.legacy_names import mark_in_name
 from pyswarm.common.volumes.names import is_path, on_host, split_ref
-from pyswarm.manager.resources.volume_records.outdated import original_name
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.sets import key_of
 from support.simulated.agents import DOWN_AFTER_S
@@ -133,7 +133,8 @@ class Admin:
         for ref in refs:
             where, name = split_ref(ref)
             (host,) = (host for host in self._world.hosts if where in (host.name, host.node_id))
-            asked[original_name(name) or name] = host.volumes[name].data
+            mark = mark_in_name(name)
+            asked[mark.name if mark else name] = host.volumes[name].data
         for name, data in asked.items():
             self._model.expected_in(name).asked.add(data)
         earlier = {origin_of(backup.snapshot.id) for backup in self.backups() if backup.spec.name in asked}
