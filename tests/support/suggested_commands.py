@@ -28,6 +28,7 @@ VALUE = "\0"
 #: What a call continues if its first argument comes from outside its function.
 _CONTINUED_COMMANDS = {
     "command": "pyswarm compose up",
+    "choice.command": "pyswarm compose up",
     "project.choice.command": "pyswarm compose up",
     "command.removesuffix(' up')": "pyswarm compose",
     "typed_compose()": "pyswarm compose",

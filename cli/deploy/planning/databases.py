@@ -25,6 +25,7 @@ from pyswarm.common.types import ServiceSpec
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
     from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
+    from pyswarm.cli.deploy.storage.data_guard.facts import DataChoice
     from pyswarm.common.types.deployment import RollbackPlan
 
 
@@ -54,10 +55,10 @@ def starting_specs(
 
 
 def require_no_orphan_on_data(
-    before: ProjectSnapshot, orphans: Collection[Service], starting: Iterable[ServiceSpec], command: str
+    before: ProjectSnapshot, orphans: Collection[Service], starting: Iterable[ServiceSpec], choice: DataChoice
 ) -> None:
     """Raises CliError if one of the ``starting`` services would run a database server on the data of one of the
-    ``orphans``. ``command`` is the ``compose up`` to which the message adds ``--remove-orphans``.
+    ``orphans``. The message repeats the user's command and ``choice``, with ``--remove-orphans``.
     """
     for spec in starting:
         present = before.services.get(spec.name)
@@ -70,10 +71,12 @@ def require_no_orphan_on_data(
             if was_shared and not any(map(may_run, before.tasks_of(orphan))):
                 continue
             mount, database = shared
+            keep_data = [option("--keep-data")] if choice.answer == "keep" else []
+            start_empty = [option("--start-empty")] if choice.answer == "empty" else []
             raise CliError(
                 f"{spec.name} would share {mount.source} with {orphan_spec.name}, which the files no longer "
                 f"define, and two writers corrupt the data of {database}: to stop and remove such services first, "
-                f"run {quoted_command(command, option('--remove-orphans'))}"
+                f"run {quoted_command(choice.command, *keep_data, *start_empty, option('--remove-orphans'))}"
             )
 
 

@@ -306,7 +306,7 @@ class Planner:
         starting = self._starting_specs(plan)
         if not self._choices.remove_orphans:
             staying = orphans(plan.before.services, self._defined.union(renamed))
-            require_no_orphan_on_data(plan.before, staying, starting, self._choices.data.answered_command)
+            require_no_orphan_on_data(plan.before, staying, starting, self._choices.data)
         require_known_end(plan.before, replaced_databases(plan.steps.gone, starting))
 
     def apply(self, plan: ProjectPlan) -> None:

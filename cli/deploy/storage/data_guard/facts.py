@@ -6,7 +6,6 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from pyswarm.cli.deploy.storage.data_guard.image_paths import ImagePaths
-from pyswarm.common.command_lines import command_line, option
 from pyswarm.common.docker.image_volumes import RemountedVolume
 
 if TYPE_CHECKING:
@@ -24,13 +23,6 @@ class DataChoice(NamedTuple):
     command: str = "pyswarm compose up"
     #: Whether the manager may pull an image to read its ``VOLUME`` lines.
     may_pull: bool = True
-
-    @property
-    def answered_command(self) -> str:
-        """The command as the user has typed it, including ``--keep-data`` or ``--start-empty``."""
-        if self.answer == "keep":
-            return command_line(self.command, option("--keep-data"))
-        return command_line(self.command, option("--start-empty")) if self.answer else self.command
 
 
 class ImageVolume(NamedTuple):
