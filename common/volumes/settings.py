@@ -88,6 +88,15 @@ def parse_interval(text: str) -> int:
     return int(interval_s)
 
 
+def parse_trash_duration(text: str) -> int:
+    """Parses for how long the trash keeps deleted volumes into seconds; 0 means no trash. Raises ValueError with
+    what the text must be.
+    """
+    if (duration_s := _seconds(text)) and not 60 <= duration_s <= 365 * _DAY_S:
+        raise ValueError("a duration from 1m to 365d, such as 7d, or 0 for no trash")
+    return int(duration_s)
+
+
 def parse_pause(text: str) -> float:
     """Parses for how long a backup may pause containers, into seconds. Raises ValueError with what the text must
     be.

@@ -266,6 +266,7 @@ class _SwarmExtras(Object, frozen=True):
     https: HttpsSettings | None = None
     volume_backup_every_s: int | None = None
     ipv6_ports: bool | None = None
+    volume_trash_s: int | None = None
 
 
 class SwarmSpec(Object, frozen=True):
@@ -293,8 +294,9 @@ def cluster_spec(raw: Any, present: ClusterSpec | None = None) -> ClusterSpec:
         return spec
     extras = given.pyswarm
     # An empty ``Pyswarm`` resets the policy.
-    every_s = extras.volume_backup_every_s
-    sets_others = any(value is not None for value in (extras.encrypted, extras.https, every_s, extras.ipv6_ports))
+    every_s, trash_s = extras.volume_backup_every_s, extras.volume_trash_s
+    others = (extras.encrypted, extras.https, every_s, extras.ipv6_ports, trash_s)
+    sets_others = any(value is not None for value in others)
     sets_policy = has_key(member(raw, EXTRAS), "Policy") or (has_key(raw, EXTRAS) and not sets_others)
     return replace(
         spec,
@@ -304,6 +306,7 @@ def cluster_spec(raw: Any, present: ClusterSpec | None = None) -> ClusterSpec:
             https=present.pyswarm.https if extras.https is None else extras.https,
             volume_backup_every_s=present.pyswarm.volume_backup_every_s if every_s is None else every_s,
             ipv6_ports=present.pyswarm.ipv6_ports if extras.ipv6_ports is None else extras.ipv6_ports,
+            volume_trash_s=present.pyswarm.volume_trash_s if trash_s is None else trash_s,
         ),
     )
 
@@ -331,7 +334,7 @@ def first_cluster_spec(raw: Any, given: SwarmSpec) -> ClusterSpec:
 def to_cluster_spec(given: SwarmSpec) -> ClusterSpec:
     """Converts a cluster's settings from Docker's structure to the stored structure, and fills in the defaults."""
     default = ClusterSpec()
-    limit = given.orchestration.task_history_retention_limit
+    limit, trash_s = given.orchestration.task_history_retention_limit, given.pyswarm.volume_trash_s
     return ClusterSpec(
         name=given.name or default.name,
         labels=given.labels,
@@ -343,6 +346,7 @@ def to_cluster_spec(given: SwarmSpec) -> ClusterSpec:
             https=given.pyswarm.https or HttpsSettings(),
             volume_backup_every_s=given.pyswarm.volume_backup_every_s or 0,
             ipv6_ports=bool(given.pyswarm.ipv6_ports),
+            volume_trash_s=default.pyswarm.volume_trash_s if trash_s is None else trash_s,
         ),
         encrypted=bool(given.pyswarm.encrypted),
         log_driver=_driver_or_none(given.task_defaults.log_driver),
@@ -388,6 +392,7 @@ def given_settings(given: SwarmSpec) -> tuple[str, ...]:
         "--encrypted": bool(given.pyswarm.encrypted),
         "--volume-backup-every": bool(given.pyswarm.volume_backup_every_s),
         "--ipv6-ports": given.pyswarm.ipv6_ports is not None,
+        "--volume-trash": given.pyswarm.volume_trash_s is not None,
         "--acme-email": bool(https.acme_email),
         "--acme-directory": bool(https.acme_directory),
         "--trusted-proxy": bool(https.trusted_proxies),

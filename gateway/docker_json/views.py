@@ -35,6 +35,7 @@ from pyswarm.common.types import (
     Task,
 )
 from pyswarm.common.types.base import docker_name
+from pyswarm.common.types.copies import DEFAULT_TRASH_S
 from pyswarm.common.types.network import IPAMConfig
 from pyswarm.gateway.docker_json.specs import EXTRAS
 
@@ -289,6 +290,7 @@ def swarm_spec(spec: ClusterSpec) -> Json:
     https = {"Https": fields} if (fields := plain(spec.pyswarm.https)) else {}
     backups = {"VolumeBackupEvery": every_s} if (every_s := spec.pyswarm.volume_backup_every_s) else {}
     ipv6 = {"IPv6Ports": True} if spec.pyswarm.ipv6_ports else {}
+    trash = {"VolumeTrash": trash_s} if (trash_s := spec.pyswarm.volume_trash_s) != DEFAULT_TRASH_S else {}
     return {
         "Name": spec.name,
         "Labels": spec.labels,
@@ -305,6 +307,7 @@ def swarm_spec(spec: ClusterSpec) -> Json:
             **https,
             **backups,
             **ipv6,
+            **trash,
         },
     }
 

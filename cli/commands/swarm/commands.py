@@ -21,6 +21,7 @@ from pyswarm.cli.specs.backups import apply_backup_interval, backup_option
 from pyswarm.cli.specs.https import apply_https, given_https, https_options
 from pyswarm.cli.specs.ipv6_ports import apply_ipv6_ports, changed_port_lines, has_ipv6_ports
 from pyswarm.cli.specs.values import LOG_OPTION
+from pyswarm.cli.specs.volume_trash import apply_volume_trash, trash_option
 from pyswarm.common.command_lines import command_line, option
 from pyswarm.common.docker.encrypted_option import asks_encryption
 from pyswarm.common.text import escaped
@@ -295,6 +296,7 @@ def leave(client: Client, force: bool) -> None:
 @_raft_options
 @click.option("--task-history-limit", type=_INT, help="Finished tasks to keep per slot")
 @backup_option()
+@trash_option
 @pass_client
 def update(client: Client, **given: Any) -> None:
     """Update the swarm."""
@@ -310,6 +312,7 @@ def update(client: Client, **given: Any) -> None:
     apply_backup_interval(spec, given["volume_backup_every"])
     _apply_log_driver(spec, given["log_driver"], given["log_opt"])
     apply_ipv6_ports(spec, given["ipv6_ports"])
+    apply_volume_trash(client, spec, given["volume_trash"])
     autolock = given["autolock"]
     locks = autolock and not spec["EncryptionConfig"]["AutoLockManagers"]
     if autolock is not None:

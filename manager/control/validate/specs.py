@@ -31,7 +31,7 @@ from pyswarm.common.types import (
     ServiceSpec,
 )
 from pyswarm.common.types.base import docker_name
-from pyswarm.common.volumes.settings import parse_interval
+from pyswarm.common.volumes.settings import parse_interval, parse_trash_duration
 from pyswarm.manager.access import policy
 from pyswarm.manager.control.validate.container import check_container
 from pyswarm.manager.control.validate.domains import check_domains
@@ -210,6 +210,10 @@ def check_cluster(spec: ClusterSpec) -> None:
         parse_interval(f"{spec.pyswarm.volume_backup_every_s}s")
     except ValueError as exc:
         raise InvalidArgument(f"invalid interval of volume backups: it must be {exc}") from exc
+    try:
+        parse_trash_duration(f"{spec.pyswarm.volume_trash_s}s")
+    except ValueError as exc:
+        raise InvalidArgument(f"invalid duration of the volume trash: it must be {exc}") from exc
     _check_policy(spec.pyswarm.policy)
     check_https(spec.pyswarm.https)
 
