@@ -18,6 +18,7 @@ from pyswarm.agent.host.facts import HostFacts, first_description
 from pyswarm.agent.host.listening import register_listeners_query
 from pyswarm.agent.host.usage.kernel import KernelCounters
 from pyswarm.agent.host.usage.sampler import UsageSampler
+from pyswarm.agent.host.volume_removal import LocalVolumeRemoval
 from pyswarm.agent.images.queries import register_image_queries
 from pyswarm.agent.images.removal import ImageRemoval
 from pyswarm.agent.images.transfer import SwarmImages
@@ -26,6 +27,7 @@ from pyswarm.agent.leader.enginelink import ManagerLinks
 from pyswarm.agent.leader.execsignals import register_signal_query
 from pyswarm.agent.leader.leave_notice import send_leave_notice
 from pyswarm.agent.leader.queries import QueryFeed
+from pyswarm.agent.leader.recorded_volumes import RecordedVolumes
 from pyswarm.agent.leader.session import LeaderSession
 from pyswarm.agent.logs import LogFeed
 from pyswarm.agent.metrics import AgentMetrics
@@ -77,6 +79,8 @@ log = get_logger("agent")
 DATABASE = "tasks.db"
 #: The file that records which volumes tasks have mounted.
 TASK_VOLUMES = "task-volumes"
+#: The file that names the volumes of which the swarm has records.
+RECORDED_VOLUMES = "recorded-volumes"
 #: The directory for image layers on their way to other hosts, and for the lists of images that pyswarm has added
 #: here.
 IMAGES = "images"
@@ -131,6 +135,7 @@ class Agent:
         self._credentials = credentials_in(identity)
         self._overlay = overlay
         self._engine = engine
+        self._on_session = on_session
         self._on_removed = on_removed
         self._on_conflict = on_conflict
         self._clock = clock
@@ -156,6 +161,8 @@ class Agent:
         self._logs = LogFeed(engine, clock)
         self._volumes = HostVolumes(engine, volumes, own_dirs=(str(data_dir), str(run_dir)))
         self.task_use = TaskUseRecord(engine, Path(data_dir) / TASK_VOLUMES)
+        self._recorded_volumes = RecordedVolumes(engine, Path(data_dir) / RECORDED_VOLUMES)
+        self.volume_removal = LocalVolumeRemoval(self._volumes, self.task_use, self._recorded_volumes)
         self._volume_monitor = VolumeMonitor(self._volumes, clock, collectors, self._description_changed)
         self._worker = Worker(
             node_id=identity.node_id,
@@ -230,7 +237,7 @@ class Agent:
             applied=self._applied,
             clock=clock,
             metrics=self._metrics,
-            on_session=on_session,
+            on_session=self._session_message,
             alongside=self._serve_leader,
         )
         self._host = HostFacts(
@@ -279,6 +286,7 @@ class Agent:
         self._tasks.spawn(self._volume_monitor.run(), "volumes")
         self._tasks.spawn(self._volumes.foreign_use.run(self._clock), "foreign-use")
         self._tasks.spawn(self.task_use.run(self._clock), "task-use")
+        self._tasks.spawn(self._recorded_volumes.run(self._clock), "recorded-volumes")
         self._tasks.spawn(self._usage.run(), "usage")
         self._tasks.spawn(self._images.cleanup.run(), "build-cache")
         self._tasks.spawn(self._run_session(), "session")
@@ -303,6 +311,11 @@ class Agent:
             await self._overlay.leave_mesh()
         except PyswarmError as exc:
             log.warning("published ports stay open on this host until it leaves the swarm", reason=str(exc))
+
+    def _session_message(self, message: dispatcher_pb2.SessionMessage) -> None:
+        if message.HasField("volumes"):
+            self._recorded_volumes.set(message.volumes.recorded)
+        self._on_session(message)
 
     async def _serve_leader(self, identity: TLSIdentity, addr: str) -> None:
         """Serves the leader's requests for logs and its queries, for as long as one session lasts."""

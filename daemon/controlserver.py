@@ -9,9 +9,11 @@ from typing import Any
 import grpc.aio
 import msgspec
 
+from pyswarm.agent.engine import EngineUnavailable
+from pyswarm.common.errors import Unavailable
 from pyswarm.common.nodes.control import AttachOptions, InitOptions, JoinOptions, NodeControl
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
-from pyswarm.common.types import ClusterSpec, ImageFilter
+from pyswarm.common.types import ClusterSpec, ImageFilter, VolumePrune
 from pyswarm.proto.errors import errors_to_caller
 from pyswarm.proto.v1 import node_pb2, node_pb2_grpc
 
@@ -31,7 +33,11 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
 
     async def _guarded(self, context: Any, call: Callable[[], Coroutine[Any, Any, Any]]) -> Any:
         async with errors_to_caller(context):
-            return await call()
+            try:
+                return await call()
+            except EngineUnavailable as exc:
+                # The gateway cannot rebuild the engine's errors from their code, and would answer with status 500.
+                raise Unavailable(str(exc)) from exc
 
     async def _change(self, context: Any, change: Coroutine[Any, Any, Any], name: str) -> Any:
         """Runs a change of this node's swarm membership, such as joining or leaving, to its end, even if the gRPC
@@ -164,10 +170,28 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
         return await self._guarded(context, call)
 
     async def TaskVolumes(self, _request: node_pb2.TaskVolumesRequest, context: Any) -> Any:
-        """Lists the volumes of this host that tasks have mounted."""
+        """Lists the volumes of this host that the swarm may need, whichever labels they have."""
 
         async def call() -> node_pb2.TaskVolumesReply:
             return node_pb2.TaskVolumesReply(names=await self._node.task_volumes())
+
+        return await self._guarded(context, call)
+
+    async def RemoveVolume(self, request: node_pb2.RemoveHostVolumeRequest, context: Any) -> Any:
+        """Removes a volume of this host, unless the host is in no swarm."""
+
+        async def call() -> node_pb2.RemoveHostVolumeReply:
+            is_in_swarm = await self._node.remove_volume(request.name, force=request.force)
+            return node_pb2.RemoveHostVolumeReply(is_in_swarm=is_in_swarm)
+
+        return await self._guarded(context, call)
+
+    async def PruneVolumes(self, request: node_pb2.PruneHostVolumesRequest, context: Any) -> Any:
+        """Prunes this host's volumes, unless the host is in no swarm."""
+
+        async def call() -> node_pb2.PruneHostVolumesReply:
+            pruned = await self._node.prune_volumes(msgspec.msgpack.decode(request.order, type=VolumePrune))
+            return node_pb2.PruneHostVolumesReply(pruned=msgspec.msgpack.encode(pruned))
 
         return await self._guarded(context, call)
 

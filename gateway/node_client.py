@@ -8,7 +8,7 @@ import msgspec
 
 from pyswarm.common.errors import PyswarmError, Unavailable
 from pyswarm.common.nodes.control import AttachOptions, ContainerAttachment, InitOptions, JoinOptions, NodeInfo
-from pyswarm.common.types import NetworkMap
+from pyswarm.common.types import NetworkMap, VolumeInfo, VolumePrune
 from pyswarm.common.types.image import ImageFilter, ImagesPruned, RemovalCheck
 from pyswarm.proto.errors import answered, error_from_rpc
 from pyswarm.proto.v1 import node_pb2, node_pb2_grpc
@@ -19,9 +19,9 @@ INFO_TIMEOUT_S = 5.0
 CHANGE_TIMEOUT_S = 180.0
 #: The timeout for attaching a container to a network. The daemon has its own timeouts for this too.
 ATTACH_TIMEOUT_S = 45.0
-#: The timeout for removing images, which takes long if they are many and large. The daemon limits each of its
-#: steps.
-IMAGES_TIMEOUT_S = 3600.0
+#: The timeout for removing images or volumes, which takes long if they are many and large. The daemon limits each
+#: of its steps.
+REMOVAL_TIMEOUT_S = 3600.0
 #: The timeout for listing volumes, for which the daemon asks the engine.
 VOLUMES_TIMEOUT_S = 60.0
 #: The size of the pieces of a backup, which can be longer than a message may be.
@@ -165,7 +165,7 @@ class NodeClient:
         """
         request = node_pb2.PruneHostImagesRequest(filter=msgspec.msgpack.encode(wanted))
         try:
-            reply = await self._stub.PruneImages(request, timeout=IMAGES_TIMEOUT_S)
+            reply = await self._stub.PruneImages(request, timeout=REMOVAL_TIMEOUT_S)
         except grpc.aio.AioRpcError as exc:
             raise _translated(exc) from exc
         pruned: ImagesPruned | None = msgspec.msgpack.decode(reply.pruned, type=ImagesPruned | None)
@@ -177,19 +177,42 @@ class NodeClient:
         """
         try:
             reply = await self._stub.CheckImageRemoval(
-                node_pb2.ImageRemovalRequest(ref=ref), timeout=IMAGES_TIMEOUT_S
+                node_pb2.ImageRemovalRequest(ref=ref), timeout=REMOVAL_TIMEOUT_S
             )
         except grpc.aio.AioRpcError as exc:
             raise _translated(exc) from exc
         return RemovalCheck(needed_by=reply.needed_by, keeps_parents=reply.keeps_parents)
 
     async def task_volumes(self) -> frozenset[str]:
-        """Returns the names of this host's volumes that tasks have mounted."""
+        """Returns the names of this host's volumes that the swarm may need, whichever labels they have."""
         try:
             reply = await self._stub.TaskVolumes(node_pb2.TaskVolumesRequest(), timeout=VOLUMES_TIMEOUT_S)
         except grpc.aio.AioRpcError as exc:
             raise _translated(exc) from exc
         return frozenset(reply.names)
+
+    async def remove_volume(self, name: str, *, force: bool) -> bool:
+        """Has the agent remove a volume of this host. Does nothing and returns False if the host is in no
+        swarm.
+        """
+        request = node_pb2.RemoveHostVolumeRequest(name=name, force=force)
+        try:
+            reply = await self._stub.RemoveVolume(request, timeout=REMOVAL_TIMEOUT_S)
+        except grpc.aio.AioRpcError as exc:
+            raise _translated(exc) from exc
+        return bool(reply.is_in_swarm)
+
+    async def prune_volumes(self, order: VolumePrune) -> list[VolumeInfo] | None:
+        """Has the agent prune this host's volumes, except those that ``task_volumes`` names, and returns the
+        removed volumes. Does nothing and returns None if the host is in no swarm.
+        """
+        request = node_pb2.PruneHostVolumesRequest(order=msgspec.msgpack.encode(order))
+        try:
+            reply = await self._stub.PruneVolumes(request, timeout=REMOVAL_TIMEOUT_S)
+        except grpc.aio.AioRpcError as exc:
+            raise _translated(exc) from exc
+        pruned: list[VolumeInfo] | None = msgspec.msgpack.decode(reply.pruned, type=list[VolumeInfo] | None)
+        return pruned
 
     async def attach(self, options: AttachOptions) -> ContainerAttachment:
         """Reserves an address on an overlay network for a standalone container on this host. Returns the address,

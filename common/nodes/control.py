@@ -6,7 +6,7 @@ from typing import Protocol
 
 import msgspec
 
-from pyswarm.common.types import ClusterSpec, NetworkMap
+from pyswarm.common.types import ClusterSpec, NetworkMap, VolumeInfo, VolumePrune
 from pyswarm.common.types.image import ImageFilter, ImagesPruned, RemovalCheck
 
 
@@ -179,8 +179,20 @@ class NodeControl(Protocol):
         ...
 
     async def task_volumes(self) -> frozenset[str]:
-        """Returns the names of this host's volumes that tasks have mounted, or no names if the host is in no
-        swarm. Raises an error if they cannot be told.
+        """Returns the names of this host's volumes that the swarm may need, whichever labels they have, or no
+        names if the host is in no swarm. Raises an error if they cannot be told.
+        """
+        ...
+
+    async def remove_volume(self, name: str, *, force: bool) -> bool:
+        """Has the agent remove a volume of this host. Does nothing and returns False if the host is in no
+        swarm.
+        """
+        ...
+
+    async def prune_volumes(self, order: VolumePrune) -> list[VolumeInfo] | None:
+        """Has the agent prune this host's volumes, except those that ``task_volumes`` names, and returns the
+        removed volumes. Does nothing and returns None if the host is in no swarm.
         """
         ...
 

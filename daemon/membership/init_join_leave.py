@@ -23,7 +23,8 @@ from typing import TYPE_CHECKING
 import msgspec
 from prometheus_client import CollectorRegistry
 
-from pyswarm.agent.engine import DockerEngine, EngineError, EngineUnavailable
+from pyswarm.agent.engine import DockerEngine, EngineError
+from pyswarm.agent.host.volume_removal import LocalVolumeRemoval
 from pyswarm.agent.images.removal import ImageRemoval
 from pyswarm.agent.secrets.files import remove_leftover_files
 from pyswarm.common.backups.swarm_file import decode_backup
@@ -33,7 +34,7 @@ from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.tls import TLSIdentity
-from pyswarm.common.types import NetworkMap, timestamp
+from pyswarm.common.types import NetworkMap, VolumeInfo, VolumePrune, timestamp
 from pyswarm.common.types.image import ImageFilter, ImagesPruned, RemovalCheck
 from pyswarm.common.version import VERSION
 from pyswarm.daemon.addresses import (
@@ -263,21 +264,39 @@ class NodeService:
             return None
 
     async def task_volumes(self) -> frozenset[str]:
-        """Returns the names of this host's volumes that tasks have mounted, or no names if the host is in no
-        swarm. Raises Unavailable if the host is in a swarm, but its agent does not run or its engine does not
-        answer.
+        """Returns the names of this host's volumes that the swarm may need, whichever labels they have, or no
+        names if the host is in no swarm.
+        """
+        removal = self._volume_removal()
+        return await removal.needed_names() if removal is not None else frozenset()
+
+    async def remove_volume(self, name: str, *, force: bool) -> bool:
+        """Has the agent remove a volume of this host. Does nothing and returns False if the host is in no
+        swarm.
+        """
+        removal = self._volume_removal()
+        if removal is not None:
+            await removal.remove(name, force=force)
+        return removal is not None
+
+    async def prune_volumes(self, order: VolumePrune) -> list[VolumeInfo] | None:
+        """Has the agent prune this host's volumes, and returns the removed volumes. Does nothing and returns None
+        if the host is in no swarm.
+        """
+        removal = self._volume_removal()
+        return await removal.prune(order) if removal is not None else None
+
+    def _volume_removal(self) -> LocalVolumeRemoval | None:
+        """Returns the agent's component that removes volumes, or None if the host is in no swarm. Raises
+        Unavailable if the host is in a swarm, but its agent does not run.
         """
         if self._current.membership is None:
-            return frozenset()
+            return None
         if not self._current.runs:
             raise Unavailable(
                 "cannot tell which volumes services need, because this node is not running: 'docker info' says why"
             )
-        try:
-            return await self._current.agent.task_use.names()
-        except EngineUnavailable as exc:
-            # The gateway cannot rebuild the engine's errors from their code, and would answer with status 500.
-            raise Unavailable(str(exc)) from exc
+        return self._current.agent.volume_removal
 
     async def init(self, options: InitOptions) -> str:
         """Starts a new cluster with this node as its first manager, and returns the node's ID.

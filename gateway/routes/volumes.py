@@ -2,26 +2,27 @@
 
 - A manager asks the cluster even to list, inspect, remove or prune in ``/volumes``, because the cluster knows the
   volumes in which services keep data. On a manager, such volumes are neither dangling nor pruned.
-- While there is no leader, the engine answers for this host's volumes, except where that could remove such data.
-- Only the leader knows which volumes are still needed. On a worker or without a leader, a volume is therefore
-  neither dangling nor pruned if pyswarm has created it, if it has a stack's label, or if a task has mounted it.
+- On a worker or without a leader, the engine lists this host's volumes, and this host's agent removes them. A
+  manager without a leader refuses a removal that could take such data.
+- Only the leader knows which volumes are still needed. Without it, a volume is therefore neither dangling nor
+  pruned if pyswarm has created it, if it has a stack's label, or if the agent says that the swarm may need it.
+- On a host that is in no swarm, the engine removes volumes, and there is no trash.
 - In ``/volumes`` on a manager, a volume of another host can be named as ``HOST/NAME``, or selected with the filter
   ``node``.
 """
 
 import contextlib
-import functools
 import json
 import re
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import Collection, Sequence
 from typing import Any
 from urllib.parse import quote
 
 from aiohttp import web
 
 from pyswarm.common.docker.labels import STACK_LABEL, VOLUME_LABEL, has_label
-from pyswarm.common.errors import Leaderless, NotAManager, NotFound, Unavailable
-from pyswarm.common.types import VolumeInfo
+from pyswarm.common.errors import InvalidArgument, Leaderless, NotAManager, NotFound, Unavailable
+from pyswarm.common.types import VolumeInfo, VolumePrune
 from pyswarm.common.types.volume import ANONYMOUS_LABEL, is_anonymous
 from pyswarm.common.volumes.names import is_path
 from pyswarm.gateway.backend import ASKED, BACKEND, Backend, Route, flag, json_response
@@ -35,26 +36,9 @@ from pyswarm.proto.control.client import ControlClient
 #: set.
 _ANONYMOUS_API = (1, 42)
 _PRUNE_TIMEOUT_S = 120.0
-
-OnManager = Callable[[web.Request, ControlClient, str], Awaitable[web.StreamResponse]]
-
-
-def _or_engine(answer: OnManager) -> Callable[[web.Request], Awaitable[web.StreamResponse]]:
-    """Decorates a handler that needs a manager. The handler is called with the manager's client and this node's
-    ID; on a node that is no manager, the request goes to the engine instead.
-    """
-
-    @functools.wraps(answer)
-    async def handler(request: web.Request) -> web.StreamResponse:
-        backend = request.app[BACKEND]
-        info = await backend.node.info()
-        try:
-            control = await backend.control(info)
-        except NotAManager:
-            return await backend.forward(request)
-        return await answer(request, control, info.node_id)
-
-    return handler
+#: The labels of a stack's volumes, and of the volumes that pyswarm has created, such as copies that are set aside.
+_SWARM_LABELS = (STACK_LABEL, VOLUME_LABEL)
+_TRUE, _FALSE = ("1", "t", "true"), ("0", "f", "false")
 
 
 async def listing(request: web.Request) -> web.StreamResponse:
@@ -94,13 +78,13 @@ async def _list_engine(request: web.Request, engine: str) -> web.StreamResponse:
         return await backend.forward(request)
     listed = await backend.engine.ask_json(engine, "GET", f"/volumes?filters={_quoted(wanted)}")
     volumes = listed["Volumes"] or []
-    mounted = await backend.node.task_volumes()
+    needed = await backend.node.task_volumes()
     # The engine has refused the filter if its value is invalid.
     if {"1", "true"}.intersection(wanted["dangling"]):
-        volumes = [volume for volume in volumes if not _is_of_swarm(volume, mounted)]
+        volumes = [volume for volume in volumes if not _is_of_swarm(volume, needed)]
     else:
         unused = await _engine_volumes(backend, engine, {**wanted, "dangling": ["true"]})
-        volumes += [volume for volume in unused if _is_of_swarm(volume, mounted)]
+        volumes += [volume for volume in unused if _is_of_swarm(volume, needed)]
     return json_response({**listed, "Volumes": volumes})
 
 
@@ -148,10 +132,15 @@ async def update(_request: web.Request) -> web.StreamResponse:
     raise not_supported("an update of a volume")
 
 
-@_or_engine
-async def inspect(request: web.Request, control: ControlClient, own_node_id: str) -> web.StreamResponse:
-    """Shows a volume of this host, or a volume of another host that is named as ``HOST/NAME``."""
-    ref = request.match_info["ref"]
+async def inspect(request: web.Request) -> web.StreamResponse:
+    """Shows a volume of this host, or on a manager a volume of another host that is named as ``HOST/NAME``."""
+    backend = request.app[BACKEND]
+    info = await backend.node.info()
+    try:
+        control = await backend.control(info)
+    except NotAManager:
+        return await backend.forward(request)
+    ref, own_node_id = request.match_info["ref"], info.node_id
     node, name = _node_and_name(ref, own_node_id)
     volumes = await (
         _host_volumes(control, own_node_id, name=name)
@@ -159,23 +148,36 @@ async def inspect(request: web.Request, control: ControlClient, own_node_id: str
         else control.list_volumes(None, node, name)
     )
     if volumes is None:
-        return await request.app[BACKEND].forward(request)
+        return await backend.forward(request)
     if not volumes:
         raise NotFound(f"get {ref}: no such volume")
     return json_response(volume_json(volumes[0], own_node_id))
 
 
-@_or_engine
-async def remove(request: web.Request, control: ControlClient, own_node_id: str) -> web.StreamResponse:
-    """Removes a volume of this host, or a volume of another host that is named as ``HOST/NAME``."""
-    node, name = _node_and_name(request.match_info["ref"], own_node_id)
+async def remove(request: web.Request) -> web.StreamResponse:
+    """Removes a volume of this host, or on a manager a volume of another host that is named as ``HOST/NAME``."""
+    backend = request.app[BACKEND]
+    info = await backend.node.info()
+    try:
+        control = await backend.control(info)
+    except NotAManager:
+        return await _remove_without_leader(request, request.match_info["ref"])
+    node, name = _node_and_name(request.match_info["ref"], info.node_id)
     try:
         await control.remove_volume(name, node, flag(request, "force"))
     except Leaderless:
-        if node != own_node_id or await _is_kept(control, node=[own_node_id], name=[name]):
+        if node != info.node_id or await _is_kept(control, node=[info.node_id], name=[name]):
             raise
-        return await request.app[BACKEND].forward(request)
+        return await _remove_without_leader(request, name)
     return web.Response(status=204)
+
+
+async def _remove_without_leader(request: web.Request, name: str) -> web.StreamResponse:
+    """Has this host's agent remove a volume, or the engine if the host is in no swarm."""
+    backend = request.app[BACKEND]
+    if await backend.node.remove_volume(name, force=flag(request, "force")):
+        return web.Response(status=204)
+    return await backend.forward(request)
 
 
 async def prune(request: web.Request) -> web.StreamResponse:
@@ -194,7 +196,7 @@ async def prune(request: web.Request) -> web.StreamResponse:
     try:
         control = await backend.control(info)
     except NotAManager:
-        return json_response(await _prune_engine(backend, info.engine, wanted))
+        return json_response(await _prune_without_leader(backend, info.engine, wanted))
     missing: list[str] = []
     try:
         gone = await control.prune_volumes(wanted, info.node_id, missing.append)
@@ -202,43 +204,59 @@ async def prune(request: web.Request) -> web.StreamResponse:
         # A service may keep data in a volume that has none of the swarm's labels.
         if await _is_kept(control, node=[info.node_id]):
             raise
-        return json_response(await _prune_engine(backend, info.engine, wanted))
+        return json_response(await _prune_without_leader(backend, info.engine, wanted))
     if missing:
         raise Unavailable(f"nothing was pruned: {'; '.join(missing)}")
     return json_response(prune_report(gone, [volume.name for volume in gone]))
 
 
-async def _prune_engine(backend: Backend, engine: str, wanted: dict[str, list[str]]) -> Any:
-    """Prunes the engine's unused volumes without asking the cluster, and returns the report.
+async def _prune_without_leader(backend: Backend, engine: str, wanted: dict[str, list[str]]) -> Any:
+    """Has this host's agent prune the volumes, or the engine if the host is in no swarm, and returns the
+    report.
+    """
+    spoken = await backend.engine.spoken(engine)
+    is_all = wanted["all"][-1].lower()
+    if is_all not in (*_TRUE, *_FALSE):
+        raise InvalidArgument(f"invalid filter 'all={is_all}'")
+    required = wanted.get("label", [])
+    if is_all in _FALSE and spoken.newest >= _ANONYMOUS_API:
+        # Such an engine goes by its label alone, and not by the name.
+        required = [*required, ANONYMOUS_LABEL]
+    order = VolumePrune(
+        labels=tuple(required), without=(*wanted.get("label!", ()), *_SWARM_LABELS), anonymous=is_all in _FALSE
+    )
+    gone = await backend.node.prune_volumes(order)
+    if gone is None:
+        return await _prune_engine(backend, engine, wanted, order)
+    return prune_report(gone, [volume.name for volume in gone])
 
-    The volumes are removed one by one if the engine's own prune could remove too much: if the host has volumes of
-    the swarm, or if only anonymous volumes are wanted from an engine that does not know the filter ``all``.
+
+async def _prune_engine(backend: Backend, engine: str, wanted: dict[str, list[str]], order: VolumePrune) -> Any:
+    """Prunes the unused volumes of a host that is in no swarm, and returns the report. ``order`` is made from the
+    filters ``wanted``.
+
+    The volumes are removed one by one if the engine's own prune could remove too much: if a swarm has left volumes
+    on the host, or if only anonymous volumes are wanted from an engine that does not know the filter ``all``.
     """
     spoken = await backend.engine.spoken(engine)
     knows_all = spoken.newest >= _ANONYMOUS_API
-    named = wanted["all"][-1].lower() in ("1", "t", "true")
-    mounted = await backend.node.task_volumes()
     # Volumes in use count too, because their containers may be removed at any moment.
     volumes = await _engine_volumes(backend, engine, {})
-    if (knows_all or named) and not any(_is_of_swarm(volume, mounted) for volume in volumes):
+    if (knows_all or not order.anonymous) and not any(map(_is_of_swarm, volumes)):
         known = {k: v for k, v in wanted.items() if k != "all" or knows_all}
         path = f"/volumes/prune?filters={_quoted(known)}"
         return await backend.engine.ask_json(
             engine, "POST", path, timeout_s=_PRUNE_TIMEOUT_S, api=spoken.nearest(_ANONYMOUS_API)
         )
-    required, excluded = wanted.get("label", []), wanted.get("label!", [])
-    if knows_all and not named:
-        # Such an engine goes by its label alone, and not by the name.
-        required = [*required, ANONYMOUS_LABEL]
     names = []
     for volume in await _engine_volumes(backend, engine, {"dangling": ["true"], "driver": ["local"]}):
-        labels = volume.get("Labels") or {}
-        if _is_of_swarm(volume, mounted):
+        name, labels = volume["Name"], volume.get("Labels") or {}
+        if volume.get("Options") or any(has_label(labels, text) for text in order.without):
             continue
-        if volume.get("Options") or any(has_label(labels, text) for text in excluded):
+        if order.anonymous and not is_anonymous(name, labels):
             continue
-        if all(has_label(labels, text) for text in required) and (named or is_anonymous(volume["Name"], labels)):
-            names.append(volume["Name"])
+        if all(has_label(labels, text) for text in order.labels):
+            names.append(name)
     return await _remove_unused(backend, engine, names)
 
 
@@ -247,12 +265,10 @@ async def _engine_volumes(backend: Backend, engine: str, wanted: dict[str, list[
     return listed["Volumes"] or []
 
 
-def _is_of_swarm(volume: Any, mounted: Collection[str]) -> bool:
-    """Returns whether an engine's volume is among those that tasks have ``mounted``, belongs to a stack or was
-    created by pyswarm, which includes the volumes with data that a move, a restore or a failover has set aside.
-    """
+def _is_of_swarm(volume: Any, needed: Collection[str] = ()) -> bool:
+    """Returns whether an engine's volume has a label of the swarm, or one of the names in ``needed``."""
     labels = volume.get("Labels") or {}
-    return volume["Name"] in mounted or VOLUME_LABEL in labels or STACK_LABEL in labels
+    return volume["Name"] in needed or any(label in labels for label in _SWARM_LABELS)
 
 
 async def _remove_unused(backend: Backend, engine: str, names: Sequence[str]) -> dict[str, Any]:

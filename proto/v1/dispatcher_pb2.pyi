@@ -30,7 +30,7 @@ class Peer(_message.Message):
     def __init__(self, node_id: _Optional[str] = ..., addr: _Optional[str] = ...) -> None: ...
 
 class SessionMessage(_message.Message):
-    __slots__ = ("session_id", "node", "managers", "heartbeat_period_ms", "etcd_endpoints", "etcd_assignment", "root_ca", "etcd_refusal", "nat_warning")
+    __slots__ = ("session_id", "node", "managers", "heartbeat_period_ms", "etcd_endpoints", "etcd_assignment", "root_ca", "etcd_refusal", "nat_warning", "volumes")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     MANAGERS_FIELD_NUMBER: _ClassVar[int]
@@ -40,6 +40,7 @@ class SessionMessage(_message.Message):
     ROOT_CA_FIELD_NUMBER: _ClassVar[int]
     ETCD_REFUSAL_FIELD_NUMBER: _ClassVar[int]
     NAT_WARNING_FIELD_NUMBER: _ClassVar[int]
+    VOLUMES_FIELD_NUMBER: _ClassVar[int]
     session_id: str
     node: bytes
     managers: _containers.RepeatedCompositeFieldContainer[Peer]
@@ -49,7 +50,16 @@ class SessionMessage(_message.Message):
     root_ca: bytes
     etcd_refusal: str
     nat_warning: str
-    def __init__(self, session_id: _Optional[str] = ..., node: _Optional[bytes] = ..., managers: _Optional[_Iterable[_Union[Peer, _Mapping]]] = ..., heartbeat_period_ms: _Optional[int] = ..., etcd_endpoints: _Optional[_Iterable[str]] = ..., etcd_assignment: _Optional[bytes] = ..., root_ca: _Optional[bytes] = ..., etcd_refusal: _Optional[str] = ..., nat_warning: _Optional[str] = ...) -> None: ...
+    volumes: VolumeOrders
+    def __init__(self, session_id: _Optional[str] = ..., node: _Optional[bytes] = ..., managers: _Optional[_Iterable[_Union[Peer, _Mapping]]] = ..., heartbeat_period_ms: _Optional[int] = ..., etcd_endpoints: _Optional[_Iterable[str]] = ..., etcd_assignment: _Optional[bytes] = ..., root_ca: _Optional[bytes] = ..., etcd_refusal: _Optional[str] = ..., nat_warning: _Optional[str] = ..., volumes: _Optional[_Union[VolumeOrders, _Mapping]] = ...) -> None: ...
+
+class VolumeOrders(_message.Message):
+    __slots__ = ("trash_s", "recorded")
+    TRASH_S_FIELD_NUMBER: _ClassVar[int]
+    RECORDED_FIELD_NUMBER: _ClassVar[int]
+    trash_s: int
+    recorded: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, trash_s: _Optional[int] = ..., recorded: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class HeartbeatRequest(_message.Message):
     __slots__ = ("session_id", "description")

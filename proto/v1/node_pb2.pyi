@@ -235,3 +235,29 @@ class TaskVolumesReply(_message.Message):
     NAMES_FIELD_NUMBER: _ClassVar[int]
     names: _containers.RepeatedScalarFieldContainer[str]
     def __init__(self, names: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class RemoveHostVolumeRequest(_message.Message):
+    __slots__ = ("name", "force")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    FORCE_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    force: bool
+    def __init__(self, name: _Optional[str] = ..., force: _Optional[bool] = ...) -> None: ...
+
+class RemoveHostVolumeReply(_message.Message):
+    __slots__ = ("is_in_swarm",)
+    IS_IN_SWARM_FIELD_NUMBER: _ClassVar[int]
+    is_in_swarm: bool
+    def __init__(self, is_in_swarm: _Optional[bool] = ...) -> None: ...
+
+class PruneHostVolumesRequest(_message.Message):
+    __slots__ = ("order",)
+    ORDER_FIELD_NUMBER: _ClassVar[int]
+    order: bytes
+    def __init__(self, order: _Optional[bytes] = ...) -> None: ...
+
+class PruneHostVolumesReply(_message.Message):
+    __slots__ = ("pruned",)
+    PRUNED_FIELD_NUMBER: _ClassVar[int]
+    pruned: bytes
+    def __init__(self, pruned: _Optional[bytes] = ...) -> None: ...

@@ -100,6 +100,16 @@ class NodeControlStub:
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.TaskVolumesRequest.SerializeToString,
                 response_deserializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.TaskVolumesReply.FromString,
                 _registered_method=True)
+        self.RemoveVolume = channel.unary_unary(
+                '/pyswarm.v1.NodeControl/RemoveVolume',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.RemoveHostVolumeRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.RemoveHostVolumeReply.FromString,
+                _registered_method=True)
+        self.PruneVolumes = channel.unary_unary(
+                '/pyswarm.v1.NodeControl/PruneVolumes',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.PruneHostVolumesRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.PruneHostVolumesReply.FromString,
+                _registered_method=True)
 
 
 class NodeControlServicer:
@@ -186,8 +196,21 @@ class NodeControlServicer:
         raise NotImplementedError('Method not implemented!')
 
     def TaskVolumes(self, request, context):
-        """Lists the volumes of this host that tasks have mounted.
+        """Lists the volumes of this host that the swarm may need, whichever labels they have.
         """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def RemoveVolume(self, request, context):
+        """These have the agent remove volumes without the leader. On a host that is in no swarm, they do nothing.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def PruneVolumes(self, request, context):
+        """Missing associated documentation comment in .proto file."""
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
@@ -259,6 +282,16 @@ def add_NodeControlServicer_to_server(servicer, server):
                     servicer.TaskVolumes,
                     request_deserializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.TaskVolumesRequest.FromString,
                     response_serializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.TaskVolumesReply.SerializeToString,
+            ),
+            'RemoveVolume': grpc.unary_unary_rpc_method_handler(
+                    servicer.RemoveVolume,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.RemoveHostVolumeRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.RemoveHostVolumeReply.SerializeToString,
+            ),
+            'PruneVolumes': grpc.unary_unary_rpc_method_handler(
+                    servicer.PruneVolumes,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.PruneHostVolumesRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.PruneHostVolumesReply.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -613,6 +646,60 @@ class NodeControl:
             '/pyswarm.v1.NodeControl/TaskVolumes',
             pyswarm_dot_proto_dot_v1_dot_node__pb2.TaskVolumesRequest.SerializeToString,
             pyswarm_dot_proto_dot_v1_dot_node__pb2.TaskVolumesReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RemoveVolume(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.NodeControl/RemoveVolume',
+            pyswarm_dot_proto_dot_v1_dot_node__pb2.RemoveHostVolumeRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_node__pb2.RemoveHostVolumeReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PruneVolumes(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.NodeControl/PruneVolumes',
+            pyswarm_dot_proto_dot_v1_dot_node__pb2.PruneHostVolumesRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_node__pb2.PruneHostVolumesReply.FromString,
             options,
             channel_credentials,
             insecure,

@@ -53,6 +53,8 @@ class FakeDispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         self.leader_addr = ""
         self.managers: list[str] = []
         self.period_ms = 100
+        #: What a session's message says about volumes; None as from a leader of release 0.6.
+        self.volumes: pb.VolumeOrders | None = None
         self.objects: dict[str, Item] = {}
         #: How many objects go into one message of a complete set.
         self.part_size = 1000
@@ -159,7 +161,9 @@ class FakeDispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         self.descriptions.append(msgspec.msgpack.decode(request.description, type=NodeDescription))
         await self._tell()
         peers = [pb.Peer(node_id=f"m{n}", addr=addr) for n, addr in enumerate(self.managers or [self.addr])]
-        yield pb.SessionMessage(session_id=session_id, managers=peers, heartbeat_period_ms=self.period_ms)
+        yield pb.SessionMessage(
+            session_id=session_id, managers=peers, heartbeat_period_ms=self.period_ms, volumes=self.volumes
+        )
         await asyncio.Event().wait()
 
     async def Heartbeat(self, request: pb.HeartbeatRequest, context: Any) -> pb.HeartbeatReply:

@@ -14,7 +14,7 @@ from pyswarm.common.errors import (
 from pyswarm.common.ids import new_id
 from pyswarm.common.nodes.control import AttachOptions, ContainerAttachment, InitOptions, JoinOptions, NodeInfo
 from pyswarm.common.security.unlock_key import parse_unlock_key
-from pyswarm.common.types import NetworkMap
+from pyswarm.common.types import NetworkMap, VolumeInfo, VolumePrune
 from pyswarm.common.types.image import ImageFilter, ImagesPruned, RemovalCheck
 from pyswarm.common.version import VERSION
 from support.fake_control import MANAGER_TOKEN, WORKER_TOKEN, FakeControl
@@ -40,6 +40,10 @@ class FakeNode:
         self.removal_check = RemovalCheck()
         #: The volumes that tasks have mounted, or the error with which the daemon answers instead.
         self.mounted_volumes: frozenset[str] | PyswarmError = frozenset()
+        #: The name and ``force`` of each removal of a volume, the orders to prune, and what a prune removes.
+        self.removed_volumes: list[tuple[str, bool]] = []
+        self.prune_orders: list[VolumePrune] = []
+        self.pruned_volumes: list[VolumeInfo] = []
 
     async def info(self) -> NodeInfo:
         return self.state
@@ -59,6 +63,20 @@ class FakeNode:
         if isinstance(self.mounted_volumes, PyswarmError):
             raise self.mounted_volumes
         return self.mounted_volumes
+
+    async def remove_volume(self, name: str, *, force: bool) -> bool:
+        if self.state.local_state == "inactive":
+            return False
+        await self.task_volumes()
+        self.removed_volumes.append((name, force))
+        return True
+
+    async def prune_volumes(self, order: VolumePrune) -> list[VolumeInfo] | None:
+        if self.state.local_state == "inactive":
+            return None
+        await self.task_volumes()
+        self.prune_orders.append(order)
+        return self.pruned_volumes
 
     async def init(self, options: InitOptions) -> str:
         if self.state.local_state != "inactive":

@@ -77,6 +77,7 @@ TASKS_BY_ADDRESS = Index[Task, AddressKey]("address", held_addresses)
 SERVICES_BY_VIP = Index[Service, AddressKey]("virtual IP", virtual_addresses)
 MANAGERS = Index[Node, bool]("managers", lambda node: (True,) if node.manager_status is not None else ())
 FILE_VERSIONS = Index[Secret | Config, str]("version", lambda file: (file_of(file.id),))
+VOLUMES_BY_NODE = Index[Volume, str]("node", lambda volume: (volume.node_id,))
 VOLUMES_BY_CLAIM = Index[Volume, ClaimKey](
     "claim", lambda volume: [_claim_key(claim, volume.spec.name) for claim in volume.claims]
 )
@@ -216,9 +217,13 @@ class NodeTable(Table[Node]):
 
 
 class VolumeTable(Table[Volume]):
-    """The table of volumes, with a lookup by the services' replicas (slots) that keep data in them."""
+    """The table of volumes, with lookups by node, and by the services' replicas (slots) that keep data in them."""
 
-    indexes = (BY_NAME, VOLUMES_BY_CLAIM)
+    indexes = (BY_NAME, VOLUMES_BY_NODE, VOLUMES_BY_CLAIM)
+
+    def by_node(self, node_id: str) -> list[Volume]:
+        """Returns the records of a node's volumes and paths."""
+        return self.look_up(VOLUMES_BY_NODE, node_id)
 
     def claimed_by(self, claim: VolumeClaim, name: str) -> list[Volume]:
         """Returns the volumes called ``name`` in which one replica of a service keeps its data. ``claim`` names

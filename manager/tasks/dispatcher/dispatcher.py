@@ -48,7 +48,7 @@ from pyswarm.manager.tasks.dispatcher.liveness import (
     described,
     heartbeat_period_s,
 )
-from pyswarm.manager.tasks.dispatcher.routing import Router
+from pyswarm.manager.tasks.dispatcher.routing import Router, may_lack_label
 from pyswarm.manager.tasks.dispatcher.session import AgentSession, Feed
 from pyswarm.manager.tasks.dispatcher.silence import HostProbe, SilenceWatch, probed_host
 from pyswarm.manager.tasks.dispatcher.statuses import StatusReport, StatusWriter
@@ -523,6 +523,10 @@ class Dispatcher:
             etcd_refusal=refusal,
             root_ca=roots_for(cluster, node),
             nat_warning=unencrypted_warning(node.underlay_addr, session.public_addr) if is_cut_off else "",
+            volumes=pb.VolumeOrders(
+                trash_s=cluster.spec.pyswarm.volume_trash_s,
+                recorded=sorted(v.spec.name for v in view.volumes.by_node(node.id) if may_lack_label(v)),
+            ),
         )
 
     def _update_gauges(self) -> None:

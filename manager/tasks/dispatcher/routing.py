@@ -4,8 +4,9 @@ then works out what to send.
 
 from collections.abc import Callable, Iterator, Mapping
 
-from pyswarm.common.types import Cluster, Config, Endpoint, Network, Node, Secret, Service, Task, TaskState
+from pyswarm.common.types import Cluster, Config, Endpoint, Network, Node, Secret, Service, Task, TaskState, Volume
 from pyswarm.common.types.domain_certificate import DomainCertificate
+from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.consensus.state import Event, Store, Watch
 from pyswarm.manager.consensus.state.references import protected_by
 from pyswarm.manager.tasks.dispatcher.assignments import needed_files, relevant
@@ -75,6 +76,9 @@ class Router:
                 feed.certificate_changed(subject.id)
         elif isinstance(subject, Node):
             self._route_node(old if isinstance(old, Node) else None, new if isinstance(new, Node) else None)
+        elif isinstance(subject, Volume):
+            if may_lack_label(old) != may_lack_label(new) and (session := self._sessions.get(subject.node_id)):
+                session.message_ready.set()
         elif isinstance(subject, Cluster):
             self._notify_all()
             for feed in self._feeds():
@@ -120,6 +124,13 @@ class Router:
     def _notify_all(self) -> None:
         for session in self._sessions.values():
             session.message_ready.set()
+
+
+def may_lack_label(obj: object) -> bool:
+    """Returns whether an object is the record of a named volume that is not known to have the swarm's label. Its
+    node is told the volume's name, because nothing else may show there that the swarm needs the volume.
+    """
+    return isinstance(obj, Volume) and not obj.is_labelled and not is_path(obj.spec.name)
 
 
 def _proxy_fields(obj: object) -> tuple[bool, str]:

@@ -6,9 +6,11 @@ from pathlib import Path
 import pytest
 from support.fake_node import FakeNode
 
+from pyswarm.agent.engine import EngineUnavailable
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.nodes.control import JoinOptions, NodeInfo
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.types import VolumeInfo, VolumePrune
 from pyswarm.daemon.controlserver import serve_node_control
 from pyswarm.gateway.node_client import NodeClient
 
@@ -56,6 +58,16 @@ async def test_the_gateway_gets_the_volumes_of_tasks_or_the_reason_why_not(tmp_p
     try:
         node.mounted_volumes = frozenset({"uploads", "shop_data"})
         assert await gateway.task_volumes() == {"uploads", "shop_data"}
+        assert await gateway.prune_volumes(VolumePrune()) is None
+        assert not await gateway.remove_volume("data", force=False)
+        node.become("worker")
+        node.pruned_volumes = [VolumeInfo(name="photos")]
+        assert await gateway.prune_volumes(VolumePrune(anonymous=True)) == node.pruned_volumes
+        assert await gateway.remove_volume("data", force=True)
+        assert (node.prune_orders, node.removed_volumes) == ([VolumePrune(anonymous=True)], [("data", True)])
+        node.mounted_volumes = EngineUnavailable("the engine is stopped")
+        with pytest.raises(Unavailable, match="the engine is stopped"):
+            await gateway.remove_volume("data", force=False)
         node.mounted_volumes = Unavailable("the agent does not run")
         with pytest.raises(Unavailable, match="the agent does not run"):
             await gateway.task_volumes()

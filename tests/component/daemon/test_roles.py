@@ -13,7 +13,6 @@ from support.pki import Pki
 from support.virtual_clock import VirtualClock
 
 from pyswarm.agent.engine import DockerEngine
-from pyswarm.agent.volumes.local.task_use import TaskUseRecord
 from pyswarm.common.errors import FailedPrecondition, PyswarmError, Unavailable
 from pyswarm.common.nodes.control import InitOptions
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
@@ -375,7 +374,10 @@ async def test_a_node_that_does_not_run_cannot_tell_the_volumes_of_tasks_unless_
     async with serving(node, VirtualClock(), tmp_path, monkeypatch) as service:
         with pytest.raises(Unavailable, match="cannot tell which volumes"):
             await service.task_volumes()
+        with pytest.raises(Unavailable):
+            await service.remove_volume("data", force=False)
         node.membership = None
+        assert not await service.remove_volume("data", force=False)
         assert await service.task_volumes() == frozenset()
 
 
@@ -384,7 +386,7 @@ async def test_the_gateway_is_told_that_the_volumes_of_tasks_are_unavailable_whi
 ) -> None:
     node, changes = ScriptedNode(WORKER), TaskGroupOwner("changes")
     engine = DockerEngine(f"unix://{tmp_path}/stopped.sock")
-    agent = SimpleNamespace(task_use=TaskUseRecord(engine, tmp_path / "task-volumes"))
+    agent = SimpleNamespace(volume_removal=SimpleNamespace(needed_names=engine.volumes))
     monkeypatch.setattr(node, "agent", agent, raising=False)
     async with serving(node, VirtualClock(), tmp_path, monkeypatch) as service:
         server = await serve_node_control(service, tmp_path / "node.sock", changes)

@@ -262,10 +262,10 @@ async def test_networks_without_ipv4_are_refused_by_name(api: Api) -> None:
     ],
     indirect=["api"],
 )
-async def test_volume_prune_on_a_worker_has_the_meaning_of_the_clients_api_version(
+async def test_volume_prune_in_no_swarm_has_the_meaning_of_the_clients_api_version(
     api: Api, asked: str, query: dict[str, Any], expected: tuple[str, dict[str, Any]]
 ) -> None:
-    api.rig.node.become("worker")
+    await api.rig.node.leave(force=True)
     await api("POST", f"{asked}/volumes/prune?filters={quote(json.dumps(query))}")
     prefix, filters = expected
     assert paths(api)[1:] == [f"{prefix}/volumes/prune?filters={quote(json.dumps(filters))}"]

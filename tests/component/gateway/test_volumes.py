@@ -8,13 +8,14 @@ from urllib.parse import quote
 
 import aiohttp
 import pytest
+from msgspec.structs import replace
 from support.env import require_binary
 from support.gateway_fakes import Rig, run, running_gateway
 from yarl import URL
 
 from pyswarm.common.docker.labels import STACK_LABEL, VOLUME_LABEL
 from pyswarm.common.errors import Unavailable
-from pyswarm.common.types import VolumeClaim, VolumeInfo
+from pyswarm.common.types import VolumeClaim, VolumeInfo, VolumePrune
 from pyswarm.common.types.volume import ANONYMOUS_LABEL
 
 
@@ -180,9 +181,8 @@ async def test_prune_removes_only_the_volumes_that_the_client_announced_to_its_u
 
 async def test_without_a_leader_prune_keeps_named_volumes_for_newer_clients(api: Api) -> None:
     api.rig.leaderless = True
-    api.rig.engine.volumes = ["photos", "f" * 64]
-    answer = (await api("POST", "/volumes/prune", agent="Docker-Client/28.2.2 (linux)"))[1]
-    assert answer["VolumesDeleted"] == ["f" * 64]
+    await api("POST", "/volumes/prune", agent="Docker-Client/28.2.2 (linux)")
+    assert [order.anonymous for order in api.rig.node.prune_orders] == [True]
 
 
 async def test_prune_has_the_meaning_of_the_requested_api_version(api: Api) -> None:
@@ -212,11 +212,8 @@ async def test_without_a_leader_only_volumes_that_no_service_needs_are_removed(a
     api.has("h1", "db", claims=(VolumeClaim("s1", "db", 1),))
     assert await api("DELETE", "/volumes/db") == refused
     assert await api("POST", "/volumes/prune") == refused
-    assert [(method, path) for method, path, _ in api.rig.engine.seen] == [
-        ("DELETE", "/v1.41/volumes/data?force=1"),
-        ("GET", "/v1.41/volumes?filters=%7B%7D"),
-        ("POST", "/v1.41/volumes/prune?filters=%7B%7D"),
-    ]
+    node = api.rig.node
+    assert (node.removed_volumes, len(node.prune_orders), api.rig.engine.seen) == ([("data", True)], 1, [])
 
 
 async def test_pyswarms_own_volume_requests_accept_a_name_and_a_node(api: Api) -> None:
@@ -229,13 +226,12 @@ async def test_pyswarms_own_volume_requests_accept_a_name_and_a_node(api: Api) -
     assert (await api("POST", "/pyswarm/volumes/prune?node=h2"))[1]["VolumesDeleted"] == ["h2/old"]
 
 
-async def test_a_worker_leaves_volumes_to_its_engine(tmp_path: Path) -> None:
+async def test_a_host_in_no_swarm_leaves_volumes_to_its_engine(tmp_path: Path) -> None:
     async with (
         running_gateway(tmp_path) as rig,
         aiohttp.ClientSession(connector=aiohttp.UnixConnector(str(rig.socket))) as session,
     ):
-        worker = Api(rig, session)
-        rig.node.become("worker")
+        host = Api(rig, session)
         for method, path in (
             ("GET", "/v1.41/volumes"),
             ("GET", "/v1.41/volumes/data"),
@@ -243,26 +239,25 @@ async def test_a_worker_leaves_volumes_to_its_engine(tmp_path: Path) -> None:
             ("POST", "/v1.41/volumes/prune?filters=%7B%7D"),
         ):
             rig.engine.seen.clear()
-            await worker(method, path)
+            await host(method, path)
             assert rig.engine.seen[-1][:2] == (method, path)
-        status, answer = await worker("GET", "/pyswarm/volumes")
+        status, answer = await host("GET", "/pyswarm/volumes")
         assert (status, "not a swarm manager" in answer["message"]) == (503, True)
 
 
-async def test_a_worker_prunes_only_the_volumes_that_the_client_announced_to_its_user(tmp_path: Path) -> None:
+async def test_a_host_in_no_swarm_prunes_only_the_volumes_that_the_client_announced(tmp_path: Path) -> None:
     async with (
         running_gateway(tmp_path) as rig,
         aiohttp.ClientSession(connector=aiohttp.UnixConnector(str(rig.socket))) as session,
     ):
-        worker, client = Api(rig, session), "Docker-Client/28.2.2 (linux)"
-        rig.node.become("worker")
+        host, client = Api(rig, session), "Docker-Client/28.2.2 (linux)"
         rig.engine.volumes = ["photos", "f" * 64]
-        assert (await worker("POST", "/volumes/prune", agent=client))[1]["VolumesDeleted"] == ["f" * 64]
+        assert (await host("POST", "/volumes/prune", agent=client))[1]["VolumesDeleted"] == ["f" * 64]
         assert [path for method, path, _ in rig.engine.seen if method != "GET"] == [f"/v1.41/volumes/{'f' * 64}"]
         rig.engine.seen.clear()
         rig.engine.newest_api = "1.45"
-        await worker("GET", "/info")
-        await worker("POST", "/volumes/prune", agent=client)
+        await host("GET", "/info")
+        await host("POST", "/volumes/prune", agent=client)
         pruned = "/v1.42" + filtered("/volumes/prune", all=["false"])
         assert [path for method, path, _ in rig.engine.seen if method != "GET"] == [pruned]
 
@@ -270,7 +265,6 @@ async def test_a_worker_prunes_only_the_volumes_that_the_client_announced_to_its
 OLD_ANONYMOUS, ANONYMOUS = "0" * 64, "1" * 64
 
 
-@pytest.mark.parametrize("has_manager", [False, True], ids=["worker", "no leader"])
 @pytest.mark.parametrize(
     ("newest_api", "wanted", "gone"),
     [
@@ -282,14 +276,11 @@ OLD_ANONYMOUS, ANONYMOUS = "0" * 64, "1" * 64
         ("1.45", {"all": ["true"], "label!": ["tier"]}, ["photos", OLD_ANONYMOUS, ANONYMOUS]),
     ],
 )
-async def test_a_prune_without_the_leader_spares_the_volumes_of_the_swarm(
-    api: Api, has_manager: bool, newest_api: str, wanted: dict[str, list[str]], gone: list[str]
+async def test_a_prune_spares_the_volumes_of_a_swarm_that_the_host_has_left(
+    api: Api, newest_api: str, wanted: dict[str, list[str]], gone: list[str]
 ) -> None:
     engine = api.rig.engine
-    if has_manager:
-        api.rig.leaderless = True
-    else:
-        api.rig.node.become("worker")
+    await api("POST", "/swarm/leave?force=1")
     engine.newest_api = newest_api
     await api("GET", "/info")
     own = {"Labels": {VOLUME_LABEL: "", "tier": "test"}}
@@ -316,32 +307,32 @@ async def test_a_prune_without_the_leader_spares_the_volumes_of_the_swarm(
 
 
 @pytest.mark.parametrize(
-    ("name", "labels", "wanted"),
+    ("newest_api", "wanted", "order"),
     [
-        ("shop_data", {"com.docker.compose.project": "shop"}, {"all": ["true"]}),
-        ("uploads", {}, {"all": ["true"]}),
-        ("2" * 64, {ANONYMOUS_LABEL: ""}, {}),
+        ("1.41", {}, VolumePrune()),
+        ("1.41", {"all": ["false"]}, VolumePrune(anonymous=True)),
+        ("1.45", {}, VolumePrune(anonymous=True, labels=(ANONYMOUS_LABEL,))),
+        ("1.45", {"all": ["1"], "label": ["a=b"], "label!": ["c"]}, VolumePrune(labels=("a=b",), without=("c",))),
     ],
-    ids=["moved in", "external", "moved in and anonymous"],
 )
-async def test_a_worker_spares_the_volume_of_a_service_that_has_no_label_of_the_swarm(
-    api: Api, name: str, labels: dict[str, str], wanted: dict[str, list[str]]
+async def test_a_worker_has_its_agent_prune_all_but_the_labelled_volumes_of_the_swarm(
+    api: Api, newest_api: str, wanted: dict[str, list[str]], order: VolumePrune
 ) -> None:
-    engine = api.rig.engine
-    api.rig.node.become("worker")
-    api.rig.node.mounted_volumes = frozenset({name})
-    engine.newest_api = "1.45"
+    node = api.rig.node
+    node.become("worker")
+    node.pruned_volumes = [VolumeInfo(name="photos", size_bytes=100)]
+    api.rig.engine.newest_api = newest_api
     await api("GET", "/info")
-    engine.volume_fields = {
-        name: {"Labels": labels},
-        "other_data": {"Labels": {"com.docker.compose.project": "other"}},
-        "photos": {},
-        ANONYMOUS: {"Labels": {ANONYMOUS_LABEL: ""}},
-    }
-    engine.volumes = list(engine.volume_fields)
-    engine.answers["/system/df"] = {"Volumes": []}
-    _, answer = await api("POST", filtered("/v1.45/volumes/prune", **wanted))
-    assert answer["VolumesDeleted"] == (["other_data", "photos", ANONYMOUS] if wanted else [ANONYMOUS])
+    answer = await api("POST", filtered(f"/v{newest_api}/volumes/prune", **wanted))
+    assert answer == (200, {"VolumesDeleted": ["photos"], "SpaceReclaimed": 100})
+    assert node.prune_orders == [replace(order, without=(*order.without, STACK_LABEL, VOLUME_LABEL))]
+    assert await api("POST", filtered("/volumes/prune", all=["x"])) == (400, {"message": "invalid filter 'all=x'"})
+
+
+async def test_a_worker_has_its_agent_remove_a_volume(api: Api) -> None:
+    api.rig.node.become("worker")
+    assert await api("DELETE", "/v1.41/volumes/data") == (204, None)
+    assert (api.rig.node.removed_volumes, api.rig.engine.seen) == ([("data", False)], [])
 
 
 @pytest.mark.parametrize("has_manager", [False, True], ids=["worker", "no leader"])
@@ -383,6 +374,7 @@ async def test_a_worker_that_cannot_tell_the_volumes_of_tasks_offers_none_for_re
     api.rig.engine.volumes = ["uploads"]
     refused = (503, {"message": "the agent does not run"})
     assert await api("POST", "/v1.41/volumes/prune") == refused
+    assert await api("DELETE", "/v1.41/volumes/uploads") == refused
     assert await api("GET", filtered("/volumes", dangling=["true"])) == refused
     assert {method for method, _, _ in api.rig.engine.seen} == {"GET"}
     assert (await api("GET", "/v1.41/volumes"))[0] == 200

@@ -1,0 +1,46 @@
+"""What the leader tells a node so that the node can remove volumes by itself."""
+
+from msgspec.structs import replace
+from support import bare_agent
+from support.bare_agent import BareAgent, node
+from support.managers import TestCluster
+
+from pyswarm.common.types import Volume
+from pyswarm.common.types.volume import VolumeSpec
+from pyswarm.manager.consensus.state import Transaction
+from pyswarm.manager.resources.volume_records.mounts import volume_id
+
+cluster, agent = bare_agent.long_timeout, bare_agent.agent
+
+
+async def test_a_node_learns_of_a_new_duration_of_the_trash(cluster: TestCluster, agent: BareAgent) -> None:
+    message = await agent.open()
+    assert message.volumes.trash_s == 7 * 24 * 3600
+    known = cluster.store.view.cluster
+    assert known is not None
+    spec = replace(known.spec, pyswarm=replace(known.spec.pyswarm, volume_trash_s=0))
+    await cluster.store.update(lambda tx: tx.update(replace(known, spec=spec)))
+    while message.volumes.trash_s:
+        message = await agent.message()
+    assert message.HasField("volumes")
+
+
+async def test_a_node_learns_which_of_its_unlabelled_volumes_are_recorded(
+    cluster: TestCluster, agent: BareAgent
+) -> None:
+    message = await agent.open()
+    node_id = node(cluster, agent).id
+    other_id = cluster.store.view.nodes.managers()[0].id
+
+    def record(tx: Transaction) -> None:
+        for owner, name in ((node_id, "uploads"), (node_id, "labelled"), (other_id, "elsewhere")):
+            volume = Volume(id=volume_id(owner, name), node_id=owner, spec=VolumeSpec(name=name))
+            tx.create(replace(volume, is_labelled=name == "labelled"))
+
+    await cluster.store.update(record)
+    while not message.volumes.recorded:
+        message = await agent.message()
+    assert message.volumes.recorded == ["uploads"]
+    await cluster.store.update(lambda tx: tx.delete(tx.view.volumes.find(volume_id(node_id, "uploads"))))
+    while message.volumes.recorded:
+        message = await agent.message()
