@@ -28,6 +28,7 @@ import of_images
 import of_isolation
 import of_limits
 import of_liveness
+import of_local_data
 import of_log
 import of_managers
 import of_mounts
@@ -112,6 +113,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_proxy_process.MUTANTS,
     *of_proxy_requests.MUTANTS,
     *of_recovery_order.MUTANTS,
+    *of_local_data.MUTANTS,
     *of_domain_options.MUTANTS,
     *of_domain_status.MUTANTS,
     *of_support.MUTANTS,

@@ -267,6 +267,7 @@ class SwarmExtras(TypedDict, total=False):
     Https: HttpsSettings
     VolumeBackupEvery: int
     IPv6Ports: bool
+    VolumeTrash: int
 
 
 class Policy(TypedDict, total=False):
