@@ -1,5 +1,5 @@
 """Restores unsent data: what a node had of a volume or a host path when that continued on another node from an
-older copy, such as a standby. The volumes that one task writes are restored together.
+older copy, such as a standby. The copies that a user names are restored together, in one outage.
 """
 
 from collections.abc import Sequence
@@ -66,6 +66,7 @@ class UnsentData:
                 parts=tuple(
                     Part(
                         volume=data.shown(view, copy.volume),
+                        at=unsent.failed_over_at([copy]),
                         unsent=volume_ref(view, copy.source),
                         spared=unsent.spared_paths(view, copy),
                     )
@@ -113,9 +114,7 @@ class UnsentData:
         infos = await inspect_paths(self._queries, node.id, paths)
         reports = by_volume_id({node.id: list(infos)}, {node.id: list(infos.values())})
         view = self._store.view
-        copies = _choose(
-            view, unsent.unsent_sets(view, node.id, [volume.name for volume in listed], reports), wanted
-        )
+        copies = _choose(view, unsent.unsent_sets(view, node.id, listed, reports), wanted)
         return copies, await ask_before_restore(self._queries, view, [copy.volume for copy in copies])
 
 
@@ -157,10 +156,10 @@ def _node_of(view: View, refs: Sequence[str]) -> Node:
 
 def _choose(view: View, sets: Sequence[UnsentSet], wanted: UnsentRestoreRequest) -> list[UnsentCopy]:
     """Returns the old copies of volumes that the request names, in its order. ``sets`` has the copies that
-    failovers have left on one node, grouped by the task whose data they are.
+    failovers have left on one node, grouped by task and by failover.
 
-    Raises an error unless the request names all the data of one task, the caller sees it, and nothing prevents its
-    restore.
+    Raises an error unless the request names all the data of some tasks from one failover, the caller sees it, and
+    nothing prevents its restore.
     """
     visible = callers_view(view).volumes
     by_name = {
@@ -173,26 +172,26 @@ def _choose(view: View, sets: Sequence[UnsentSet], wanted: UnsentRestoreRequest)
     for ref, name in zip(wanted.copies, names, strict=True):
         if name not in by_name:
             raise NotFound(f"{excerpt(ref)} is no data that a failover has left: 'pyswarm status' names that data")
-    found, _ = by_name[names[0]]
-    caller = require_caller(view, ORIGIN.get())
-    if caller is not None and not all(sees(caller, volume, view) for volume in found.volumes):
-        raise PermissionDenied(
-            f"{names[0]} returns only with data that does not belong to {stacks_in_words(caller)} alone: "
-            "ask an admin"
-        )
-    if obstacle := unsent.why_not_returnable(view, found):
-        raise FailedPrecondition(f"{names[0]} cannot return, as {obstacle}: see 'pyswarm status'")
-    chosen = [by_name[name][1] for name in names]
-    if not unsent.is_whole(found, chosen):
-        raise InvalidArgument(f"the data of one task returns together: {_how_to_name_all(view, found)}")
-    if unsent.is_mixed(chosen):
-        raise InvalidArgument(f"these copies are from different failovers: {_how_to_name_all(view, found)}")
+    if len({by_name[name][0].failover_id for name in names}) > 1:
+        raise InvalidArgument("these copies are from different failovers: 'pyswarm status' names those of each")
+    caller, chosen = require_caller(view, ORIGIN.get()), [by_name[name][1] for name in names]
+    for name in names:
+        found, _ = by_name[name]
+        if caller is not None and not all(sees(caller, volume, view) for volume in found.volumes):
+            raise PermissionDenied(
+                f"{name} returns only with data that does not belong to {stacks_in_words(caller)} alone: "
+                "ask an admin"
+            )
+        if obstacle := unsent.why_not_returnable(view, found):
+            raise FailedPrecondition(f"{name} cannot return, as {obstacle}: see 'pyswarm status'")
+        if not unsent.is_whole(found.volumes, (copy for copy in chosen if copy in found.copies)):
+            raise InvalidArgument(f"the data of one task returns together: {_how_to_name_all(view, found)}")
     return chosen
 
 
 def _how_to_name_all(view: View, found: UnsentSet) -> str:
-    if latest := unsent.latest_copies(found):
-        refs = [volume_ref(view, copy.source) for copy in latest]
+    if unsent.is_offered(view, found):
+        refs = [volume_ref(view, copy.source) for copy in found.copies]
         return f"run {quoted_command('pyswarm volume restore-unsent', *refs)}"
     names = abridged([volume.spec.name for volume in found.volumes])
     return f"name one copy of each of {names}, all from the same failover"

@@ -29,6 +29,7 @@ from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.monitoring.notify.hidden_problems import may_be_hidden
 from pyswarm.manager.monitoring.notify.reboot_effects import RebootEffects
 from pyswarm.manager.monitoring.status.report import MAX_PROBLEMS
+from pyswarm.manager.monitoring.status.unsent import fate_of_unsent
 from pyswarm.manager.volume_data.roles.nodes import standby_id
 
 #: For how long a problem must last to be announced, and be gone to be resolved.
@@ -223,7 +224,7 @@ def _nodes_of(problem: Problem, view: View) -> tuple[str, ...]:
         return (node.id,)
     if problem.id.endswith("/standby") and (volume := view.volumes.get(subject.removesuffix("/standby"))):
         return tuple(filter(None, (volume.node_id, volume.replication.standby_node_id or standby_id(volume))))
-    return tuple(node.id for node in view.nodes.named(problem.name.partition("/")[0]))
+    return tuple(node.id for node in view.nodes.named(problem.name.partition("/")[0].removesuffix(":")))
 
 
 def _alert(key: str, problem: Problem, earlier: Alert | None, view: View) -> Alert:
@@ -257,6 +258,8 @@ def _resolution(alert: Alert, view: View, now: datetime) -> Notification:
     if alert.node_ids and alert.id == f"node/{alert.node_ids[0]}":
         node = view.nodes.get(alert.node_ids[0])
         text = f"Node {node.display_name} is back." if node is not None else "The node was removed from the swarm."
+    elif alert.id.endswith("/unsent"):
+        text = fate_of_unsent(view, alert.id, alert.node_ids)
     return Notification(
         event="resolved", id=alert.id, severity=alert.severity, time=now, title=alert.title, text=text
     )

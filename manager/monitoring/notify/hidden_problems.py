@@ -4,6 +4,7 @@ A problem may be hidden:
 
 - while the status omits problems because there are too many;
 - while one of the nodes that the problem is about is in the swarm but not ready;
+- if it is about unsent data: while its node has other unsent data, whose problem may now include that data;
 - if it is about a service or the requests to its domains: while that service fails for another cause, or is no job
   and has a recently created task that is still starting, because a new task has not yet shown whether it works.
 """
@@ -14,6 +15,7 @@ from pyswarm.common.services.start_times import START_GRACE
 from pyswarm.common.types import NodeState, Service, TaskState
 from pyswarm.common.types.notify import Alert
 from pyswarm.common.types.status import Severity, SwarmStatus
+from pyswarm.common.volumes.names import split_ref
 from pyswarm.manager.consensus.state.view import View
 
 #: For how long a starting task may hide a problem. After this time, the status lists the slow start as a problem.
@@ -31,11 +33,17 @@ def may_be_hidden(alert: Alert, status: SwarmStatus, view: View) -> bool:
         node = view.nodes.get(node_id)
         if node is not None and node.status.state is not NodeState.READY:
             return True
+        if node is not None and alert.id.endswith("/unsent") and _has_unsent_data(node.display_name, status):
+            return True
     # An alert about a service or its domains has the service's ID as the second part of its own.
     service = view.services.get(alert.id.split("/")[1])
     if service is None:
         return _has_other_problem(alert.service, alert, status)
     return _has_other_problem(service.spec.name, alert, status) or _is_starting(service, view, status.time)
+
+
+def _has_unsent_data(hostname: str, status: SwarmStatus) -> bool:
+    return any(p.id.endswith("/unsent") and split_ref(p.name)[0] == hostname for p in status.problems)
 
 
 def _has_other_problem(service_name: str, alert: Alert, status: SwarmStatus) -> bool:

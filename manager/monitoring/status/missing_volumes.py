@@ -6,12 +6,14 @@ from msgspec.structs import replace
 
 from pyswarm.common.command_lines import in_quotes
 from pyswarm.common.types import Node, Volume
+from pyswarm.common.types.copies import SetAside
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.wording import sentence
 from pyswarm.manager.resources.volume_records.claims import binds
 from pyswarm.manager.resources.volume_records.copies import recoveries, removal_command
+from pyswarm.manager.resources.volume_records.states import set_aside_of
 from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
 
 
@@ -22,9 +24,25 @@ def missing_volumes(view: View) -> Iterator[tuple[Volume, Problem]]:
     The volumes of a node that is down or removed are left out, as they are part of that node's problem.
     """
     for volume in view.volumes.values():
-        if (volume.is_missing or _newer_node(view, volume) is not None) and not is_gone(view, volume.node_id):
-            problem = _problem(view, volume)
+        if is_gone(view, volume.node_id) or not (volume.is_missing or _newer_node(view, volume) is not None):
+            continue
+        problem = _problem(view, volume)
+        if volume.is_missing and (mark := set_aside_of(view, volume)) is not None:
+            yield volume, _reworded_for_set_aside(view, volume, mark, problem)
+        else:
             yield volume, _reworded_for_path(view, volume, problem) if is_path(volume.spec.name) else problem
+
+
+def _reworded_for_set_aside(view: View, volume: Volume, mark: SetAside, problem: Problem) -> Problem:
+    """Returns the problem of a missing volume reworded for a copy that was set aside."""
+    ways = [f"{what} with {in_quotes(command)}" for what, command in recoveries(view, volume)]
+    return replace(
+        problem,
+        title=f"The set-aside copy {volume.spec.name} is gone from {hostname_of(view, volume)}",
+        cause=f"The copy had former data of {mark.name}, and was deleted on its host. No task uses the copy.",
+        remedy=" ".join([*map(sentence, ways), "To have the swarm forget the copy, run the command below."]),
+        commands=(removal_command(view, volume),),
+    )
 
 
 def _reworded_for_path(view: View, volume: Volume, problem: Problem) -> Problem:

@@ -12,7 +12,7 @@ import msgspec
 
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.text import one_line
-from pyswarm.common.types import EPOCH, Node, NodeState, VolumeQuery, paths, timestamp
+from pyswarm.common.types import EPOCH, Node, NodeState, VolumeInfo, VolumeQuery, paths, timestamp
 from pyswarm.common.types.volume import ForeignUse, VolumeUsage
 from pyswarm.manager.consensus.state import Store
 from pyswarm.manager.monitoring.status.host_networks import host_network_problems
@@ -22,8 +22,9 @@ from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.nodes.queries.broker import NodeUnreachable
 from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.manager.resources.volume_records.moved_out import reports_foreign_use
-from pyswarm.manager.resources.volume_records.outdated import original_name, outdated_copies
+from pyswarm.manager.resources.volume_records.outdated import outdated_copies
 from pyswarm.manager.resources.volume_records.stranded import is_gone
+from pyswarm.manager.volume_data.projects.unsent import listed_unsent
 from pyswarm.proto.queries import FOREIGN_USE, LIST_VOLUMES, NETWORK_PATHS
 
 #: How many nodes are asked about their network in one round, taking turns. Each node probes all other nodes, so a
@@ -61,9 +62,8 @@ class NodeObserver:
         #: When a fault in ``host_networks`` last explained a node's failing probes.
         self._explained_at: dict[str, datetime] = {}
         self.usages: dict[str, VolumeUsage] = {}
-        #: The names of each node's unsent volumes (data that it has set aside after a failover), and when it was
-        #: last asked for them, by node ID.
-        self.unsent: dict[str, list[str]] = {}
+        #: Each node's volumes with unsent data, and when it was last asked for them, by node ID.
+        self.unsent: dict[str, list[VolumeInfo]] = {}
         self._listed_at: dict[str, datetime] = {}
         #: Who uses each outdated copy, by the id of its node and by its name.
         self.outdated_uses: Mapping[str, Mapping[str, ForeignUse]] = {}
@@ -197,8 +197,8 @@ class NodeObserver:
         self._listed_at |= dict.fromkeys(requests, now)
         answers = await self._queries.ask_all(LIST_VOLUMES, requests, at_most_s=_TIMEOUT_S)
         for node_id, listed in answers.replies.items():
-            self.unsent[node_id] = [volume.name for volume in listed if original_name(volume.name)]
-        self.unsent = {node_id: names for node_id, names in self.unsent.items() if names and node_id in up}
+            self.unsent[node_id] = listed_unsent(view, node_id, listed)
+        self.unsent = {node_id: found for node_id, found in self.unsent.items() if found and node_id in up}
 
 
 def _failed_paths_from(

@@ -15,8 +15,8 @@ from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.wording import sentence
 from pyswarm.manager.resources.volume_records.copies import is_lost
 from pyswarm.manager.resources.volume_records.mounts import unrecorded_binds
-from pyswarm.manager.resources.volume_records.outdated import is_unsent
 from pyswarm.manager.resources.volume_records.paths import inclusion
+from pyswarm.manager.resources.volume_records.states import set_aside_of
 from pyswarm.manager.volume_data.backups import defaults, protection, records
 
 _MAX_HOSTNAMES = 3
@@ -33,8 +33,7 @@ def unprotected(view: View, problem_ids: Set[str]) -> tuple[Unprotected, ...]:
     not count.
 
     A volume is left out if one of the ``problem_ids`` already reports its backup or standby copy. So is one that
-    is not known to have data, is declared disposable (``cache``), is lost already, or holds writes that a failover
-    has left behind.
+    is not known to have data, is declared disposable (``cache``), is lost already, or is set aside.
     """
     found = (*_volumes(view, problem_ids), *_paths(view))
     return tuple(
@@ -49,8 +48,8 @@ def _volumes(view: View, problem_ids: Set[str]) -> Iterator[Unprotected]:
         is_reported = not problem_ids.isdisjoint(own_ids)
         if not volume.has_data or volume.settings.is_cache or is_reported or is_lost(view, volume):
             continue
-        if is_unsent(volume):
-            continue  # it has a problem of its own
+        if set_aside_of(view, volume) is not None:
+            continue
         found = protection.protection_of(view, volume, backups.get(volume.uid, ()))
         if not found.copies:
             yield Unprotected(

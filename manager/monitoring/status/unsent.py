@@ -1,58 +1,72 @@
 """Finds unsent data for the status: the writes that stayed on a host when its volumes failed over from an older
 copy. Pure.
 
-The volumes and paths that one task writes share one problem.
+The data that one failover has left of a project shares one problem, so that one command returns all of it.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
 
 from pyswarm.common.command_lines import command_line, quoted_command
 from pyswarm.common.text import abridged
-from pyswarm.common.types import Node
+from pyswarm.common.types import Node, VolumeInfo
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.wording import MAX_NAMED
 from pyswarm.manager.volume_data.operations.restorability import PathReports
-from pyswarm.manager.volume_data.projects.data import shown
+from pyswarm.manager.volume_data.projects.data import only_project, shown
 from pyswarm.manager.volume_data.projects.unsent import (
     UnsentCopy,
     UnsentSet,
-    has_returned,
-    latest_copies,
+    failed_over_at,
+    is_offered,
+    paths_in_place,
     spared_paths,
     unsent_sets,
     why_not_returnable,
 )
 
 
-def unsent_problems(view: View, names: Mapping[str, Sequence[str]], reports: PathReports) -> Iterator[Problem]:
-    """Yields a warning for the writes that a failover has left behind on a node, unless they were restored since,
-    or the node's agent does not report. The volumes that one task writes share one warning.
+def unsent_problems(
+    view: View, listed: Mapping[str, Sequence[VolumeInfo]], reports: PathReports
+) -> Iterator[Problem]:
+    """Yields warnings for the writes that failovers have left behind on nodes, unless they were restored since, or
+    the node's agent does not report.
 
-    ``names`` are the names of the volumes in which nodes keep such writes (``NAME-unsent``), by node ID.
-    ``reports`` are the nodes' answers about host paths.
+    ``listed`` has the nodes' volumes with such writes, by node ID. ``reports`` are their answers about host paths.
     """
-    node_ids = set(names)
+    node_ids = set(listed)
     for volume in view.volumes.values():
         if is_path(volume.spec.name):
             node_ids.update((volume.node_id, *(outdated.node_id for outdated in volume.outdated)))
     for node in map(view.nodes.get, sorted(node_ids)):
         if node is None or node.status.is_away:
             continue
-        for unsent in unsent_sets(view, node.id, names.get(node.id, ()), reports):
-            if waiting := [copy for copy in unsent.copies if not has_returned(view, copy)]:
-                yield _problem(view, node, unsent, waiting)
+        by_project: dict[tuple[str, str], list[UnsentSet]] = {}
+        for unsent in unsent_sets(view, node.id, listed.get(node.id, ()), reports):
+            if all(copy.mark.is_returned for copy in unsent.copies):
+                continue
+            if is_offered(view, unsent) and (project := only_project(view, unsent.volumes)):
+                by_project.setdefault((project, unsent.failover_id), []).append(unsent)
+            else:
+                yield _problem(view, node, [unsent])
+        for sets in by_project.values():
+            yield _problem(view, node, sets)
 
 
-def _problem(view: View, node: Node, unsent: UnsentSet, waiting: Sequence[UnsentCopy]) -> Problem:
+def _problem(view: View, node: Node, sets: Sequence[UnsentSet]) -> Problem:
+    copies = sorted((copy for unsent in sets for copy in unsent.copies), key=lambda copy: copy.source.spec.name)
+    waiting = [copy for copy in copies if not copy.mark.is_returned]
     names = [copy.source.spec.name for copy in waiting]
     subject, verb = ("Volume", "has") if len(names) == 1 else ("Volumes", "have")
     # A path has the same name on both hosts.
     continued = {
         shown(view, copy.volume) if is_path(copy.volume.spec.name) else copy.volume.spec.name for copy in waiting
     }
-    way_back, commands = _restore_advice(view, node, unsent, waiting)
+    if is_offered(view, sets[0]):
+        way_back, commands = _restore_advice(view, node, copies)
+    else:
+        way_back, commands = _backup_advice(view, node, sets[0], waiting)
     return Problem(
         id=f"volume/{waiting[0].source.id}/unsent",
         severity=Severity.WARNING,
@@ -71,26 +85,28 @@ def _problem(view: View, node: Node, unsent: UnsentSet, waiting: Sequence[Unsent
     )
 
 
-def _restore_advice(
+def _restore_advice(view: View, node: Node, copies: Sequence[UnsentCopy]) -> tuple[str, tuple[str, ...]]:
+    """Returns the advice on how to go back to these copies, and the command for that."""
+    at = failed_over_at(copies)
+    failover = "the failover" if at is None else f"the failover at {at:%Y-%m-%d %H:%M} UTC"
+    advice = (
+        f"The command below switches back to the data on {node.display_name}, which undoes all writes since "
+        f"{failover}. The present data is set aside."
+    )
+    refs = [on_host(view.nodes.ref_of(node.id), copy.source.spec.name) for copy in copies]
+    return advice, (command_line("pyswarm volume restore-unsent", *refs),)
+
+
+def _backup_advice(
     view: View, node: Node, unsent: UnsentSet, waiting: Sequence[UnsentCopy]
 ) -> tuple[str, tuple[str, ...]]:
-    """Returns the advice on how to get back the writes that a failover has left behind on ``node``, and the
-    commands for that. ``unsent`` has that data for the volumes which one task writes, and ``waiting`` is the part
-    of it that was not restored yet.
-    """
-    host = view.nodes.ref_of(node.id)
-    obstacle, latest = why_not_returnable(view, unsent), latest_copies(unsent)
-    if not obstacle and any(copy in waiting for copy in latest):
-        refs = [on_host(host, copy.source.spec.name) for copy in latest]
-        restore = command_line("pyswarm volume restore-unsent", *refs)
-        advice = f"The command below switches back to the data on {node.display_name}, and keeps the present data."
-        return advice, (restore,)
-    refs = [on_host(host, copy.source.spec.name) for copy in waiting]
+    """Returns the advice on how to get files out of copies that cannot return, and the commands for that."""
+    refs = [on_host(view.nodes.ref_of(node.id), copy.source.spec.name) for copy in waiting]
     backups = tuple(command_line("pyswarm volume backup", ref) for ref in refs[:MAX_NAMED])
-    if obstacle:
+    if obstacle := why_not_returnable(view, unsent):
         advice = f"The data cannot be restored as a whole, as {obstacle}. You can back it up and download files."
         return advice, backups
-    return "The copies are from several failovers. You can back them up and download files.", backups
+    return "The copies may be from several failovers. You can back them up and download files.", backups
 
 
 def _removal_advice(view: View, node: Node, copies: Sequence[UnsentCopy]) -> str:
@@ -105,3 +121,19 @@ def _removal_advice(view: View, node: Node, copies: Sequence[UnsentCopy]) -> str
         exception = f", except for {spared}" if spared else ""
         ways.append(f"delete the files in {abridged(paths, MAX_NAMED)} on {node.display_name}{exception}")
     return " and ".join(ways)
+
+
+def fate_of_unsent(view: View, problem_id: str, node_ids: Sequence[str]) -> str:
+    """Returns what has become of the unsent data on these nodes whose problem has ended, if that data may be lost.
+    Otherwise returns an empty text.
+    """
+    source_id = problem_id.split("/")[1]
+    record = view.volumes.get(source_id)
+    if record is not None and not record.is_missing:
+        return ""
+    marks = [record.set_aside] if record is not None else []
+    for node_id in node_ids:
+        marks += (copy.mark for copy in paths_in_place(view, node_id) if copy.source.id == source_id)
+    if any(mark is not None and mark.is_returned for mark in marks):
+        return ""
+    return "The unsent data is gone from its host, or the volume to which it belonged has been removed."

@@ -17,7 +17,7 @@ from pyswarm.common.types.sync_status import Condition
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.groups import group_of, left_behind
-from pyswarm.manager.resources.volume_records.outdated import is_unsent
+from pyswarm.manager.resources.volume_records.states import set_aside_of
 from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
 
 #: The value of ``RecoveryCopy.at`` for a synchronous standby that has every write. It sorts as newer than any
@@ -260,7 +260,7 @@ def _can_fail_over_with_node(view: View, volume: Volume) -> bool:
     """Returns whether ``node failover`` can recover the volume, provided that the standbys and the remaining
     volumes that have to be on one node with it are on the same node.
     """
-    if not is_gone(view, volume.node_id) or is_unsent(volume) or list(left_behind(view, volume)):
+    if not is_gone(view, volume.node_id) or set_aside_of(view, volume) or list(left_behind(view, volume)):
         return False
     if any(read_by(node.description) < features.OUTDATED_COPIES for node in view.nodes.managers()):
         return False

@@ -4,8 +4,6 @@ An *outdated copy* is the data that a node still has under a volume's name after
 another node, as in a failover.
 """
 
-import posixpath
-import re
 from collections.abc import Callable, Iterable, Iterator
 
 from msgspec.structs import replace
@@ -13,7 +11,8 @@ from msgspec.structs import replace
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.types import Volume, VolumeSpec
-from pyswarm.common.types.replacement import KEPT_DIRECTORY
+from pyswarm.common.types.copies import SetAside
+from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.volume import OutdatedCopy, RemovedVolume
 from pyswarm.common.volumes.epochs import successor_epoch
 from pyswarm.common.volumes.names import is_path
@@ -24,52 +23,55 @@ from pyswarm.manager.resources.volume_records.stranded import is_gone, last_seen
 #: How many outdated copies are remembered for each volume, and how many claims for a removed volume. Most lost
 #: hosts never return.
 MAX_REMEMBERED = 8
-_UNSENT_NAME = re.compile(r"(.+)-unsent(-\d+)?")
 
 
-def original_name(name: str) -> str:
-    """Returns the name that a volume or a host path had before it was renamed to ``NAME-unsent`` or
-    ``NAME-unsent-2``. The swarm keeps data under such a name if a failover has left behind writes that never
-    reached the other node. Empty for any other name.
-    """
-    found = _UNSENT_NAME.fullmatch(name)
-    if found is None:
-        return ""
-    directory = posixpath.dirname(found[1])
-    is_in_mount_point = posixpath.basename(directory) == KEPT_DIRECTORY
-    return posixpath.dirname(directory) if is_in_mount_point else found[1]
-
-
-def is_unsent(volume: Volume) -> bool:
-    """Returns whether a volume holds data that a failover has left behind, going by its name (``NAME-unsent``),
-    and no service uses it.
-    """
-    return not volume.claims and bool(original_name(volume.spec.name))
-
-
-def with_own_copy(tx: Transaction, lost: Volume, *, loses_writes: bool = False) -> tuple[OutdatedCopy, ...]:
+def with_own_copy(tx: Transaction, lost: Volume, failover: Operation | None = None) -> tuple[OutdatedCopy, ...]:
     """Returns the outdated copies that the volume ``lost`` has once it continues on another node: those known
-    already, and the data on its present node. An outdated copy is what a former node still has under the volume's
-    name. Only the newest few are kept, and none is added until all managers can store them.
+    already, and the data on its present node. Only the newest few are kept, and none is added until all managers
+    can store them.
 
-    ``loses_writes`` says that the volume continues from an older copy, so that the present node has writes which
-    the volume will lack.
+    Give ``failover`` if that operation continues the volume from an older copy, so that the present node has
+    unsent writes.
     """
     if not tx.can_store(features.OUTDATED_COPIES):
         return lost.outdated
     seen_at = last_seen_at(tx.view, lost) if is_gone(tx.view, lost.node_id) else tx.now
     own = OutdatedCopy(node_id=lost.node_id, epoch=lost.replication.epoch, seen_at=seen_at)
-    if loses_writes and is_path(lost.spec.name) and tx.can_store(features.UNSENT_DATA):
-        own = replace(own, is_unsent=True)
+    if failover is not None and tx.can_store(features.UNSENT_DATA):
+        own = replace(own, is_unsent=is_path(lost.spec.name))
+    if failover is not None and tx.can_store(features.DATA_IDENTITY):
+        own = replace(own, set_aside=_unsent_mark(tx, lost, own, failover))
     return (*(copy for copy in lost.outdated if copy.node_id != lost.node_id), own)[-MAX_REMEMBERED:]
 
 
-def with_passed_over_copies(tx: Transaction, lost: Volume, _recovery: object) -> tuple[OutdatedCopy, ...]:
+def _unsent_mark(tx: Transaction, lost: Volume, own: OutdatedCopy, failover: Operation) -> SetAside:
+    mark = SetAside(at=tx.now, uid=lost.uid, name=lost.spec.name)
+    node = tx.view.nodes.get(own.node_id)
+    if node is not None and read_by(node.description) < features.DATA_IDENTITY:
+        return mark  # Such a host keeps no marks, so its paths and volumes would seem to be of two failovers.
+    # A user may need several commands for one loss of a host. The data that they leave there is of one moment.
+    for _volume, other in outdated_copies(tx.view):
+        if other.set_aside is not None and (other.node_id, other.seen_at) == (own.node_id, own.seen_at):
+            return replace(mark, operation_id=other.set_aside.operation_id)
+    return replace(mark, operation_id=failover.spec.parent or failover.id)
+
+
+def mark_of(volume: Volume, copy: OutdatedCopy) -> SetAside:
+    """Returns what an outdated copy of the volume is marked with when it is set aside."""
+    return copy.set_aside or SetAside(uid=volume.uid, name=volume.spec.name)
+
+
+def uid_of_outdated_path(volume: Volume, copy: OutdatedCopy) -> str:
+    """Returns the identity under which the outdated copy of a path is backed up, as that copy has no record."""
+    return volume_id(volume_id(copy.node_id, volume.spec.name), f"{volume.uid}/{copy.epoch}")
+
+
+def with_passed_over_copies(tx: Transaction, lost: Volume, recovery: Operation) -> tuple[OutdatedCopy, ...]:
     """Returns the outdated copies, the data that nodes still have under the volume's name, that the volume
     ``lost`` has once a backup replaces it. These include the data on its present node, and a newer copy on another
     node that could not be reached.
     """
-    copies = with_own_copy(tx, lost, loses_writes=True)
+    copies = with_own_copy(tx, lost, recovery)
     newer = tx.view.nodes.get(lost.replication.newer_node_id)
     if newer is None or not tx.can_store(features.OUTDATED_COPIES):
         return copies

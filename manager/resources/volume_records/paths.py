@@ -28,6 +28,7 @@ from pyswarm.common.docker.recorded_paths import (
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.ids import new_id
 from pyswarm.common.types import Service, ServiceSpec, Task, Volume, VolumeClaim, VolumeSpec
+from pyswarm.common.types.copies import SetAsideReason
 from pyswarm.common.types.volume import Obstacle, VolumeSettings
 from pyswarm.common.volumes.names import is_path
 from pyswarm.common.volumes.settings import with_options
@@ -37,10 +38,10 @@ from pyswarm.manager.resources.volume_records.copies import copies_of, is_lost
 from pyswarm.manager.resources.volume_records.locations import follows_by_name, is_of_project
 from pyswarm.manager.resources.volume_records.managed import with_mount_settings, without_former_cache
 from pyswarm.manager.resources.volume_records.mounts import innermost, unrecorded_binds, volume_id
-from pyswarm.manager.resources.volume_records.outdated import is_unsent
 from pyswarm.manager.resources.volume_records.path_stacks import with_stacks
 from pyswarm.manager.resources.volume_records.removed import remember_removed
 from pyswarm.manager.resources.volume_records.settings import check_settings
+from pyswarm.manager.resources.volume_records.states import set_aside_of
 
 #: How services use paths, by the name of the service and then by path.
 Uses = Mapping[str, Mapping[str, PathUse]]
@@ -238,7 +239,9 @@ def _merge_or_release(tx: Transaction, volume: Volume, services: Iterable[Servic
         kept = tuple(claim for claim in volume.claims if claim.service_name not in leaving)
     # This is the case for replaced data that its user has deleted. Unsent data is backed up only as a step of its
     # return, so its backups do not keep the record.
-    is_deleted = volume.is_missing and not volume.claims and (is_unsent(volume) or not copies_of(view, volume))
+    mark = set_aside_of(view, volume)
+    is_unsent = mark is not None and mark.reason is SetAsideReason.UNSENT
+    is_deleted = volume.is_missing and not volume.claims and (is_unsent or not copies_of(view, volume))
     if kept == volume.claims and not is_deleted:
         return
     if kept or (is_lost(view, volume) and not is_deleted):

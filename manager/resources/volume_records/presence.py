@@ -2,7 +2,7 @@
 
 So a volume that was deleted on its host is noticed while no task runs, and the volumes that release 0.3 has
 recorded without that fact become known to have data. For a missing volume, the record notes which nodes have a
-volume of its name.
+volume of its name. It also copies the marks of set-aside copies into their records (``marks.py``).
 """
 
 import math
@@ -18,6 +18,7 @@ from pyswarm.common.errors import Unavailable
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.text import escaped
 from pyswarm.common.types import Node, Task, TaskState, Volume, VolumeInfo, VolumeQuery
+from pyswarm.common.types.copies import CopyState
 from pyswarm.common.types.hosts import PathInfo, PathState
 from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.common.volumes.names import is_path
@@ -28,7 +29,9 @@ from pyswarm.manager.resources.volume_records.claims import volumes_named
 from pyswarm.manager.resources.volume_records.copies import copies_of
 from pyswarm.manager.resources.volume_records.links import with_first_target
 from pyswarm.manager.resources.volume_records.locations import is_per_node
+from pyswarm.manager.resources.volume_records.marks import end_migration, migrate, to_migrate, with_reported_mark
 from pyswarm.manager.resources.volume_records.mounts import volume_id
+from pyswarm.manager.resources.volume_records.states import state_of
 from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.proto.queries import INSPECT_PATHS, LIST_VOLUMES
 
@@ -83,7 +86,10 @@ class PresenceWatcher(StoreLoop):
             self._round_at_s = 0.0
 
     async def tick(self) -> None:
-        now_s = self.clock.monotonic()
+        now_s, cluster = self.clock.monotonic(), self.store.view.cluster
+        if cluster is not None and not cluster.has_marked_copies and self.store.can_store(features.DATA_IDENTITY):
+            await self.store.update_each(to_migrate(self.store.view), migrate, reason="marks of copies")
+            await self.store.update(end_migration, reason="marks of copies")
         if now_s >= self._round_at_s:
             self._due |= {node.id for node in self.store.view.nodes.values()}
             self._round_at_s = now_s + INTERVAL_S
@@ -111,11 +117,14 @@ class PresenceWatcher(StoreLoop):
         listed = {node_id: _present(found) for node_id, found in answers.replies.items()}
         can_mark = self.store.can_store(features.MISSING_VOLUMES)
         can_record_links = self.store.can_store(features.PATHS_IN_PLACE)
+        can_copy_marks = self.store.can_store(features.DATA_IDENTITY)
         infos, failed_for_paths = await self._inspect([volume for volume in volumes if is_path(volume.spec.name)])
 
         def changed(view: View, volume: Volume) -> Volume:
             if is_path(volume.spec.name):
                 return _updated_path(view, volume, infos.get(volume.id), can_record_links=can_record_links)
+            if can_copy_marks and (info := listed.get(volume.node_id, {}).get(volume.spec.name)) is not None:
+                volume = with_reported_mark(view, volume, info)
             return _updated_volume(view, volume, listed, can_mark=can_mark)
 
         def store(tx: Transaction, volume: Volume) -> bool:
@@ -307,7 +316,7 @@ def _found_on(view: View, volume: Volume, listed: Mapping[str, Collection[str]])
     found = set(volume.found_on) - listed.keys()
     found |= {node_id for node_id in listed if name in listed[node_id]}
     found -= {other.node_id for other in volumes_named(view, name) if other.claims and other.id != volume.id}
-    found -= {copy.node_id for copy in volume.outdated}
+    found -= {node_id for node_id in found if state_of(view, node_id, name) is CopyState.OUTDATED}
     return tuple(sorted(found, key=lambda node_id: (node_id != volume.node_id, node_id))[:_MAX_FOUND])
 
 

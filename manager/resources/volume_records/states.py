@@ -24,7 +24,7 @@ def set_aside_of(view: View, volume: Volume) -> SetAside | None:
     """Returns the mark of a record whose copy is set aside, or None if the copy is in another state."""
     if volume.claims or volume.restore.is_incomplete:
         return None
-    if volume.set_aside is None and not _has_marks(view):
+    if volume.set_aside is None and not has_marks(view):
         return mark_in_name(volume.spec.name)
     return volume.set_aside
 
@@ -84,7 +84,7 @@ def _listed_mark(view: View, node_id: str, listed: VolumeInfo) -> SetAside | Non
     mark = listed.set_aside
     node = view.nodes.get(node_id)
     is_old_node = node is not None and read_by(node.description) < features.DATA_IDENTITY
-    if mark is None and (is_old_node or not _has_marks(view)):
+    if mark is None and (is_old_node or not has_marks(view)):
         mark = mark_in_name(listed.name)
     record = view.volumes.get(volume_id(node_id, listed.name))
     if record is None:
@@ -92,5 +92,6 @@ def _listed_mark(view: View, node_id: str, listed: VolumeInfo) -> SetAside | Non
     return set_aside_of(view, replace(record, set_aside=record.set_aside or mark))
 
 
-def _has_marks(view: View) -> bool:
+def has_marks(view: View) -> bool:
+    """Returns whether the records of earlier releases have been migrated."""
     return view.cluster is not None and view.cluster.has_marked_copies

@@ -20,6 +20,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from pyswarm.common.command_lines import quoted_command
+from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.ids import new_id
 from pyswarm.common.services.stop_reasons import HELD
@@ -27,6 +28,7 @@ from pyswarm.common.text import one_line
 from pyswarm.common.types import Task, TaskState, Volume, VolumeSpec
 from pyswarm.common.types.backup import Backup, RestoreOrder
 from pyswarm.common.types.backup_store import Repository
+from pyswarm.common.types.copies import SetAside, SetAsideReason
 from pyswarm.common.types.operation import Operation, OperationSpec, OperationState, StreamEnd
 from pyswarm.common.types.replacement import KEPT_INFIX, STAGING_SUFFIX, FormerData, Swap, kept_stem
 from pyswarm.common.types.replication import ReplicaOrder, Replication
@@ -34,8 +36,10 @@ from pyswarm.common.types.volume import Replacement, VolumeSettings
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.claims import put_volume
+from pyswarm.manager.resources.volume_records.marks import note_returned
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.outdated import with_own_copy
+from pyswarm.manager.resources.volume_records.states import set_aside_of
 from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
 from pyswarm.manager.tasks.orchestrator.recovery_order import start_in_order
 from pyswarm.manager.volume_data.backups import records, restore
@@ -141,10 +145,12 @@ def replaced_data(view: View, volume: Volume, time: str) -> Volume | None:
     """Returns the volume in which the former data of ``volume`` is kept since it was replaced at ``time`` (a
     timestamp from ``time_in_name``), or None if the volume's node has no such data.
     """
-    location = volume.real_path or volume.spec.name
-    for stem in (location, kept_stem(location, is_mount_point=True)):
-        if (kept := view.volumes.get(volume_id(volume.node_id, _kept_name(stem, time)))) is not None:
-            return kept
+    for kept in view.volumes.values():
+        # Users read the time from the copy's name, which stays when the data is swapped back and forth.
+        if kept.node_id == volume.node_id and kept.spec.name.endswith(f"{KEPT_INFIX}{time}"):
+            mark = set_aside_of(view, kept)
+            if mark is not None and mark.name in (volume.spec.name, volume.real_path):
+                return kept
     return None
 
 
@@ -251,6 +257,9 @@ def _check_swap(_view: View, op: Operation, data: _Data, _volume_before: Volume)
         swap = replace(
             data.swap, inode=result_of(actions.CHECK_REPLACEMENT, results[0]), epoch=volume.replication.epoch + 1
         )
+        if tx.can_store(features.DATA_IDENTITY):
+            mark = SetAside(reason=SetAsideReason.REPLACED, at=tx.now, uid=volume.uid, name=volume.spec.name)
+            swap = replace(swap, set_aside=replace(mark, operation_id=op.spec.parent or op.id))
         checked = advanced(op, CHECKED, replace(data, swap=swap))
         return checked if op.spec.parent else continued(checked)
 
@@ -303,8 +312,10 @@ def _swapped(tx: Transaction, op: Operation, data: _Data, former: FormerData) ->
         old = f"{hostname_of(tx.view, before)}/{name}-unsent"
         fate = "" if is_path(name) else f": if that returns, it keeps it as {old}"
         warnings += (f"the replaced data stays on its host{fate}",)
-        volume = replace(volume, outdated=with_own_copy(tx, before, loses_writes=True))
+        volume = replace(volume, outdated=with_own_copy(tx, before, op))
         volume = hand_over(tx, volume, data.node_id, volume.replication)
+    if data.backup is not None and tx.can_store(features.DATA_IDENTITY):
+        note_returned(tx, volume.id, data.backup.repository.volume_id)
     _forget_obstacles(tx, volume)
     standby_node_id = before.replication.standby_node_id
     data = replace(
@@ -364,7 +375,9 @@ def _record_kept(tx: Transaction, data: _Data, before: Volume, other: Volume | N
         tx.delete(other)
     elif other is not None:
         settings = replace(other.settings, size_bytes=size_bytes)
-        tx.update(replace(other, settings=settings, replacement=Replacement(at=tx.now)))
+        tx.update(
+            replace(other, settings=settings, replacement=Replacement(at=tx.now), set_aside=data.swap.set_aside)
+        )
     elif former is not FormerData.MISSING:
         kept = Volume(
             id=volume_id(data.node_id, data.swap.kept),
@@ -373,6 +386,7 @@ def _record_kept(tx: Transaction, data: _Data, before: Volume, other: Volume | N
             uid=new_id(),
             settings=VolumeSettings(size_bytes=size_bytes, file_system=file_system),
             has_data=True,
+            set_aside=data.swap.set_aside,
         )
         put_volume(tx, kept)
 
@@ -399,9 +413,9 @@ def _clear_standby(view: View, op: Operation, data: _Data, volume: Volume) -> Ru
     action: JobKind[ReplicaOrder, Any] = (
         actions.RELEASE_REPLICA if data.is_standby_last_copy else actions.DROP_REPLICA
     )
-    return Run(
-        [Order.of(node_id, action, replica_order(volume, node_id))], then, on_error=lambda _reason: following
-    )
+    mark = data.swap.set_aside and replace(data.swap.set_aside, reason=SetAsideReason.STANDBY)
+    order = replace(replica_order(volume, node_id), set_aside=mark)
+    return Run([Order.of(node_id, action, order)], then, on_error=lambda _reason: following)
 
 
 def _why_not_started(view: View, task: Task) -> str:

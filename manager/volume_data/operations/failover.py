@@ -185,9 +185,7 @@ def next_step(view: View, op: Operation) -> Run | WaitForChange:
         for object_id, epoch in zip(done.volume_ids, done.epochs, strict=True):
             volume = _volume(tx.view, object_id)
             _require_movable(tx.view, volume, done.target_id)
-            if volume.replication.newer_node_id:
-                # The volume may be a plain volume, whose host does not know its epoch.
-                volume = replace(volume, outdated=with_own_copy(tx, volume))
+            volume = replace(volume, outdated=with_own_copy(tx, volume, op))
             hand_over(tx, volume, done.target_id, promoted(volume.replication, done.target_id, epoch))
         return steps.completed(op)
 

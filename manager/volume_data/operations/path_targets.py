@@ -4,14 +4,17 @@ left behind when the path last went to another node. Pure.
 The directory is the user's. So an outdated copy stays where it is until its place is needed, and is only renamed.
 """
 
+import posixpath
 from collections.abc import Callable, Iterable, Sequence
 
 from msgspec.structs import replace
 
+from pyswarm.common.compatibility import features
 from pyswarm.common.ids import new_id
 from pyswarm.common.text import one_line
 from pyswarm.common.types import Volume, VolumeSpec
 from pyswarm.common.types.operation import Operation
+from pyswarm.common.types.replacement import kept_stem
 from pyswarm.common.types.replication import ReplicaOrder
 from pyswarm.common.types.volume import OutdatedCopy
 from pyswarm.common.volumes.names import is_path, on_host
@@ -21,7 +24,7 @@ from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.outdated import (
     MAX_REMEMBERED,
     forget_copy,
-    original_name,
+    mark_of,
     outdated_on,
 )
 from pyswarm.manager.volume_data.operations import steps
@@ -52,8 +55,8 @@ def making_room(
             forget_copy(tx, volume.uid, copy)
         kept = one_line(steps.result_of(actions.SET_ASIDE_BY_NAME, results[0]), _MAX_PATH_CHARS)
         for volume, copy in copies:
-            if copy.is_unsent and original_name(kept) == path:
-                _record_unsent(tx, node_id, VolumeSpec(name=kept, labels=volume.spec.labels))
+            if copy.is_unsent and _is_renamed(path, kept):
+                _record_unsent(tx, volume, copy, kept)
         note = f"the outdated data in {on_host(node.description.hostname, path)} is kept there as {kept}"
         return steps.advanced(op, op.step, warnings=(*op.warnings, note) if kept else op.warnings)
 
@@ -61,13 +64,27 @@ def making_room(
     return Run([Order.of(node_id, actions.SET_ASIDE_BY_NAME, order)], then, on_error)
 
 
-def _record_unsent(tx: Transaction, node_id: str, spec: VolumeSpec) -> None:
-    """Stores a ``Volume`` object for a renamed host path that has writes which never reached the node that took
-    the path over. Nodes list no paths, so the swarm would otherwise forget it.
-    """
-    put_volume(
-        tx, Volume(id=volume_id(node_id, spec.name), spec=spec, node_id=node_id, uid=new_id(), has_data=True)
+def _is_renamed(path: str, kept: str) -> bool:
+    """Returns whether ``kept``, which a node has answered, is a place where the old data of ``path`` may be."""
+    stems = (kept_stem(path, is_mount_point=False), kept_stem(path, is_mount_point=True))
+    return any(
+        kept.startswith(f"{stem}-") and posixpath.dirname(kept) == posixpath.dirname(stem) for stem in stems
     )
+
+
+def _record_unsent(tx: Transaction, volume: Volume, copy: OutdatedCopy, kept: str) -> None:
+    """Stores a record for the unsent data of a path, which is now at ``kept``. Nodes list no paths, so the swarm
+    would otherwise forget it.
+    """
+    record = Volume(
+        id=volume_id(copy.node_id, kept),
+        spec=VolumeSpec(name=kept, labels=volume.spec.labels),
+        node_id=copy.node_id,
+        uid=new_id(),
+        has_data=True,
+        set_aside=mark_of(volume, copy) if tx.can_store(features.DATA_IDENTITY) else None,
+    )
+    put_volume(tx, record)
 
 
 def note_inner_copies(tx: Transaction, former: Volume, node_id: str) -> None:

@@ -5,11 +5,10 @@ from collections.abc import Iterable
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.types import Service, Volume
 from pyswarm.common.types.project_data import Part
-from pyswarm.common.types.replacement import KEPT_INFIX
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.copies import copies_of
-from pyswarm.manager.resources.volume_records.outdated import is_unsent
+from pyswarm.manager.resources.volume_records.states import set_aside_of
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.operations import steps
@@ -41,8 +40,7 @@ def volumes_of(view: View, project: str) -> list[Volume]:
             # A path has no stack label, but its claims remember the names of its services.
             names = (claim.service_name for claim in volume.claims)
             return any(name in deployed if deployed else name.startswith(f"{project}_") for name in names)
-        is_set_aside = KEPT_INFIX in volume.spec.name or is_unsent(volume)
-        return volume.spec.labels.get(STACK_LABEL) == project and not is_set_aside
+        return volume.spec.labels.get(STACK_LABEL) == project and set_aside_of(view, volume) is None
 
     whole = (volume for volume in view.volumes.values() if volume.has_data and not volume.restore.is_incomplete)
     found = (volume for volume in whole if not volume.settings.is_cache and is_own(volume))

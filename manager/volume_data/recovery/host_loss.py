@@ -35,9 +35,9 @@ from pyswarm.common.types.hosts import PathInfo
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.groups import Group, Slot, left_behind, next_task
 from pyswarm.manager.resources.volume_records.mounts import named_volumes, unrecorded_binds
-from pyswarm.manager.resources.volume_records.outdated import is_unsent
 from pyswarm.manager.resources.volume_records.paths import inclusion
 from pyswarm.manager.resources.volume_records.sidecars import owner_name
+from pyswarm.manager.resources.volume_records.states import set_aside_of
 from pyswarm.manager.resources.volume_records.stranded import down_since, is_gone
 from pyswarm.manager.tasks.images.holders import holders, is_local
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
@@ -200,9 +200,9 @@ class LossPlanner:
         host.
 
         Global services and services with ``--volume-placement free`` do not take their data along, and no service
-        needs the data that an earlier failover has left behind.
+        needs a copy that is set aside.
         """
-        if all(map(is_unsent, group.volumes)):
+        if all(set_aside_of(self._view, volume) for volume in group.volumes):
             return False
         return bool(group.slots) or not any(list(left_behind(self._view, volume)) for volume in group.volumes)
 

@@ -126,7 +126,9 @@ class ReplicaInventory:
         if can_set_aside(self._store.view, volume, copy):
             if await self._may_have_moved_out(volume, copy.node_id):
                 return
-            order = ReplicaOrder(uid=volume.uid, name=volume.spec.name, epoch=copy.epoch + 1)
+            order = ReplicaOrder(
+                uid=volume.uid, name=volume.spec.name, epoch=copy.epoch + 1, set_aside=copy.set_aside
+            )
             (result,) = await self._orders.run(_KEY, [Order.of(copy.node_id, actions.SET_ASIDE_BY_NAME, order)])
             await self._note_unsent(volume, copy.node_id, result)
         elif not is_overwritten(self._store.view, volume, copy):

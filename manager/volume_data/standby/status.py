@@ -16,6 +16,7 @@ from pyswarm.manager.resources.volume_records.copies import copies_of
 from pyswarm.manager.resources.volume_records.groups import Groups
 from pyswarm.manager.resources.volume_records.outdated import can_set_aside, is_overwritten
 from pyswarm.manager.volume_data.operations.replicas import age_s
+from pyswarm.manager.volume_data.projects.unsent import listed_copies
 from pyswarm.manager.volume_data.standby.decisions import is_late
 
 _NEEDS_NOBODY = (Condition.PENDING, Condition.RESYNCHRONIZING, Condition.CURRENT, Condition.FAILING_OVER)
@@ -29,13 +30,24 @@ def with_standbys(view: View, volumes: list[VolumeInfo], now: datetime) -> list[
     """Returns the listed volumes, each with the status of its standby."""
     names = {f"{info.hostname}/{info.name}" for info in volumes}
     groups = Groups(view.services.values(), view.volumes.values())
-    return [
-        replace(info, standby=_status(view, groups, info.stored, now, names)) if info.stored is not None else info
-        for info in volumes
-    ]
+    unsent: dict[str, list[str]] = {}
+    for info in volumes:
+        for copy in listed_copies(view, info.node_id, [info]):
+            if not copy.mark.is_returned:
+                unsent.setdefault(copy.volume.id, []).append(on_host(info.hostname, info.name))
+    found = []
+    for info in volumes:
+        if info.stored is not None:
+            info = replace(
+                info, standby=_status(view, groups, info.stored, now, names, unsent.get(info.stored.id, []))
+            )
+        found.append(info)
+    return found
 
 
-def _status(view: View, groups: Groups, volume: Volume, now: datetime, listed: set[str]) -> StandbyStatus | None:
+def _status(
+    view: View, groups: Groups, volume: Volume, now: datetime, listed: set[str], unsent_refs: list[str]
+) -> StandbyStatus | None:
     state, name, warnings = volume.replication, volume.spec.name, []
     if state.newer_node_id:
         newer = view.nodes.display_name(state.newer_node_id)
@@ -44,8 +56,7 @@ def _status(view: View, groups: Groups, volume: Volume, now: datetime, listed: s
             f"{quoted_command('pyswarm volume failover', on_host(view.nodes.ref_of(volume.node_id), name))}, or "
             f"remove {newer}/{name}"
         )
-    if state.unsent in listed:
-        warnings.append(f"{state.unsent} has the writes that volume {name} lost in its failover")
+    warnings += (f"{ref} has the writes that volume {name} lost in its failover" for ref in unsent_refs)
     if not is_path(name):
         warnings += _outdated_copy_warnings(view, volume, listed)
     if volume.settings.is_synchronous or state.sync_status is not None:

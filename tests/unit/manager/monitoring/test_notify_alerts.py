@@ -20,8 +20,10 @@ from pyswarm.common.types import (
     Task,
     TaskState,
     TaskStatus,
+    Volume,
     timestamp,
 )
+from pyswarm.common.types.copies import SetAside
 from pyswarm.common.types.notify import MAX_SILENCE_S, Alert, Notification, Notifications, NotifyTarget, Queued
 from pyswarm.common.types.status import Problem, Severity, SwarmStatus
 from pyswarm.manager.consensus.state import entry
@@ -68,6 +70,20 @@ def test_a_problem_that_a_lost_host_hides_is_not_resolved(problem: Problem) -> N
     assert leader.sees(300, problem) == [f"problem: {problem.title}"]
     assert leader.sees(300, replace(DOWN, affected=("web",)), state="down") == ["problem: h1 is down"]
     assert leader.sees(300, problem) == ["resolved: h1 is down"]
+
+
+@pytest.mark.parametrize("name", ["h1/data-unsent", "h1:/srv/data"])
+def test_the_end_of_unsent_data_is_reported_as_its_loss(name: str) -> None:
+    unsent = replace(DISK, id="volume/v/unsent", kind="volume", name=name, title="unsent")
+    leader = Leader()
+    leader.sees(300, unsent)
+    assert leader.sees(300, state="down") == []
+    assert leader.sees(300, replace(unsent, id="volume/w/unsent", title="all unsent")) == ["problem: all unsent"]
+    leader.view.tables["volume"].put(Volume(id="w", set_aside=SetAside(is_returned=True)))
+    leader.sees(300)
+    texts = {each.title: each.text for each in leader.stored.queued_for("ops")}
+    assert "The unsent data is gone" in texts.pop("unsent")
+    assert texts == {"all unsent": ""}
 
 
 def test_nothing_is_resolved_by_a_truncated_status_or_a_new_leader() -> None:

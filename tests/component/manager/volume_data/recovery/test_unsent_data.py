@@ -6,14 +6,24 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager
 from functools import wraps
 from pathlib import Path
-from typing import Any
 from unittest import mock
 
 import pytest
 from msgspec.structs import replace
+from support.failed_over_database import (
+    DATA,
+    LATER,
+    MIXED,
+    PATHS,
+    SAVED,
+    UNSENT,
+    VOLUMES,
+    WAL,
+    Database,
+    running_database,
+)
 from support.simulated import jobs
-from support.simulated.host import Container, Data, Directory, Host
-from support.simulated.world import World, simulated_swarm
+from support.simulated.host import Directory
 
 from pyswarm.cli.commands.backup import commands as backup_commands
 from pyswarm.common.compatibility.formats import format_of
@@ -24,88 +34,11 @@ from pyswarm.common.types.volume import OutdatedCopy
 from pyswarm.manager.consensus.state import entry
 
 GOLDEN = Path(__file__).parents[4] / "golden/state/volume_unsent_path_v6.hex"
-DATA, WAL = "/srv/app/data", "/srv/app/my wal"
-VOLUMES, PATHS, MIXED = ("app_data", "app_wal"), (DATA, WAL), ("app_data", WAL)
-SAVED, UNSENT, LATER = (1,), (1, 2), (1, 3)
-
-
-class Database:
-    """A service that writes to two volumes or paths. It notes the data on which each of its tasks starts."""
-
-    world: World
-
-    def __init__(self) -> None:
-        self.names: tuple[str, ...] = ()
-        self.started_on: list[set[Data]] = []
-
-    def started(self, host: Host, container: Container) -> None:
-        self.started_on.append({host.volumes[name].data for name in container.volumes.values()})
-
-    def stopping(self, host: Host, container: Container) -> None: ...
-    def deleted(self, host: Host, data: Data, is_backup: bool) -> None: ...
-
-    def run(self, command: str, *, is_ok: bool = True) -> str:
-        outcome = self.world.pyswarm(*shlex.split(command.removeprefix("pyswarm ")))
-        assert outcome.is_ok is is_ok, outcome.output
-        self.world.wait(5)
-        return outcome.output
-
-    def up(self, names: tuple[str, ...]) -> None:
-        self.names = names
-        mounts = [f"{name.removeprefix('app_')}:/mount{number}" for number, name in enumerate(names)]
-        volumes: dict[str, Any] = {name.removeprefix("app_"): {} for name in names if name in VOLUMES}
-        self.world.write_project({"db": {"image": "db", "pull_policy": "never", "volumes": mounts}}, volumes)
-        self.run("compose up -d")
-
-    def back_up(self, name: str) -> str:
-        self.run(f"volume backup '{name}'")
-        return self.run(f"backup ls -q '{name}'").split()[0]
-
-    def home(self) -> Host:
-        up = (host for host in self.world.hosts if host.is_up)
-        (home,) = (host for host in up if any(container.is_running for container in host.users(self.names[0])))
-        return home
-
-    def write(self, data: Data) -> None:
-        for name in self.names:
-            self.home().volumes[name].data = data
-
-    def fail_over(self, unsent: Data = UNSENT) -> Host:
-        """Returns the former host, which has come back with writes that are in no backup."""
-        lost = self.home()
-        self.write(SAVED)
-        for name in self.names:
-            self.back_up(name)
-        self.world.wait(70)
-        self.write(unsent)
-        self.world.run(self.world.lose(lost))
-        self.world.wait(15)
-        self.run(f"node failover --force {lost.name}")
-        self.write(LATER)
-        self.world.bring_back(lost)
-        self.world.wait(70)
-        return lost
-
-    def status(self) -> Any:
-        self.world.wait(70)
-        return json.loads(self.world.pyswarm("status", "--format", "json").output)
-
-    def unsent_problems(self) -> list[Any]:
-        return [problem for problem in self.status()["Problems"] if problem["ID"].endswith("/unsent")]
-
-    def suggested(self) -> str:
-        (problem,) = self.unsent_problems()
-        (command,) = problem["Commands"]
-        return str(command)
 
 
 @pytest.fixture
 def db(tmp_path: Path) -> Iterator[Database]:
-    db = Database()
-    with simulated_swarm(tmp_path, 0, db, workers=2) as db.world:
-        db.run("node update --availability pause m1")
-        db.world.later(0, db.world.status.run)
-        db.world.later(0, db.world.status.losses.run)
+    with running_database(tmp_path) as db:
         yield db
 
 
@@ -122,7 +55,7 @@ def test_the_suggested_command_returns_all_data_of_the_task(db: Database, names:
 
     db.run(said.partition("Bring it back: ")[2].splitlines()[0] + " --force")
     assert db.started_on == [{UNSENT}, {LATER}]
-    assert len(db.unsent_problems()) == 1
+    assert db.unsent_problems() == []
 
     for line in said.partition("Once you no longer need it:\n")[2].splitlines():
         if line.startswith("  pyswarm "):
@@ -253,13 +186,15 @@ def test_a_part_of_the_data_does_not_return(db: Database) -> None:
 
 
 @pytest.mark.parametrize("names", [VOLUMES, MIXED])
-def test_the_copies_of_the_latest_failover_are_suggested(db: Database, names: tuple[str, ...]) -> None:
+def test_each_failover_has_a_command_of_its_own(db: Database, names: tuple[str, ...]) -> None:
     db.up(names)
-    for number in (4, 5, 6):
-        lost = db.fail_over((1, number))
-    (problem,) = (problem for problem in db.unsent_problems() if f"on {lost.name}" in problem["Title"])
-    db.run(f"{problem['Commands'][0]} --force")
-    assert db.started_on[-1] == {(1, 6)}
+    for number in (4, 5, 6, 7, 8):
+        db.fail_over((1, number))
+    by_time = sorted(db.unsent_problems(), key=lambda problem: problem["Remedy"].partition("failover at ")[2])
+    for problem, number in zip(by_time, (4, 5, 6, 7, 8), strict=True):
+        db.run(f"{problem['Commands'][0]} --force")
+        assert db.started_on[-1] == {(1, number)}
+    assert db.unsent_problems() == []
 
 
 @pytest.mark.parametrize("names", [VOLUMES, MIXED])
@@ -276,8 +211,10 @@ def test_the_copies_of_two_failovers_do_not_return_together(db: Database, names:
     # Each volume now has one copy on the host.
     db.run(f"volume rm {lost.name}/{latest}")
     del lost.volumes[f"{names[1]}-unsent"]
-    (problem,) = (problem for problem in db.unsent_problems() if f"on {lost.name}" in problem["Title"])
-    assert "from several failovers" in problem["Remedy"]
+    commands = [
+        problem["Commands"][0] for problem in db.unsent_problems() if f"on {lost.name}" in problem["Title"]
+    ]
+    assert [command.split()[2] for command in commands] == ["backup", "backup"]
     assert "from different failovers" in db.run(mixed, is_ok=False)
     assert db.started_on == []
 
