@@ -16,6 +16,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "deploy")]
 
+import old_volumes  # noqa: E402
 from releases import RELEASES, Release  # noqa: E402
 from support import conda_forge, stored_data  # noqa: E402
 from support.bind import KEY, ZONE, bind  # noqa: E402
@@ -156,10 +157,15 @@ def record(release: Release, work: Path) -> None:
             return lab.sh(host, "env", *variables, "sh", "-ec", script, timeout_s=TIMEOUT_S).stdout
 
         run(COMMANDS)
-        run(run("pyswarm swarm join-token worker").splitlines()[2].strip(), "h2")
+        join = run("pyswarm swarm join-token worker").splitlines()[2].strip()
+        run(join, "h2")
         for number, script in COMMANDS_OF_FORMAT.items():
             if number <= release.format:
                 run(script)
+        if release.format >= old_volumes.FIRST_FORMAT:
+            lab.up(3)
+            run(join, "h3")
+            old_volumes.make_old_volumes(lab, release)
         run(BACKUP)
         lab.kill("h1", "daemon", "TERM")
         stored = lab.datadir / "h1" / "pyswarm"

@@ -1,6 +1,6 @@
 """``make test-upgrade``: three managers of an earlier release are upgraded one after the other, while a service
 there answers requests without a break; meanwhile one goes back to the earlier release. Workers of both releases
-learn of each new service, whatever the managers are.
+learn of each new service, whatever the managers are. From release 0.6 on, ``volumes.py`` follows on a second lab.
 
 The arguments are the releases to upgrade from; without any, all are. It needs a quiet machine: a host's tasks are
 replaced if its daemon is down for 15 s.
@@ -14,14 +14,17 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "deploy")]
 
+import old_volumes  # noqa: E402
 from kept_data import FIRST_FORMAT, KeptData  # noqa: E402
 from releases import RELEASES, Release  # noqa: E402
 from support.env import wait_until  # noqa: E402
 from support.lab import Lab  # noqa: E402
 from support.requester import Requester  # noqa: E402
 from support.steps import step  # noqa: E402
+from volumes import upgrade_volumes  # noqa: E402
 
 from pyswarm.common.backups.swarm_file import decode_backup  # noqa: E402
+from pyswarm.common.compatibility import features  # noqa: E402
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT  # noqa: E402
 from pyswarm.manager.consensus.state.entry import schema_of  # noqa: E402
 
@@ -50,7 +53,7 @@ secrets:
 
 
 def main(versions: list[str]) -> int:
-    """Prints each step and what came of it; 1 if a request failed."""
+    """Prints each step and what came of it; 1 if a request or a check failed."""
     if unknown := set(versions) - RELEASES.keys():
         sys.exit(f"there is no release {', '.join(sorted(unknown))}: choose from {', '.join(RELEASES)}")
     failed = 0
@@ -59,6 +62,8 @@ def main(versions: list[str]) -> int:
         with Lab("upgr") as lab:
             form(lab, RELEASES[version])
             failed += upgrade(lab, RELEASES[version])
+        if RELEASES[version].format >= old_volumes.FIRST_FORMAT:
+            failed += upgrade_volumes(RELEASES[version])
     return int(failed > 0)
 
 
@@ -87,6 +92,7 @@ def upgrade(lab: Lab, old: Release) -> int:
     failed = 0
     # While release 0.1 is replaced, its host refuses names. Later ones do not.
     keeps_names = old.version != "0.1"
+    lacks_ipv6_ports = old.format < features.IPV6_PORTS
     kept = None
     if old.format >= FIRST_FORMAT:
         with step(f"release {old.version} serves a domain from a volume with a standby and a backup"):
@@ -119,13 +125,16 @@ def upgrade(lab: Lab, old: Release) -> int:
         learn(lab, "h3")
     with step(f"the worker of {old.version} still gets new tasks, and is upgraded"):
         deploy_twice(lab, "upgraded")
-        refused = lab.sh("h1", "pyswarm", "swarm", "update", "--ipv6-ports", check=False)
-        assert f"upgrade or remove {OLD_WORKER}" in refused.stderr
+        if lacks_ipv6_ports:
+            refused = lab.sh("h1", "pyswarm", "swarm", "update", "--ipv6-ports", check=False)
+            assert f"upgrade or remove {OLD_WORKER}" in refused.stderr
         failed += replace(lab, OLD_WORKER, keeps_names=keeps_names)
         lab.sh("h1", "pyswarm", "network", "check")
-    with step("no port answers over IPv6 until the setting is turned on"):
-        assert hosts_with_ipv6_port(lab) == []
-        assert "8080/tcp (web)" in lab.sh("h1", "pyswarm", "swarm", "update", "--ipv6-ports").stdout
+    if lacks_ipv6_ports:
+        with step("no port answers over IPv6 until the setting is turned on"):
+            assert hosts_with_ipv6_port(lab) == []
+            assert "8080/tcp (web)" in lab.sh("h1", "pyswarm", "swarm", "update", "--ipv6-ports").stdout
+    with step("the published port answers over IPv6"):
         wait_until(lambda: hosts_with_ipv6_port(lab) == [*HOSTS, *WORKERS], LIMIT_S, "all hosts answer")
     if keeps_names:
         failed += failed_lookups(lab)
