@@ -11,6 +11,7 @@ import of_certificates
 import of_client
 import of_compose_keys
 import of_compose_up
+import of_copy_states
 import of_daemon
 import of_data_path
 import of_data_walks
@@ -113,6 +114,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_proxy_process.MUTANTS,
     *of_proxy_requests.MUTANTS,
     *of_recovery_order.MUTANTS,
+    *of_copy_states.MUTANTS,
     *of_local_data.MUTANTS,
     *of_domain_options.MUTANTS,
     *of_domain_status.MUTANTS,

@@ -118,7 +118,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "outdated-copy-forgotten",
         "a node that returns sets aside the volumes that were restored elsewhere",
         "_restored",
-        "with_passed_over_copies(tx, lost)",
+        "with_passed_over_copies(tx, lost, op)",
         "lost.outdated",
         f"{_NODE}::test_a_node_that_returns_later_sets_restored_volumes_aside_once_its_release_can",
     ),
