@@ -16,6 +16,7 @@ from pyswarm.agent.engine.api import VOLUME_REMOVED
 from pyswarm.agent.host.engine_monitor import ENGINE_TIMEOUT_S, EngineMonitor
 from pyswarm.agent.host.facts import HostFacts, first_description
 from pyswarm.agent.host.listening import register_listeners_query
+from pyswarm.agent.host.recorded_volumes import RecordedVolumes
 from pyswarm.agent.host.usage.kernel import KernelCounters
 from pyswarm.agent.host.usage.sampler import UsageSampler
 from pyswarm.agent.host.volume_removal import LocalVolumeRemoval
@@ -27,7 +28,6 @@ from pyswarm.agent.leader.enginelink import ManagerLinks
 from pyswarm.agent.leader.execsignals import register_signal_query
 from pyswarm.agent.leader.leave_notice import send_leave_notice
 from pyswarm.agent.leader.queries import QueryFeed
-from pyswarm.agent.leader.recorded_volumes import RecordedVolumes
 from pyswarm.agent.leader.session import LeaderSession
 from pyswarm.agent.logs import LogFeed
 from pyswarm.agent.metrics import AgentMetrics

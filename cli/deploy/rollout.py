@@ -10,13 +10,14 @@ from pyswarm.cli.api.stack_objects import listed
 from pyswarm.cli.composefile.cluster.translate import Translation
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.deploy.applying.generated_secrets import deploying_secrets, generate_secrets
-from pyswarm.cli.deploy.applying.stopping import start_services
+from pyswarm.cli.deploy.applying.stopping import start_services, stop_databases
 from pyswarm.cli.deploy.builds.images import build_images
 from pyswarm.cli.deploy.current.dependencies import with_dependencies
 from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
 from pyswarm.cli.deploy.history.notes import describe
 from pyswarm.cli.deploy.history.record import Recorder
 from pyswarm.cli.deploy.move_in.guard import require_no_other
+from pyswarm.cli.deploy.planning.databases import databases_among
 from pyswarm.cli.deploy.planning.plan import Choices, Planner, ProjectPlan
 from pyswarm.cli.deploy.planning.unapplied import nothing_to_do
 from pyswarm.cli.deploy.project_data.capture import back_up_before
@@ -75,6 +76,7 @@ def deploy_project(
     if recorder is not None and (not plan.is_empty or (recorder.follows_half_done and not choices.is_partial)):
         recorder.begin(describe(project.name, project.directory, plan, renames), backup_ids)
     takeover.vacate()
+    stop_databases(client, project.name, databases_among(plan.steps.gone), planner.replaced_databases(plan))
     # Stopped services that depend on a service of the plan are started after the plan is applied. A service waits
     # only for dependencies that are no longer stopped, and an update starts its service.
     services = plan.before.services

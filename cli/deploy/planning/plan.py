@@ -12,14 +12,12 @@ from pyswarm.cli.composefile.convert.contents import read_contents
 from pyswarm.cli.composefile.convert.host import check_policy
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.project.model import MovedIn, Project
-from pyswarm.cli.deploy.applying.stopping import stop_databases
 from pyswarm.cli.deploy.builds.pulling import marked_if_pulled, policies_without_build
 from pyswarm.cli.deploy.current.ownership import is_foreign, orphans
 from pyswarm.cli.deploy.current.sidecars import owners
 from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot, take_snapshot
 from pyswarm.cli.deploy.planning.contents import ContentChanges, compare_contents, file_references
 from pyswarm.cli.deploy.planning.databases import (
-    databases_among,
     replaced_databases,
     require_known_end,
     require_no_orphan_on_data,
@@ -303,16 +301,18 @@ class Planner:
         """Raises CliError if the plan could start a database server on data to which a service that the files no
         longer define may still write. The ``renamed`` services are removed before the plan is applied.
         """
-        starting = self._starting_specs(plan)
         if not self._choices.remove_orphans:
             staying = orphans(plan.before.services, self._defined.union(renamed))
-            require_no_orphan_on_data(plan.before, staying, starting, self._choices.data)
-        require_known_end(plan.before, replaced_databases(plan.steps.gone, starting))
+            require_no_orphan_on_data(plan.before, staying, self._starting_specs(plan), self._choices.data)
+        require_known_end(plan.before, self.replaced_databases(plan))
+
+    def replaced_databases(self, plan: ProjectPlan) -> list[str]:
+        """Returns the names of the services that the plan removes, and on whose data it starts a database server."""
+        return replaced_databases(plan.steps.gone, self._starting_specs(plan))
 
     def apply(self, plan: ProjectPlan) -> None:
         """Carries out the plan: prepares the volumes, sends the user's edits in the project's directories, and
-        creates, updates and removes the swarm's objects. It waits only for the tasks of the databases that it
-        removes.
+        creates, updates and removes the swarm's objects. It does not wait for tasks.
         """
         update_volumes(self._client, [change for change in plan.volumes if not change.is_adoption])
         record_paths(self._client, plan.recordings)
@@ -323,8 +323,6 @@ class Planner:
         for live_edits in plan.live_edits:
             apply_live_edits(self._client, live_edits)
         if any(plan.steps):
-            replaced = replaced_databases(plan.steps.gone, self._starting_specs(plan))
-            stop_databases(self._client, self._project.name, databases_among(plan.steps.gone), replaced)
             self._deployment.apply(plan.steps, lambda spec, _present: plan.services[spec["Name"]].request)
         # The new label restarts the tasks anyway, and so the adoption needs no restart of its own.
         update_volumes(self._client, [change for change in plan.volumes if change.is_adoption])

@@ -101,7 +101,7 @@ async def test_a_database_that_may_run_on_a_lost_node_is_not_replaced(swarm: Com
 
 
 async def test_a_pair_of_an_earlier_release_is_deployed_only_while_the_orphan_is_stopped(
-    swarm: ComposeSwarm, monkeypatch: pytest.MonkeyPatch
+    swarm: ComposeSwarm, monkeypatch: pytest.MonkeyPatch, overlaps: list[str]
 ) -> None:
     await swarm.compose("stop")
     with monkeypatch.context() as earlier_release:
@@ -109,6 +109,8 @@ async def test_a_pair_of_an_earlier_release_is_deployed_only_while_the_orphan_is
         await up(swarm, {"postgres": service()})
     await up(swarm, {"postgres": service(environment={"A": "1"})})
     assert "app_db would share app_data with app_postgres" in await up(swarm, {"db": service()}, code=1)
+    await swarm.compose("up", "--remove-orphans")
+    assert (list(swarm.running()), overlaps) == (["app_db.1"], [])
 
 
 async def test_jobs_tools_and_other_services_start_beside_an_orphaned_database(swarm: ComposeSwarm) -> None:
