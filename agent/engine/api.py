@@ -324,9 +324,11 @@ class Engine(Protocol):
         """
         ...
 
-    async def create_volume(self, name: str, options: Mapping[str, str], labels: Mapping[str, str]) -> VolumeInfo:
+    async def create_volume(
+        self, name: str, options: Mapping[str, str], labels: Mapping[str, str], *, as_given: bool = False
+    ) -> VolumeInfo:
         """Creates a volume of the driver ``local``, unless a volume of that name exists, and returns the
-        volume.
+        volume. It also gets ``VOLUME_LABEL``, unless its labels are wanted ``as_given``.
         """
         ...
 

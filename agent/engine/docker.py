@@ -5,7 +5,7 @@ import json
 import math
 import os
 import socket
-from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -60,7 +60,7 @@ from pyswarm.agent.engine.versions import check_engine
 from pyswarm.agent.engine.volumes import EngineVolumes
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.image import with_tag
-from pyswarm.common.docker.labels import OURS_LABEL
+from pyswarm.common.docker.labels import OURS_LABEL, VOLUME_LABEL
 from pyswarm.common.docker.ownership import task_of_container
 from pyswarm.common.errors import NotFound, Unavailable
 from pyswarm.common.nodes.engine_support import unsupported_message, with_lacking
@@ -89,7 +89,7 @@ class DockerEngine:
         self._client = EngineClient(url)
         self._logs = EngineLogs(self._client)
         self._log_rotation = LogRotation(self._client)
-        local = LocalImages(self._client)
+        local = self._local_images = LocalImages(self._client)
         self._images = EngineImages(self._client, timeouts, local)
         self.image_store: ImageStore = local
         self._starting = asyncio.Semaphore(PARALLEL_STARTS)
@@ -102,6 +102,10 @@ class DockerEngine:
         self._nano_cpus = 0
         #: Where the engine keeps images and containers; empty until it has described itself.
         self.root_dir = ""
+
+    def count_as_free(self, held_bytes: Callable[[Path], int]) -> None:
+        """Registers a function that returns how many used bytes of a directory's disk count as room for images."""
+        self._local_images.held_bytes = held_bytes
 
     def set_observer(self, observe: Observe) -> None:
         """Registers ``observe``, which is then called with the name and the duration in seconds of calls to the
@@ -499,9 +503,11 @@ class DockerEngine:
         """
         return await self._volumes.all(name)
 
-    async def create_volume(self, name: str, options: Mapping[str, str], labels: Mapping[str, str]) -> VolumeInfo:
+    async def create_volume(
+        self, name: str, options: Mapping[str, str], labels: Mapping[str, str], *, as_given: bool = False
+    ) -> VolumeInfo:
         """Creates a volume of the driver ``local``."""
-        return await self._volumes.create(name, options, labels)
+        return await self._volumes.create(name, options, labels if as_given else {**labels, VOLUME_LABEL: ""})
 
     async def remove_volume(self, name: str, *, force: bool) -> None:
         """Removes a volume with its data."""

@@ -68,6 +68,8 @@ class LocalImages:
     def __init__(self, client: EngineClient) -> None:
         self._client = client
         self.on_added: Callable[[str, str], None] = lambda _image_id, _name: None
+        #: Returns how many used bytes of a directory's disk count as free.
+        self.held_bytes: Callable[[Path], int] = lambda _directory: 0
         #: The cached content of each image, by ID. Each full listing drops the images that are gone.
         self._contents: dict[str, ImageContent] = {}
         #: The true content, by ID, of the images that this engine shows differently from the engine that they came
@@ -251,11 +253,12 @@ class LocalImages:
         """
         async with self._client.call("info"):
             info: Any = await self._client.docker.system.info()
+        root = info.get("DockerRootDir", "")
         try:
-            usage = await asyncio.to_thread(shutil.disk_usage, info.get("DockerRootDir", ""))
+            usage = await asyncio.to_thread(shutil.disk_usage, root)
         except OSError:
             return None
-        return DiskSpace(usage.free, usage.total)
+        return DiskSpace(usage.free + self.held_bytes(Path(root)), usage.total)
 
     async def prune_build_cache(self, unused_for_h: int) -> int:
         """Has the engine prune the build cache that has not been used for ``unused_for_h`` hours, and returns the

@@ -1,5 +1,6 @@
 """Manages the volumes of an engine, and finds the containers that use them."""
 
+import json
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 from urllib.parse import quote
@@ -11,7 +12,7 @@ from pyswarm.agent.engine.api import MountUser
 from pyswarm.agent.engine.client import EngineClient, EngineRefusal
 from pyswarm.common.docker.container_states import RUNNING_STATES
 from pyswarm.common.docker.foreign import container_name
-from pyswarm.common.docker.labels import STACK_LABEL, VOLUME_LABEL
+from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.ownership import project_of_container, task_of_container
 from pyswarm.common.docker.recorded_paths import bound_path, normalized
 from pyswarm.common.errors import NotFound, VolumeInUse
@@ -31,7 +32,7 @@ class EngineVolumes:
         """Returns all volumes, or only the volume called ``name`` if it exists, with the containers that use
         them.
         """
-        used = await self._users()
+        used = await self._users(name)
         async with self._client.call("volume_list"):
             # The engine's filter also matches volumes whose name only contains ``name``.
             volumes: Any = self._client.docker.volumes
@@ -39,12 +40,13 @@ class EngineVolumes:
         found = [_info(shown, used) for shown in answer.get("Volumes") or ()]
         return [volume for volume in found if not name or volume.name == name]
 
-    async def _users(self) -> dict[str, dict[str, bool]]:
+    async def _users(self, name: str) -> dict[str, dict[str, bool]]:
         """Returns, for each volume's name, the IDs of the containers that mount the volume, and whether each
-        container runs.
+        container runs. With a ``name``, the result is complete only for that volume.
         """
         async with self._client.call("container_list"):
-            containers = await self._client.docker.containers.list(all=True)
+            wanted = {"filters": json.dumps({"volume": [name]})} if name else {}
+            containers = await self._client.docker.containers.list(all=True, **wanted)
         used: dict[str, dict[str, bool]] = {}
         for container in containers:
             for mount in container["Mounts"] or ():
@@ -67,7 +69,7 @@ class EngineVolumes:
         """Creates a volume of the driver ``local``, unless a volume of that name exists, and returns the
         volume.
         """
-        config = {"Name": name, "DriverOpts": dict(options), "Labels": {**labels, VOLUME_LABEL: ""}}
+        config = {"Name": name, "DriverOpts": dict(options), "Labels": dict(labels)}
         async with self._client.call("volume_create"):
             shown: Any = await self._client.docker._query_json("volumes/create", method="POST", data=config)
         return _info(shown, {})

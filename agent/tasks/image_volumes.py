@@ -8,6 +8,7 @@ from contextlib import suppress
 from pyswarm.agent.engine import ContainerInfo, Engine, NoSuchContainer
 from pyswarm.agent.engine.api import ContainerMount
 from pyswarm.agent.engine.imagestore import LocalImage
+from pyswarm.agent.volumes.local.task_volumes import TaskVolumes
 from pyswarm.agent.volumes.local.writes import was_written
 from pyswarm.common.docker.image_content import declared_volumes
 from pyswarm.common.docker.image_volumes import (
@@ -18,7 +19,7 @@ from pyswarm.common.docker.image_volumes import (
     mounted_paths,
     with_declared,
 )
-from pyswarm.common.errors import NotFound, VolumeInUse
+from pyswarm.common.errors import VolumeInUse
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Task
 
@@ -109,7 +110,7 @@ class ImageVolumes:
                 reported_s = self._clock.monotonic()
                 report()
 
-    async def remove_container(self) -> None:
+    async def remove_container(self, volumes: TaskVolumes) -> None:
         """Removes the task's container, and the volumes that were created for it for the ``VOLUME`` lines of its
         image and have no data to keep.
         """
@@ -119,8 +120,8 @@ class ImageVolumes:
         await self._engine.remove(self._task.container_name, with_volumes=not self.written)
         for mount in self._unwritten():
             if is_made_for(self._task, mount.target, mount.volume):
-                with suppress(NotFound, VolumeInUse):
-                    await self._engine.remove_volume(mount.volume, force=False)
+                with suppress(VolumeInUse):
+                    await volumes.remove_scratch(mount.volume)
 
     def _unwritten(self) -> list[ContainerMount]:
         """Returns the container's mounts of volumes for the ``VOLUME`` lines of its image in which no data has

@@ -345,7 +345,7 @@ class TaskManager(TaskDriver):
                 await self._evict()
             case StepKind.REMOVE:
                 await self._context.logs.until_read(self.task.id)
-                await self.image_volumes.remove_container()
+                await self.image_volumes.remove_container(self._context.volumes)
                 await self._context.files.remove(self.task)
                 self._removed = True
 

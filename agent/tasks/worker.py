@@ -412,7 +412,7 @@ class Worker:
             return False
         try:
             if isinstance(manager := self._managers.get(container.task_id), TaskManager):
-                await manager.image_volumes.remove_container()
+                await manager.image_volumes.remove_container(self._context.volumes)
             else:
                 await self._engine.remove(container.id)
         except PyswarmError as exc:

@@ -10,8 +10,10 @@ from typing import Any
 
 from pyswarm.agent.engine import Engine, NoSuchContainer
 from pyswarm.agent.volumes.jobs import Job, Jobs
+from pyswarm.agent.volumes.local.deletion import Part, Why
 from pyswarm.agent.volumes.local.directories import flush, used_bytes
 from pyswarm.agent.volumes.local.host import HostVolumes
+from pyswarm.agent.volumes.local.marks import Mark
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound, VolumeInUse
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends
 from pyswarm.common.system.programs import ISOLATED, ProgramFailed, require_program, run_program
@@ -50,7 +52,7 @@ class Conversions:
         async with self._store.lock(order.name):
             if self._store.has(order.name) and self._store.get(order.name).is_complete:
                 raise AlreadyExists(f"this host has a volume {order.name} with a size already")
-            await self._store.remove(order.name)
+            await self._host.delete(order.name, Why.REDUNDANT, Part.IMAGE)
             await self._store.create(
                 order.name, order.size_bytes, order.file_system, plain.labels, is_complete=False
             )
@@ -77,14 +79,15 @@ class Conversions:
         """
         name = job.request.name
         async with self._store.lock(name):
-            plain = await self._plain(name)
+            plain = await self._host.plain(name)
             if plain is not None:
                 # The engine keeps a volume as long as it has any container that mounts it.
                 for container in await self._task_containers(plain):
                     await self._engine.remove(container)
+                self._store.data(name).write_mark(Mark(set_aside=plain.set_aside))
             await self._store.set_complete(name)
             if plain is not None:
-                await self._engine.remove_volume(name, force=False)
+                await self._host.delete(name, Why.after_copy(plain), Part.PLAIN)
             await self._engine.create_volume(name, self._host.bind_options(name), self._store.get(name).labels)
 
     async def _abort(self, job: Job[VolumeConversion]) -> None:
@@ -92,19 +95,11 @@ class Conversions:
         async with self._store.lock(name):
             # Without the plain volume, the copy is all there is. A complete copy stays, as the engine may have
             # deleted a part of the plain one.
-            if await self._plain(name) and self._store.has(name) and not self._store.get(name).is_complete:
-                await self._store.remove(name)
-
-    async def _plain(self, name: str) -> VolumeInfo | None:
-        """Returns the Docker volume of this name, or None if it is missing or is only the bind mount of one of
-        pyswarm's fixed-size volumes.
-        """
-        return next(
-            (volume for volume in await self._engine.volumes(name) if not self._host.is_bind(volume)), None
-        )
+            if await self._host.plain(name) and self._store.has(name) and not self._store.get(name).is_complete:
+                await self._host.delete(name, Why.REDUNDANT, Part.IMAGE)
 
     async def _require_plain(self, name: str) -> VolumeInfo:
-        if (plain := await self._plain(name)) is None:
+        if (plain := await self._host.plain(name)) is None:
             raise NotFound(f"get {name}: no such plain volume")
         return plain
 

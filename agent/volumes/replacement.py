@@ -10,24 +10,29 @@
 4. After the swap, the job checks the old data. An error in that check does not fail the job, which only reports
    the old data as damaged.
 5. Cleaning up deletes only data that was restored for a swap, and empty volumes that the swap has created.
+6. The name for the old data is marked as set aside before the exchange, so that no prune ever finds that data.
 
 Paths have steps of their own (``paths/swaps.py``).
 """
 
-import os
 from contextlib import suppress
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from pyswarm.agent.engine import Engine, NoSuchContainer
-from pyswarm.agent.volumes.backups.jobs import RESTORE_LABEL
 from pyswarm.agent.volumes.jobs import Job, Jobs
+from pyswarm.agent.volumes.local.deletion import Why
 from pyswarm.agent.volumes.local.host import HostVolumes
+from pyswarm.agent.volumes.local.marks import Mark, VolumeData, is_empty
 from pyswarm.agent.volumes.local.replicas import remove_drbd_files
 from pyswarm.agent.volumes.paths.swaps import PathSwaps
 from pyswarm.agent.volumes.replication.records import Records, ReplicaRecord
+from pyswarm.common.docker.labels import RESTORE_LABEL
 from pyswarm.common.errors import FailedPrecondition, NotFound, PyswarmError, VolumeInUse
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system.durable import exchange_durably, rename_durably
+from pyswarm.common.types.copies import SetAside, SetAsideReason
 from pyswarm.common.types.replacement import FormerData, Swap
 from pyswarm.common.volumes.names import is_path
 from pyswarm.common.volumes.settings import BTRFS
@@ -96,10 +101,11 @@ class Replacements:
             await self._remove_staging(swap)
             if await self._inode(swap, swap.kept):
                 remove_drbd_files(self._store.paths(swap.kept))
+                await self._mark_kept(swap)
                 await self._volumes.directory(swap.kept)
                 former = FormerData.INTACT
             else:
-                await self._volumes.remove(swap.kept, force=True)
+                await self._remove_new(swap, swap.kept)
                 former = FormerData.MISSING
         except (PyswarmError, OSError) as exc:
             log.warning("replaced data cannot be checked", volume=swap.kept, reason=str(exc))
@@ -120,7 +126,11 @@ class Replacements:
                 return
             if source != swap.kept:
                 await self._rename(swap, source, swap.kept, {**swap.kept_labels, RESTORE_LABEL: operation_id})
-            new, old = await self._existing(swap, swap.kept), await self._existing(swap, swap.name)
+            if swap.is_sized:
+                self._store.data(swap.name).write_mark(Mark(name=swap.kept, set_aside=self._mark_of(swap)))
+            elif swap.is_staged:
+                await self._mark_kept(swap)
+            old, new = await self._existing(swap, swap.name), await self._existing(swap, swap.kept)
             try:
                 # This does not run in a thread, which could outlive a cancelled job and undo the exchange of the
                 # repeated job.
@@ -130,6 +140,27 @@ class Replacements:
                     f"the file system of {old} cannot swap two directories ({exc.strerror}): "
                     "restore under another name"
                 ) from exc
+
+    def _mark_of(self, swap: Swap) -> SetAside:
+        return swap.set_aside or self._volumes.set_aside.noted(SetAsideReason.REPLACED, swap.uid, swap.name)
+
+    async def _mark_kept(self, swap: Swap) -> None:
+        """Marks the volume ``swap.kept`` as the replaced data, and shelters it."""
+        async with self._store.lock(swap.kept):
+            data = VolumeData(swap.kept, await self._existing(swap, swap.kept), swap.is_sized)
+            data.write_mark(Mark(set_aside=self._mark_of(swap), labels=data.mark().labels))
+            await self._volumes.set_aside.secure(swap.kept)
+
+    async def _remove_new(self, swap: Swap, name: str) -> None:
+        """Deletes a volume that is known to have no data but what was restored for the swap. It may have the mark
+        that was meant for the old data.
+        """
+        directory = await self._directory(swap, name)
+        if directory is not None and directory.exists():
+            data = VolumeData(name, directory, swap.is_sized)
+            if (mark := data.mark()).set_aside is not None:
+                data.write_mark(replace(mark, set_aside=None, is_incoming=True))
+        await self._volumes.remove(name, force=True, why=Why.REDUNDANT)
 
     async def _rename(self, swap: Swap, name: str, new_name: str, labels: dict[str, str]) -> None:
         """Moves the data of volume ``name`` to volume ``new_name`` by renaming its directory. For ordinary Docker
@@ -148,25 +179,23 @@ class Replacements:
             return
         await self._remove_staging(swap)
         if swap.is_staged and swap.inode and await self._inode(swap, swap.kept) == swap.inode:
-            await self._volumes.remove(swap.kept, force=True)
+            await self._remove_new(swap, swap.kept)
         if await self._inode(swap, swap.name) != swap.inode:
             for name in (swap.kept, swap.name):
                 if await self._is_placeholder(name, job.operation_id):
-                    await self._volumes.remove(name, force=True)
+                    await self._remove_new(swap, name)
 
     async def _remove_staging(self, swap: Swap) -> None:
         if swap.is_staged:
-            await self._volumes.remove(swap.incoming, force=True)
+            await self._volumes.remove(swap.incoming, force=True, why=Why.REDUNDANT)
 
     async def _is_placeholder(self, name: str, operation_id: str) -> bool:
         """Returns whether the volume is an ordinary Docker volume that the restore with the ID ``operation_id``
         has created, and that is still empty.
         """
-        for volume in await self._engine.volumes(name):
-            if volume.labels.get(RESTORE_LABEL) == operation_id:
-                with os.scandir(volume.mountpoint) as entries:
-                    return next(entries, None) is None
-        return False
+        volume = await self._volumes.plain(name)
+        is_own = volume is not None and volume.labels.get(RESTORE_LABEL) == operation_id
+        return volume is not None and is_own and is_empty(Path(volume.mountpoint))
 
     async def _directory(self, swap: Swap, name: str) -> Path | None:
         """Returns the directory that is renamed when the data of volume ``name`` is replaced. For an ordinary
@@ -176,7 +205,8 @@ class Replacements:
         """
         if swap.is_sized:
             return self._store.paths(name).directory
-        return next((Path(volume.mountpoint) for volume in await self._engine.volumes(name)), None)
+        volume = await self._volumes.plain(name)
+        return Path(volume.mountpoint) if volume is not None else None
 
     async def _existing(self, swap: Swap, name: str) -> Path:
         if (directory := await self._directory(swap, name)) is None:

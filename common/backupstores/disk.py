@@ -9,6 +9,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from pyswarm.common.errors import FailedPrecondition, NotFound
+from pyswarm.common.system.durable import make_directory_durably, sync_folder
 
 #: Files are written here and then renamed, so that restic never sees a part of one.
 _INCOMING = ".incoming"
@@ -19,13 +20,21 @@ class DiskStore:
     ``ObjectStore``.
 
     ``put`` refuses an object that is larger than what ``free_bytes`` returns, unless ``use_reserve`` allows it to
-    take the disk space that the node otherwise keeps free. ``host`` names the node in messages.
+    take the disk space that the node otherwise keeps free. Before that, it calls ``make_room`` with the object's
+    size. ``host`` names the node in messages.
     """
 
-    def __init__(self, directory: Path, host: str, free_bytes: Callable[[], int]) -> None:
+    def __init__(
+        self,
+        directory: Path,
+        host: str,
+        free_bytes: Callable[[], int],
+        make_room: Callable[[int], None] = lambda _needed_bytes: None,
+    ) -> None:
         self._directory = directory
         self._name = f"the backup store on {host} ({directory})"
         self._free_bytes = free_bytes
+        self._make_room = make_room
 
     def remove_unfinished(self) -> None:
         """Removes what a crash left of files that were being written."""
@@ -35,10 +44,11 @@ class DiskStore:
         path, incoming = self._directory / key, self._directory / _INCOMING
         with self._errors():
             self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+            self._make_room(len(data))
             if not use_reserve and len(data) > self._free_bytes():
                 raise OSError(errno.ENOSPC, "")
-            _make_directory(incoming)
-            _make_directory(path.parent)
+            make_directory_durably(incoming)
+            make_directory_durably(path.parent)
             descriptor, temporary = tempfile.mkstemp(dir=incoming)
             try:
                 with open(descriptor, "wb") as file:
@@ -48,7 +58,7 @@ class DiskStore:
                 os.replace(temporary, path)
             finally:
                 Path(temporary).unlink(missing_ok=True)
-            _sync(path.parent)
+            sync_folder(path.parent)
 
     def get(self, key: str, offset: int = 0, length: int = 0) -> bytes:
         with self._errors(missing=key), (self._directory / key).open("rb") as file:
@@ -87,20 +97,3 @@ class DiskStore:
                     f"{self._name} is full: free space there, remove backups, or add an S3 store"
                 ) from exc
             raise FailedPrecondition(f"cannot use {self._name}: {exc.strerror}") from exc
-
-
-def _make_directory(path: Path) -> None:
-    """Makes a directory and its parents, so that they survive a power cut."""
-    if not path.is_dir():
-        _make_directory(path.parent)
-        path.mkdir(mode=0o700, exist_ok=True)
-        _sync(path.parent)
-
-
-def _sync(directory: Path) -> None:
-    """Writes a directory's entries to its disk."""
-    descriptor = os.open(directory, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)

@@ -21,6 +21,10 @@ IMAGE_VOLUME_LABEL = "pyswarm.compose.image-volume"
 MOVED_VOLUMES_LABEL = "pyswarm.compose.moved-volumes"
 #: On the named volumes that pyswarm has created on an engine.
 VOLUME_LABEL = "com.pyswarm.volume"
+#: On a volume: the ID of the restore or of the move that has created it. By these labels, a repeated or failed
+#: operation tells its own volume from another volume of the same name.
+RESTORE_LABEL = "com.pyswarm.restore"
+MOVE_LABEL = "com.pyswarm.move"
 #: On each service that ``compose up`` has made, with the project's name.
 PROJECT_LABEL = "pyswarm.compose.project"
 #: With the name of a project that has moved in from Docker Compose: on the config that records how, on the

@@ -65,6 +65,14 @@ def link_durably(path: Path, target: str) -> None:
     sync_folder(path.parent)
 
 
+def make_directory_durably(path: Path) -> None:
+    """Makes a directory and its missing parents, which only their owner may enter, so that a crash keeps them."""
+    if not path.is_dir():
+        make_directory_durably(path.parent)
+        path.mkdir(mode=0o700, exist_ok=True)
+        sync_folder(path.parent)
+
+
 def rename_durably(source: Path, target: Path) -> None:
     """Renames a file or directory, so that a crash does not undo it."""
     source.rename(target)

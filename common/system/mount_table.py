@@ -4,6 +4,7 @@ system."""
 import os
 import posixpath
 import re
+from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -40,6 +41,14 @@ def read_mounts(table: Path = MOUNTINFO) -> list[MountEntry]:
         kind, source = row[row.index("-", 6) + 1 :][:2]
         found.append(MountEntry(row[4], kind, source, tuple(row[5].split(",")), row[2]))
     return found
+
+
+def containing_mount(path: str, mounts: Sequence[MountEntry]) -> MountEntry:
+    """Returns the mount whose file system has the path. Of several mounts at one point, the latest hides the
+    others.
+    """
+    above = (mount for mount in reversed(mounts) if f"{path}/".startswith(mount.point.rstrip("/") + "/"))
+    return max(above, key=lambda mount: len(mount.point), default=MountEntry("/", "", ""))
 
 
 def read_fstab(table: Path = FSTAB) -> list[MountEntry]:

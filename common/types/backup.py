@@ -252,6 +252,8 @@ class RestoreOrder(Object, frozen=True):
     labels: dict[str, str] = {}
     backup: ReadOrder | None = None
     archive: StreamEnd | None = None
+    #: The volume or path whose data a later swap replaces with this data. Empty if the new volume is to stay.
+    replaces: str = ""
 
 
 class CopyOrder(Object, frozen=True):

@@ -7,6 +7,7 @@ from typing import Annotated
 import msgspec
 
 from pyswarm.common.types.base import Object
+from pyswarm.common.types.copies import SetAside
 
 #: A number of bytes that a node reports.
 ByteCount = Annotated[int, msgspec.Meta(ge=0, lt=2**60)]
@@ -27,6 +28,8 @@ class MovedVolume(Object, frozen=True):
     used_bytes: ByteCount = 0
     #: If the volume is a path of the host: its ``Volume.mount_point``, which only the source node checks.
     mount_point: str = ""
+    #: Set if the volume is a copy that is set aside, which it remains on the target node.
+    set_aside: SetAside | None = None
 
 
 class MoveRound(Object, frozen=True):

@@ -6,9 +6,11 @@ import pytest
 from msgspec.structs import replace
 from support.agents import a_task
 from support.dockerd import Dockerd
+from support.sized_volumes import plain_volumes
 
 from pyswarm.agent.engine import DockerEngine
 from pyswarm.agent.tasks.image_volumes import ImageVolumes
+from pyswarm.agent.volumes.local.task_volumes import TaskVolumes
 from pyswarm.common.docker.image_volumes import added_volumes, with_volumes
 from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
 from pyswarm.common.ids import new_id
@@ -41,7 +43,7 @@ async def test_only_the_volume_with_data_outlives_its_container(
 
     # As after a restart of the daemon, which has seen nothing of this.
     volumes = ImageVolumes(engine, SystemClock(), task, {})
-    await volumes.remove_container()
+    await volumes.remove_container(TaskVolumes(engine, plain_volumes(engine)))
     (left,) = (volume for volume in await engine.volumes() if volume.name not in before)
     assert volumes.written == {"/data": left.name}
     assert left.name.startswith("web-data.1.") is is_named
@@ -73,5 +75,5 @@ async def test_the_mounts_at_a_volume_line_are_reported_once_the_container_has_s
         await volumes.scan(await engine.inspect(task.container_name))
         assert (before_start, volumes.declared_paths) == (None, ("/data",))
     finally:
-        await volumes.remove_container()
+        await volumes.remove_container(TaskVolumes(engine, plain_volumes(engine)))
         await engine.remove_volume("declared-data", force=True)

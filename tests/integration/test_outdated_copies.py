@@ -12,8 +12,6 @@ from pyswarm.agent.volumes.replication import outdated
 from pyswarm.agent.volumes.replication.records import Records, ReplicaRecord
 from pyswarm.agent.volumes.replication.source import ReplicationSource
 from pyswarm.common.docker.labels import STACK_LABEL
-from pyswarm.common.errors import Unavailable
-from pyswarm.common.system.durable import rename_durably
 from pyswarm.common.types import VolumePrune
 from pyswarm.common.types.replication import ReplicaOrder
 from pyswarm.common.types.volume import VolumeSettings
@@ -73,20 +71,3 @@ async def test_a_copy_that_has_moved_out_keeps_its_name_and_loses_its_epoch(host
     for _ in range(2):
         await host.disown()
     assert (records.all(), await host.rows()) == ([], {NAME: "of Compose"})
-
-
-@pytest.mark.parametrize("is_renamed", [False, True])
-async def test_a_repetition_completes_an_interrupted_job(
-    host: Host, is_renamed: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def interrupted(source: Path, target: Path) -> None:
-        if is_renamed:
-            rename_durably(source, target)
-        raise Unavailable("killed")
-
-    await host.make("unsent")
-    with monkeypatch.context() as patched:
-        patched.setattr(outdated, "rename_durably", interrupted)
-        with pytest.raises(Unavailable):
-            await host.set_aside(1)
-    assert (await host.set_aside(1), await host.rows()) == ("lost-unsent", {"lost-unsent": "unsent"})

@@ -408,7 +408,9 @@ class FakeEngine:
         await self._asked("volumes", name)
         return [volume for volume in self.stored.values() if name in ("", volume.name)]
 
-    async def create_volume(self, name: str, options: Mapping[str, str], labels: Mapping[str, str]) -> VolumeInfo:
+    async def create_volume(
+        self, name: str, options: Mapping[str, str], labels: Mapping[str, str], *, as_given: bool = False
+    ) -> VolumeInfo:
         """Adds a volume to ``stored``."""
         await self._asked("create_volume", name)
         volume = VolumeInfo(name=name, driver="local", options=dict(options), labels=dict(labels))

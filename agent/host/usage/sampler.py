@@ -8,6 +8,7 @@ import shutil
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import NamedTuple, cast
 
 import msgspec
@@ -69,12 +70,14 @@ class UsageSampler:
         containers: Callable[[], Sequence[SampledContainer]],
         requests: Callable[[], Mapping[str, RequestCounts]],
         data_dirs: Callable[[], Sequence[str]],
+        trash_bytes: Callable[[Path], int] = lambda _directory: 0,
     ) -> None:
         self._clock = clock
         self._kernel = kernel
         self._containers = containers
         self._requests = requests
         self._data_dirs = data_dirs
+        self._trash_bytes = trash_bytes
         #: The leader's time minus the monotonic time. Until a leader asks, this host's clock stands in.
         self._offset_s = clock.now() - clock.monotonic()
         self._cgroups: dict[SampledContainer, Cgroup] = {}
@@ -161,20 +164,20 @@ class UsageSampler:
                 self._cgroups[container] = cgroup
             except (OSError, ValueError) as exc:
                 unreadable[container] = str(exc)
-        disk = (*_fullest_disk(data_dirs), *_fewest_inodes(data_dirs))
+        disk = (*_fullest_disk(data_dirs, self._trash_bytes), *_fewest_inodes(data_dirs))
         return _Reading(at_s, self._kernel.of_host(), counters, unreadable, requests, *disk)
 
 
-def _fullest_disk(directories: Sequence[str]) -> tuple[int, int]:
+def _fullest_disk(directories: Sequence[str], trash_bytes: Callable[[Path], int]) -> tuple[int, int]:
     """Returns the used and total bytes of the fullest file system among those of ``directories``; zeros if none
-    can be read.
+    can be read. What the trash of deleted volumes takes counts as free.
     """
     disks = []
     for directory in directories:
         with suppress(OSError):
             _, used_bytes, free_bytes = shutil.disk_usage(directory)
             # The total excludes the reserve for root, because most tasks cannot write to the reserve.
-            disks.append((used_bytes, used_bytes + free_bytes))
+            disks.append((max(used_bytes - trash_bytes(Path(directory)), 0), used_bytes + free_bytes))
     return max(disks, key=lambda disk: disk[0] / max(disk[1], 1), default=(0, 0))
 
 

@@ -17,9 +17,12 @@ from pyswarm.agent.volumes.backups.repository import VolumeRepository
 from pyswarm.agent.volumes.backups.sources import BackupSources, Frozen
 from pyswarm.agent.volumes.backups.together import Errors, noting
 from pyswarm.agent.volumes.jobs import Job, Jobs
+from pyswarm.agent.volumes.local.deletion import Why
 from pyswarm.agent.volumes.local.directories import flush, used_bytes
 from pyswarm.agent.volumes.local.host import HostVolumes
+from pyswarm.agent.volumes.local.migration import replaced_by
 from pyswarm.agent.volumes.stores import Repositories
+from pyswarm.common.docker.labels import RESTORE_LABEL
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PyswarmError, Unavailable
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends
 from pyswarm.common.security.tls import TLSIdentity
@@ -37,7 +40,6 @@ from pyswarm.common.types.backup import (
 )
 from pyswarm.common.types.backup_store import RepositoryGrant
 from pyswarm.common.types.operation import StreamEnd
-from pyswarm.common.types.replacement import STAGING_SUFFIX
 from pyswarm.common.volumes.archive import ArchivedVolume, Checksum, header
 from pyswarm.common.volumes.names import is_path
 from pyswarm.proto import jobs as actions
@@ -47,9 +49,6 @@ T = TypeVar("T")
 #: Writes the files of a new volume into its directory.
 _Fill = Callable[[Path], Coroutine[Any, Any, None]]
 
-#: The label with the ID of the restore that has created a volume. By this label, the cleanup of a failed restore
-#: tells its own volume from another volume of the same name.
-RESTORE_LABEL = "com.pyswarm.restore"
 _TAR = ("tar", "--create", "--format=posix", "--numeric-owner", "--xattrs", "--xattrs-include=*")
 
 
@@ -198,7 +197,10 @@ class BackupJobs:
 
     async def _read_into(self, directory: Path, job: Job[Any], order: ReadOrder) -> None:
         snapshot, progress = order.backup.snapshot, _progress_of(job, order)
-        await self._with_restic(order.grant, lambda restic: restic.restore(snapshot, directory, progress))
+        trash_bytes = self._volumes.trash.held_bytes(directory)
+        await self._with_restic(
+            order.grant, lambda restic: restic.restore(snapshot, directory, progress, trash_bytes=trash_bytes)
+        )
 
     async def _download(self, job: Job[ReadOrder]) -> None:
         """Sends a backup to the user's client as a tar archive. restic's own archives lack hard links and holes,
@@ -211,7 +213,10 @@ class BackupJobs:
         async def read(restic: VolumeRepository, directory: Path) -> None:
             require_room = partial(self._floor.require, directory, "the download")
             snapshot, progress = order.backup.snapshot, _progress_of(job, order)
-            await restic.restore(snapshot, directory, progress, path=order.path, require_room=require_room)
+            trash_bytes = self._volumes.trash.held_bytes(directory)
+            await restic.restore(
+                snapshot, directory, progress, path=order.path, require_room=require_room, trash_bytes=trash_bytes
+            )
 
         async def send(stream: ByteStream) -> None:
             async def write(data: bytes) -> None:
@@ -246,7 +251,9 @@ class BackupJobs:
             return
         await self._remove_restored(order.volume, job.operation_id)
         labels = {**order.labels, RESTORE_LABEL: job.operation_id}
-        directory = await self._volumes.create(order.volume, order.settings, labels)
+        directory = await self._volumes.create(
+            order.volume, order.settings, labels, is_incoming=bool(replaced_by(order))
+        )
         if order.settings.size_bytes:
             await fill(directory)
             await self._volumes.store.set_complete(order.volume)
@@ -259,7 +266,7 @@ class BackupJobs:
         directory, from which it is then moved to the path. If the data is to replace the path's present data
         (``volume restore --replace``), it stays in the staging directory, and a later step exchanges the two.
         """
-        paths, path = self._volumes.paths, order.volume.removesuffix(STAGING_SUFFIX)
+        paths, path = self._volumes.paths, replaced_by(order) or order.volume
         replaces = path != order.volume
         if not paths.is_filled_by(path, operation_id):
             await paths.begin(path, order.labels, replaces=replaces)
@@ -282,7 +289,7 @@ class BackupJobs:
         store = self._volumes.store
         found = [store.get(name)] if store.has(name) else await self._volumes.all(name)
         if any(volume.labels.get(RESTORE_LABEL) == operation_id for volume in found):
-            await self._volumes.remove(name, force=True)
+            await self._volumes.remove(name, force=True, why=Why.REDUNDANT)
 
     @asynccontextmanager
     async def _stream(self, end: StreamEnd | None) -> AsyncIterator[ByteStream]:

@@ -169,28 +169,29 @@ class VolumeRepository:
         progress: Progress,
         *,
         path: str = "",
-        require_room: Callable[[int], None] = lambda _needed_bytes: None,
+        require_room: Callable[[int], Awaitable[None]] | None = None,
+        trash_bytes: int = 0,
     ) -> None:
         """Restores a snapshot into the empty directory ``target``, which also gets the attributes of the directory
         that was backed up.
 
         With a ``path``, only that file or directory is restored, and NotFound is raised if the snapshot lacks it.
         Without one, ``require_room`` is first called with an estimate of the bytes that the files will take, and
-        may raise.
+        may raise. ``trash_bytes`` of the target's disk count as free.
 
         Another node may have written the snapshot, and restic follows the links in a crafted snapshot. So ``restic
         restore`` runs chrooted into a directory inside ``target``.
         """
         keeps_holes = await self._restic.version() >= _FIRST_WITH_SPARSE
         # Holes may be filled only as long as half of the free space stays free.
-        excess_bytes = snapshot.size_bytes - shutil.disk_usage(target).free // 2
+        excess_bytes = snapshot.size_bytes - (shutil.disk_usage(target).free + trash_bytes) // 2
         sparse: dict[holes.SnapshotFile, int] = {}
         if excess_bytes > 0 or (not keeps_holes and snapshot.size_bytes >= holes.MIN_HOLE_BYTES):
             found = await holes.find(self._restic, snapshot.id)
             selected = {file: hole_bytes for file, hole_bytes in found.items() if _is_in(file.path, path)}
             sparse = holes.worthwhile(selected, excess_bytes)
-        if not path:
-            require_room(snapshot.size_bytes - sum(sparse.values()))
+        if not path and require_room is not None:
+            await require_room(snapshot.size_bytes - sum(sparse.values()))
         dumped = [] if keeps_holes else list(sparse)
         remove_acls(target)
         root = target / f".restore-{new_id()}"

@@ -217,7 +217,7 @@ class BackupSources:
                     f"volume {name} has grown beyond the {max_size_bytes / 10**9:g} GB of automatic backups "
                     "since it was measured: to back it up, give it a schedule of its own"
                 )
-            self.floor.require(self._scratch, purpose, size_bytes)
+            await self.floor.require(self._scratch, purpose, size_bytes)
             scratch = await cleanup.enter_async_context(self.scratch())
             guard = partial(self.floor.guard, scratch, purpose)
             return copies.RsyncCopy(rsync, files, scratch / SOURCE_NAME, guard)

@@ -17,6 +17,7 @@ from pyswarm.agent.volumes.drbd.files import CopyFiles
 from pyswarm.agent.volumes.drbd.handler import FenceHandler
 from pyswarm.agent.volumes.drbd.tools import Drbd
 from pyswarm.agent.volumes.local import loop
+from pyswarm.agent.volumes.local.deletion import Part, Why
 from pyswarm.agent.volumes.local.file_systems import FILE_SYSTEMS
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.local.mounts import mounts_of
@@ -26,6 +27,7 @@ from pyswarm.common.errors import FailedPrecondition, PyswarmError, Unavailable
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system.programs import run_program
 from pyswarm.common.types import VolumeInfo
+from pyswarm.common.types.copies import SetAsideReason
 from pyswarm.common.types.synchronous import (
     DrbdConnection,
     DrbdCopy,
@@ -133,7 +135,9 @@ class DrbdSteps:
             DrbdStep.GROW: lambda: self._grow(order.size_bytes),
             DrbdStep.REMOVE_METADATA: self._remove_metadata,
             DrbdStep.REMOVE_COPY: self._remove_copy,
-            DrbdStep.SET_ASIDE: lambda: self._set_aside("unsent" if order.state.roles.primary_id else "standby"),
+            DrbdStep.SET_ASIDE: lambda: self._set_aside(
+                SetAsideReason.UNSENT if order.state.roles.primary_id else SetAsideReason.STANDBY
+            ),
         }
         await actions[step]()
 
@@ -256,7 +260,7 @@ class DrbdSteps:
         async with self._store.lock(name):
             if self.files.record() is not None:
                 await self._remove_from_engine()
-                await self._store.remove(name, is_released=True)
+                await self._host.volumes.delete(name, Why.REDUNDANT, Part.IMAGE, is_released=True)
 
     async def keep_data(self, disk: DrbdDisk) -> None:
         """Turns this host's DRBD copy into a volume without DRBD, and deletes the saved roles (which node is the
@@ -272,18 +276,18 @@ class DrbdSteps:
         elif disk is DrbdDisk.INCONSISTENT:
             await self._remove_copy()
         elif files.record() is not None:
-            await self._set_aside("standby")
+            await self._set_aside(SetAsideReason.STANDBY)
         files.forget_roles()
 
-    async def _set_aside(self, suffix: str) -> None:
+    async def _set_aside(self, reason: SetAsideReason) -> None:
         """Keeps the copy as a fixed-size volume without DRBD, and deletes DRBD's files. The volume is named
-        ``NAME-SUFFIX``, with a number appended if that name is taken.
+        ``NAME-unsent`` or ``NAME-standby``, with a number appended if that name is taken.
         """
-        name = self.files.name
+        name, copies = self.files.name, self._host.volumes.set_aside
         await self._remove_from_engine()
-        kept = await self._host.volumes.free_name(name, suffix)
-        await self._store.mark(name, is_complete=True, is_salvaged=True)
-        await self._store.rename(name, kept, is_released=True)
+        await self._store.mark(name, is_complete=True)
+        mark = copies.noted(reason, self.files.uid, name)
+        kept = await copies.rename_sized(name, name, reason.value, mark, is_released=True)
         remove_drbd_files(self._store.paths(kept))
         log.warning("a synchronous copy is kept as an ordinary volume", volume=name, kept_as=kept)
 
@@ -297,7 +301,7 @@ class DrbdSteps:
                 with suppress(NoSuchContainer):
                     if (await engine.inspect(container_id)).task_id:
                         await engine.remove(container_id)
-            await engine.remove_volume(volume.name, force=True)
+            await self._host.volumes.delete(volume.name, Why.REDUNDANT, Part.ENGINE)
 
     async def _binds(self) -> list[VolumeInfo]:
         """Returns the Docker volume that bind-mounts this host's DRBD copy, as a list that is empty if there is

@@ -26,10 +26,11 @@ class Floor:
         self._store = store
         self._clock = clock
 
-    def require(self, directory: Path, purpose: str, needed_bytes: int = 0) -> None:
+    async def require(self, directory: Path, purpose: str, needed_bytes: int = 0) -> None:
         """Raises FailedPrecondition if writing ``needed_bytes`` into the directory would leave its disk with less
-        than the minimum of free space.
+        than the minimum of free space. The trash gives way first.
         """
+        await self._store.trash.give_way(directory, needed_bytes)
         free_bytes, floor_bytes = self._store.free_and_floor_bytes(directory)
         if needed_bytes > free_bytes - floor_bytes:
             needs = f"it needs {human_bytes(needed_bytes)}, and " if needed_bytes else ""
@@ -46,8 +47,8 @@ class Floor:
         async def watch() -> None:
             while True:
                 await self._clock.sleep(_CHECK_INTERVAL_S)
-                self.require(directory, purpose)
+                await self.require(directory, purpose)
 
-        self.require(directory, purpose)
+        await self.require(directory, purpose)
         await until_first_ends(write(), watch())
-        self.require(directory, purpose)
+        await self.require(directory, purpose)

@@ -5,42 +5,43 @@ To Docker Engine, a volume with a fixed size is a volume of the driver ``local``
 ``live`` of that file system.
 """
 
-import itertools
+import asyncio
 import os
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from msgspec.structs import replace
 
 from pyswarm.agent.engine import DockerEngine, Engine
 from pyswarm.agent.queryhandlers import QueryHandlers
+from pyswarm.agent.volumes.local import transit
+from pyswarm.agent.volumes.local.deletion import Deletions, Part, Why
 from pyswarm.agent.volumes.local.foreign_use import ForeignUseWatcher
+from pyswarm.agent.volumes.local.marks import Mark, VolumeData, plain_data
+from pyswarm.agent.volumes.local.set_aside import SetAsideCopies
+from pyswarm.agent.volumes.local.shelter import Shelter, bind_options
 from pyswarm.agent.volumes.local.snapshots import Snapshots
 from pyswarm.agent.volumes.local.space import is_nearly_full
-from pyswarm.agent.volumes.local.store import SizedVolume, VolumeDamaged, VolumeStore
+from pyswarm.agent.volumes.local.store import SizedVolume, VolumeDamaged, VolumeStore, as_failed_precondition
+from pyswarm.agent.volumes.local.upkeep import Upkeep
 from pyswarm.agent.volumes.paths.files import Files
 from pyswarm.agent.volumes.paths.host import HostPaths
 from pyswarm.agent.volumes.paths.inspection import Inspector
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.labels import has_label
 from pyswarm.common.docker.recorded_paths import bound_path
-from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound, PyswarmError
+from pyswarm.common.errors import FailedPrecondition, NotFound, PyswarmError
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.text import excerpt
-from pyswarm.common.types import VolumeInfo, VolumePrune
-from pyswarm.common.types.move import STAGING_PREFIX
-from pyswarm.common.types.replacement import KEPT_INFIX, STAGING_SUFFIX
+from pyswarm.common.types import VolumeInfo, VolumePrune, VolumeQuery
+from pyswarm.common.types.copies import TrashEntry, Undeletion
 from pyswarm.common.types.volume import VolumeSettings, VolumeUsage, is_anonymous
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.common.volumes.settings import MIB
 from pyswarm.proto import queries
 
 log = get_logger("agent")
-
-#: The label of a plain volume that keeps the data which a failover has left behind. Its value is the uid and the
-#: epoch of the volume that has replaced that data.
-UNSENT_LABEL = "com.pyswarm.unsent"
-_MAX_STEM_CHARS = 230
 
 
 class HostVolumes:
@@ -54,7 +55,14 @@ class HostVolumes:
     def __init__(self, engine: Engine, store: VolumeStore, own_dirs: Sequence[str] = ()) -> None:
         self._engine = engine
         self.store = store
+        self.trash = store.trash
         self.snapshots = Snapshots(store)
+        self.shelter = Shelter(engine, store.directory)
+        self._deletions = Deletions(engine, store, self.shelter)
+        self.set_aside = SetAsideCopies(engine, store, self.shelter, self._deletions, self.all)
+        self.upkeep = Upkeep(engine, store, self.shelter, self._deletions.transit, self.set_aside, self._listed)
+        if isinstance(engine, DockerEngine):
+            engine.count_as_free(self.trash.held_bytes)
         own = (*own_dirs, str(store.directory))
         inspector = Inspector(own=lambda: (*own, engine.root_dir if isinstance(engine, DockerEngine) else ""))
         self.paths = HostPaths(engine, inspector, store.directory / "paths", store.free_and_floor_bytes)
@@ -63,14 +71,17 @@ class HostVolumes:
         self._mount_errors: dict[str, str] = {}
 
     def register_queries(self, handlers: QueryHandlers) -> None:
-        """Registers the handlers of the queries by which the leader lists, inspects, grows, removes and prunes
-        this host's volumes, inspects host paths, and asks which containers other than tasks use a volume or a
-        path.
+        """Registers the handlers of the queries by which the leader lists, inspects, grows, removes, prunes and
+        undeletes this host's volumes, inspects host paths, and asks which containers other than tasks use a volume
+        or a path.
         """
         handlers.register(queries.LIST_VOLUMES, lambda query: self.all(query.name))
         handlers.register(queries.INSPECT_VOLUME, lambda query: self.all(query.name))
         handlers.register(queries.GROW_VOLUME, lambda order: self.grow(order.name, order.size_bytes))
-        handlers.register(queries.REMOVE_VOLUME, lambda query: self.remove(query.name, force=query.force))
+        handlers.register(queries.REMOVE_VOLUME, self._remove_as_asked)
+        handlers.register(queries.LIST_TRASH, lambda _: self.deleted())
+        handlers.register(queries.UNDELETE_VOLUME, self.undelete)
+        handlers.register(queries.PURGE_TRASH, self.purge)
         handlers.register(queries.PRUNE_VOLUMES, self.prune)
         handlers.register(queries.INSPECT_PATHS, self.paths.inspect)
         handlers.register(queries.FOREIGN_USE, self.foreign_use.report)
@@ -79,7 +90,7 @@ class HostVolumes:
         """Returns the options of Docker's ``local`` volume driver that bind-mount the data directory of pyswarm's
         fixed-size volume ``name``.
         """
-        return {"type": "none", "o": "bind", "device": str(self.store.paths(name).live)}
+        return bind_options(self.store.paths(name).live)
 
     def is_bind(self, volume: VolumeInfo) -> bool:
         """Returns whether a Docker volume is only the bind mount of one of pyswarm's fixed-size volumes, which are
@@ -96,7 +107,17 @@ class HostVolumes:
         as incomplete, because they are still being filled or are standby copies of another host's volume, are left
         out.
         """
-        found = {volume.name: volume for volume in await self._engine.volumes(name)}
+        await self.upkeep.recovered()
+        return [replace(volume, trash_s=self._deletions.trash_s(volume)) for volume in await self._listed(name)]
+
+    async def plain(self, name: str) -> VolumeInfo | None:
+        """Returns the volume of this name as users see it, unless it is missing or has a fixed size."""
+        await self.upkeep.recovered()
+        listed = {volume.name: volume for volume in await self._engine.volumes(name) if not self.is_bind(volume)}
+        return self.shelter.shown(listed, name).get(name)
+
+    async def _listed(self, name: str = "") -> list[VolumeInfo]:
+        found = self.shelter.shown({volume.name: volume for volume in await self._engine.volumes(name)}, name)
         binds = [volume.name for volume in found.values() if self.is_bind(volume)]
         in_store = [stored for stored in self.store.names() if name in ("", stored)]
         for sized in {*binds, *in_store}:
@@ -106,18 +127,11 @@ class HostVolumes:
                 del found[sized]
         return list(found.values())
 
-    async def free_name(self, name: str, suffix: str, *, for_copy: str = "") -> str:
-        """Returns ``NAME-SUFFIX`` as an unused volume name, with a number appended if this host has such a volume
-        already, even an incomplete volume. A very long ``name`` is shortened.
-
-        ``for_copy`` is the present name of the incomplete volume that is to be renamed. That name counts as
-        unused, because an interrupted attempt may have renamed the volume already.
+    def data_of(self, volume: VolumeInfo) -> VolumeData | None:
+        """Returns where a volume that ``all`` has described has its data and its mark, or None if its driver or
+        its options keep the data elsewhere.
         """
-        taken = {volume.name for volume in await self.all()}
-        taken.update(stored for stored in self.store.names() if stored != for_copy)
-        stem = f"{name[:_MAX_STEM_CHARS]}-{suffix}"
-        names = itertools.chain([stem], (f"{stem}-{number}" for number in itertools.count(2)))
-        return next(free for free in names if free not in taken)
+        return self.store.data(volume.name) if volume.usage is not None else plain_data(volume)
 
     def _shown(self, info: VolumeInfo) -> VolumeInfo | None:
         """Returns the description of a fixed-size volume as users see it, with its usage or its damage. Returns
@@ -125,7 +139,9 @@ class HostVolumes:
         users do not see those.
         """
         paths = self.store.paths(info.name)
-        info = replace(info, mountpoint=str(paths.live), options={})
+        info = replace(
+            info, mountpoint=str(paths.live), options={}, set_aside=self.store.data(info.name).mark().set_aside
+        )
         try:
             volume = self.store.get(info.name)
         except NotFound:
@@ -217,18 +233,27 @@ class HostVolumes:
             return await self.paths.files(path)
         return Files(await self._directory(name, found))
 
-    async def create(self, name: str, settings: VolumeSettings, labels: Mapping[str, str]) -> Path:
+    async def create(
+        self, name: str, settings: VolumeSettings, labels: Mapping[str, str], *, is_incoming: bool = False
+    ) -> Path:
         """Creates an empty volume, and returns the directory for its files. If ``settings`` has a size, the volume
         is a file system of that size, which tasks cannot mount until ``store.set_complete`` is called. Otherwise
-        it is an ordinary Docker volume. Raises AlreadyExists if the name is taken.
+        it is an ordinary Docker volume. No prune takes a volume that ``is_incoming``. Raises AlreadyExists if the
+        name is taken.
         """
         async with self.store.lock(name):
-            if self.store.has(name) or await self._engine.volumes(name):
-                raise AlreadyExists(f"volume {name} exists on {os.uname().nodename}")
-            if not settings.size_bytes:
-                return Path((await self._engine.create_volume(name, {}, labels)).mountpoint)
-            size, file_system = settings.size_bytes, settings.file_system
-            return (await self.store.create(name, size, file_system, labels, is_complete=False)).live
+            if await self.all(name) or self.store.has(name):
+                raise transit.name_taken(name)
+            if settings.size_bytes:
+                size, file_system = settings.size_bytes, settings.file_system
+                files = (await self.store.create(name, size, file_system, labels, is_complete=False)).live
+                data = self.store.data(name)
+            else:
+                files = Path((await self._engine.create_volume(name, {}, labels)).mountpoint)
+                data = VolumeData(name, files)
+            if is_incoming:
+                data.write_mark(Mark(is_incoming=True))
+            return files
 
     async def grow(self, name: str, size_bytes: int) -> None:
         """Grows a fixed-size volume to at least ``size_bytes``. For a volume that DRBD replicates, it only checks
@@ -237,57 +262,94 @@ class HostVolumes:
         async with self.store.lock(name):
             await self.store.grow(name, size_bytes)
 
-    async def remove(self, name: str, *, force: bool = False) -> None:
-        """Removes a volume with its data. A DRBD standby copy of that name stays. Raises VolumeInUse if the volume
-        is in use, and NotFound if it is missing and ``force`` is not set.
+    async def delete(self, name: str, why: Why, parts: Part, *, is_released: bool = False) -> None:
+        """Deletes ``parts`` of a volume if they exist, as ``Deletions.delete`` does. Unlike with the other
+        methods, the caller holds the volume's lock.
         """
+        # Callers that delete only an image do so for a copy of their own, even while the engine is down.
+        if parts is not Part.IMAGE:
+            await self.upkeep.recovered()
+        await self._deletions.delete(name, why, parts, is_released=is_released)
+
+    async def remove(self, name: str, *, force: bool = False, why: Why = Why.NAMED, uid: str = "") -> None:
+        """Removes a volume, by default as a user does: into the trash, whose entry notes ``uid``. A DRBD standby
+        copy of that name stays. Raises VolumeInUse if the volume is in use, and NotFound if it is missing and
+        ``force`` is not set.
+        """
+        await self.upkeep.recovered()
         async with self.store.lock(name):
-            # The engine comes first, because it refuses while a container has the volume.
-            try:
-                await self._engine.remove_volume(name, force=force)
-            except NotFound:
-                if not self.store.has(name):
-                    raise
-            if not self.store.is_replicated(name):
-                await self.store.remove(name)
+            parts = Part.PLAIN if self.store.is_replicated(name) else Part.ALL
+            await self._deletions.delete(name, why, parts, force=force, uid=uid)
         # A standby is no volume of this host, and goes only when the managers say so.
-        if self.store.is_replicated(name) and self._shown(VolumeInfo(name=name)) is not None:
+        if self.store.is_replicated(name) and not self.store.is_incomplete(name):
             async with self.store.replicas.released(name), self.store.lock(name):
-                await self.store.remove(name, is_released=True)
+                await self._deletions.delete(name, why, Part.IMAGE, uid=uid, is_released=True)
         self._mount_errors.pop(name, None)
 
+    async def _remove_as_asked(self, query: VolumeQuery) -> None:
+        await self.remove(
+            query.name, force=query.force, why=Why.PURGED if query.purge else Why.NAMED, uid=query.uid
+        )
+
+    async def deleted(self) -> list[TrashEntry]:
+        """Returns the entries of the trash, the oldest first."""
+        await self.upkeep.recovered()
+        return self.trash.entries()
+
+    async def purge(self, entry_ids: Sequence[str]) -> None:
+        """Deletes entries of the trash for good. An unknown ID is ignored."""
+        await self.upkeep.recovered()
+        with as_failed_precondition("the trash cannot be emptied"):
+            await asyncio.to_thread(self.trash.purge, entry_ids)
+
+    async def undelete(self, order: Undeletion) -> None:
+        """Turns an entry of the trash into a volume, unless an earlier order has. Raises NotFound if the entry is
+        missing, and AlreadyExists if the name is taken.
+        """
+        name = self.store.data(order.name).name
+        await self.upkeep.recovered()
+        await self.upkeep.settle()
+        async with self.store.lock(name):
+            found = [self.data_of(volume) for volume in await self._listed(name)]
+            if order.entry_id and any(data and data.mark().entry_id == order.entry_id for data in found):
+                return
+            if found or self.store.has(name):
+                raise transit.name_taken(name)
+            with as_failed_precondition(f"volume {name} cannot be undeleted"):
+                await self._deletions.transit.undelete(order)
+            await self.set_aside.secure(name)
+        if self.store.has(name):
+            # The data is back even if it is damaged, which the listing then shows.
+            with suppress(PyswarmError):
+                await self.mount(name)
+                # Nothing else would delete the snapshots for a standby that is gone.
+                await self.snapshots.drop_all(name)
+
     async def prune(self, order: VolumePrune) -> list[VolumeInfo]:
-        """Removes the unused volumes that match the filters in ``order``, and returns them, each with the bytes
-        that it has freed, or 0 if that is unknown. Some volumes always stay, for example the temporary volumes of
-        a move or of ``volume restore --replace``, the data that a restore has replaced, and the data that was set
-        aside after a failover. A volume that cannot be removed is skipped.
+        """Removes the unused volumes that match the filters in ``order``, and returns them, each with its size in
+        bytes, or 0 if that is unknown. Copies that are set aside or incoming always stay. A volume that cannot be
+        removed is skipped.
         """
         sizes = await self._sizes()
         gone: list[VolumeInfo] = []
         for volume in await self.all():
-            if not _matches_prune(volume, order) or UNSENT_LABEL in volume.labels or self._is_kept(volume.name):
+            if not _matches_prune(volume, order) or self._is_spared(volume):
                 continue
             try:
-                await self.remove(volume.name)
+                why = Why.PURGED if volume.name in order.purge else Why.NAMED
+                await self.remove(volume.name, why=why, uid=order.uids.get(volume.name, ""))
             except PyswarmError as exc:
                 # A container has begun to use it since it was listed, or its driver refuses.
                 log.info("a volume was not pruned", volume=volume.name, reason=str(exc))
                 continue
             freed = volume.usage.size_bytes if volume.usage is not None else sizes.get(volume.name, 0)
-            gone.append(replace(volume, size_bytes=freed))
+            gone.append(replace(volume, size_bytes=freed, trash_s=volume.trash_s if why is Why.NAMED else 0))
         return gone
 
-    def _is_kept(self, name: str) -> bool:
-        """Returns whether a volume is exempt from pruning: its name shows that it has data that is being moved or
-        restored, or that a restore has replaced, or it is a fixed-size volume that is marked as possibly having
-        the only copy of some writes.
-        """
-        if name.startswith(STAGING_PREFIX) or name.endswith(STAGING_SUFFIX) or KEPT_INFIX in name:
-            return True
-        try:
-            return self.store.get(name).is_salvaged
-        except (NotFound, VolumeDamaged):
-            return False
+    def _is_spared(self, volume: VolumeInfo) -> bool:
+        data = self.data_of(volume)
+        mark = data.mark() if data is not None else Mark()
+        return mark.set_aside is not None or mark.is_incoming or volume.name in self.upkeep.unmarked
 
     async def _sizes(self) -> Mapping[str, int]:
         """Returns the sizes of the engine's volumes by name, or an empty mapping if the engine fails. Measuring

@@ -13,6 +13,7 @@ from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.local.space import has_room_for_snapshots, is_nearly_full, is_news
 from pyswarm.agent.volumes.local.store import SizedVolume
 from pyswarm.common.errors import PyswarmError
+from pyswarm.common.runtime.asyncio_tasks import until_first_ends
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.threads import run_in_own_thread
@@ -48,8 +49,11 @@ class VolumeMonitor(Collector):
 
     async def run(self) -> None:
         """Mounts the fixed-size volumes of this host, except those that DRBD replicates, and then measures their
-        usage periodically until it is cancelled.
+        usage periodically until it is cancelled. Meanwhile it has the trash and the shelter looked after.
         """
+        await until_first_ends(self._watch(), self._host.upkeep.run(), self._store.trash.run())
+
+    async def _watch(self) -> None:
         self._collectors.register(self)
         try:
             await self._store.recovered()

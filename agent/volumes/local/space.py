@@ -31,6 +31,14 @@ def floor_bytes_of(disk_bytes: int, volumes_disk_bytes: int, configured_bytes: i
     return floor_bytes if disk_bytes >= volumes_disk_bytes else min(floor_bytes, disk_bytes // 2)
 
 
+def kept_free_by_trash_bytes(disk_bytes: int, floor_bytes: int) -> int:
+    """Returns the free space below which the trash gives up its entries. With the default floor that is 15% of the
+    disk, but at most 15 GiB, and so well above both the floor and the warning of a nearly full disk.
+    """
+    tenth_bytes = min(disk_bytes // 10, 10 * GIB)
+    return max(floor_bytes, tenth_bytes) + tenth_bytes // 2
+
+
 def is_nearly_full(used_bytes: int, size_bytes: int) -> bool:
     """Returns whether a volume is so full that users should be warned."""
     return used_bytes > size_bytes * WARN_RATIO

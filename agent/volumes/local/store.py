@@ -18,8 +18,10 @@ from msgspec.structs import replace
 
 from pyswarm.agent.volumes.local import loop
 from pyswarm.agent.volumes.local.file_systems import FILE_SYSTEMS, VolumePaths, uncommitted_bytes
+from pyswarm.agent.volumes.local.marks import VolumeData, nearest_existing
 from pyswarm.agent.volumes.local.replicas import DrbdRecord, NotPrimary, Replicas, drbd_record
 from pyswarm.agent.volumes.local.space import floor_bytes_of
+from pyswarm.agent.volumes.local.trash import Trash
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument, NotFound, VolumeInUse
 from pyswarm.common.ids import new_id
@@ -61,8 +63,6 @@ class SizedVolume(msgspec.Struct, frozen=True, kw_only=True):
     is_complete: bool = True
     #: True for a promoted copy that no task has mounted yet, and so has nothing that its sender lacks.
     is_unused: bool = False
-    #: The volume is kept because it may have the only copy of some writes. It is not pruned.
-    is_salvaged: bool = False
 
 
 class VolumeStore:
@@ -75,13 +75,14 @@ class VolumeStore:
 
     def __init__(self, directory: Path, clock: Clock, floor_bytes: int | None = None) -> None:
         self.directory = directory.absolute()
-        self._clock = clock
+        self.clock = clock
         self._floor_bytes = floor_bytes
         self._locks = WeakValueDictionary[str, asyncio.Lock]()
         self._reserving = asyncio.Lock()
         self._recovering = asyncio.Lock()
         self._is_recovered = False
         self.replicas = Replicas()
+        self.trash = Trash(self.directory, clock, self.floor_bytes)
 
     @property
     def backups_dir(self) -> Path:
@@ -101,6 +102,10 @@ class VolumeStore:
         if not VOLUME_NAME.fullmatch(name):
             raise InvalidArgument(f'invalid volume name "{excerpt(name)}"')
         return VolumePaths(self.directory / "volumes" / name)
+
+    def data(self, name: str) -> VolumeData:
+        """Returns the volume's directory with its mark, whether or not it exists."""
+        return VolumeData(name, self.paths(name).directory, is_sized=True)
 
     # --- reading ---
 
@@ -136,6 +141,13 @@ class VolumeStore:
             raise VolumeDamaged(name, f"{path} names an unknown file system")
         return replace(volume, name=name)
 
+    def is_incomplete(self, name: str) -> bool:
+        """Returns whether the volume is known to be a copy that is being filled or kept in reserve."""
+        try:
+            return not self.get(name).is_complete
+        except (NotFound, VolumeDamaged):
+            return False
+
     def is_replicated(self, name: str) -> bool:
         """Returns whether DRBD replicates the volume, as the file ``drbd.json`` beside its disk image says. If
         that file cannot be read, it returns True, so that nothing else opens the disk image.
@@ -159,29 +171,25 @@ class VolumeStore:
         return volume.size_bytes - min(max(free, 0), volume.size_bytes)
 
     def free_bytes(self) -> int:
-        """Returns the disk space that volumes and backups may still take: what is free beyond the minimum that
-        must stay free.
+        """Returns the disk space that volumes and backups may still take: what is free or in the trash, beyond the
+        minimum that must stay free.
         """
-        return max(self._disk()[0] - self.floor_bytes(), 0)
+        free_bytes, floor_bytes = self.free_and_floor_bytes(self.directory)
+        return max(free_bytes - floor_bytes, 0)
 
-    def floor_bytes(self) -> int:
-        """Returns how many bytes must stay free on the disk that has the volumes' image files."""
-        return self.free_and_floor_bytes(self.directory)[1]
+    def floor_bytes(self, directory: Path) -> int:
+        """Returns how many bytes must stay free on the disk that has ``directory``. That need not be the disk with
+        the volumes' image files.
+        """
+        disk, own_disk = (shutil.disk_usage(nearest_existing(path)) for path in (directory, self.directory))
+        return floor_bytes_of(disk.total, own_disk.total, self._floor_bytes)
 
     def free_and_floor_bytes(self, directory: Path) -> tuple[int, int]:
-        """Returns the free bytes on the disk that has ``directory``, and how many bytes must stay free there. That
-        need not be the disk with the volumes' image files.
+        """Returns the bytes that are free or in the trash on the disk that has ``directory``, and how many bytes
+        must stay free there.
         """
-        free_bytes, total_bytes = self._disk(directory)
-        return free_bytes, floor_bytes_of(total_bytes, self._disk()[1], self._floor_bytes)
-
-    def _disk(self, directory: Path | None = None) -> tuple[int, int]:
-        """Returns the free and the total bytes of the disk that has ``directory``, or by default of the disk that
-        has the volumes' image files.
-        """
-        path = directory or self.directory
-        usage = shutil.disk_usage(next(p for p in (path, *path.parents) if p.exists()))
-        return usage.free, usage.total
+        free_bytes = shutil.disk_usage(nearest_existing(directory)).free + self.trash.held_bytes(directory)
+        return free_bytes, self.floor_bytes(directory)
 
     # --- changing ---
 
@@ -227,7 +235,7 @@ class VolumeStore:
             name=name,
             size_bytes=size_bytes,
             file_system=file_system,
-            created_at=timestamp(self._clock.now()),
+            created_at=timestamp(self.clock.now()),
             labels=dict(labels or {}),
             is_complete=is_complete,
         )
@@ -240,7 +248,7 @@ class VolumeStore:
         await self.recovered()
         if self.has(name):
             raise AlreadyExists(f"volume {name} exists on {os.uname().nodename}")
-        with _as_failed_precondition(f"volume {name} cannot be created"):
+        with as_failed_precondition(f"volume {name} cannot be created"):
             new = VolumePaths(self._temporary())
             try:
                 new.mount_point.mkdir(parents=True)
@@ -303,10 +311,11 @@ class VolumeStore:
         paths = await self.mount(name)
         volume = self.get(name)
         if self.is_replicated(name):
+            await self.trash.measure()
             self._require_space(name, paths.image, size_bytes)
         elif size_bytes > volume.size_bytes:
             require_program(FILE_SYSTEMS[volume.file_system].grow[0])
-            with _as_failed_precondition(f"volume {name} cannot grow"):
+            with as_failed_precondition(f"volume {name} cannot grow"):
                 await self.reserve(name, paths.image, size_bytes)
                 await self._expand(replace(volume, size_bytes=size_bytes))
 
@@ -325,6 +334,7 @@ class VolumeStore:
         set.
         """
         async with self._reserving:
+            await self.trash.give_way(self.directory, _lacking_bytes(image, size_bytes))
             if may_use_floor:
                 lacking_bytes = _lacking_bytes(image, size_bytes)
             else:
@@ -338,9 +348,10 @@ class VolumeStore:
         """
         needed = _lacking_bytes(image, size_bytes)
         if needed > (free := self.free_bytes()):
+            floor_bytes = self.floor_bytes(self.directory)
             raise FailedPrecondition(
                 f"volume {name} needs {human_bytes(needed)} on {os.uname().nodename}, which has "
-                f"{human_bytes(free)} free beyond the {human_bytes(self.floor_bytes())} of volume-min-free: "
+                f"{human_bytes(free)} free beyond the {human_bytes(floor_bytes)} of volume-min-free: "
                 "choose a smaller size, or free some space there"
             )
         return needed
@@ -350,14 +361,14 @@ class VolumeStore:
         ``is_complete`` false, it marks the volume as incomplete instead.
         """
         volume, paths = self.get(name), self.paths(name)
-        with _as_failed_precondition(f"volume {name} cannot be changed"):
+        with as_failed_precondition(f"volume {name} cannot be changed"):
             if is_complete:
                 await run_program("sync", "--file-system", (await self.mount(name)).live)
             await asyncio.to_thread(_write_record, paths, replace(volume, is_complete=is_complete))
 
     async def mark(self, name: str, **fields: int) -> None:
         """Changes the given fields, such as ``is_complete`` or ``size_bytes``, in the volume's ``volume.json``."""
-        with _as_failed_precondition(f"volume {name} cannot be changed"):
+        with as_failed_precondition(f"volume {name} cannot be changed"):
             await asyncio.to_thread(_write_record, self.paths(name), replace(self.get(name), **fields))
 
     async def rename(self, name: str, new_name: str, *, is_released: bool = False) -> None:
@@ -372,7 +383,7 @@ class VolumeStore:
                 self._require_ordinary(name)
             if self.has(new_name):
                 raise AlreadyExists(f"volume {new_name} exists on {os.uname().nodename}")
-            with _as_failed_precondition(f"volume {name} cannot be renamed"):
+            with as_failed_precondition(f"volume {name} cannot be renamed"):
                 rename_durably(self.paths(name).directory, self.paths(new_name).directory)
 
     def _require_ordinary(self, name: str) -> None:
@@ -380,23 +391,29 @@ class VolumeStore:
         if self.is_replicated(name):
             raise VolumeInUse(f"volume {name} on {os.uname().nodename} is a copy that DRBD keeps up to date")
 
-    async def remove(self, name: str, *, is_released: bool = False) -> None:
-        """Deletes the volume with its data, if it exists. Raises VolumeInUse if it cannot be unmounted, and also
-        if DRBD has it, unless ``is_released`` says that its resource is down.
+    async def detach(self, name: str, *, is_released: bool = False) -> None:
+        """Unmounts the volume, so that its directory can leave the store. Raises VolumeInUse if it cannot be
+        unmounted, and also if DRBD has it, unless ``is_released`` says that its resource is down.
         """
-        if not self.has(name):
-            return
         if not is_released:
             self._require_ordinary(name)
-        await self.recovered()
         paths = self.paths(name)
         try:
             await loop.unmount(paths.image, paths.mount_point)
         except ProgramFailed as exc:
             raise VolumeInUse(f"remove {name}: volume is in use ({exc})") from exc
-        with _as_failed_precondition(f"volume {name} cannot be removed"):
+
+    async def remove(self, name: str, *, is_released: bool = False) -> None:
+        """Deletes the volume with its data, if it exists. It raises as ``detach`` does. Only ``Deletions`` calls
+        it.
+        """
+        if not self.has(name):
+            return
+        await self.recovered()
+        await self.detach(name, is_released=is_released)
+        with as_failed_precondition(f"volume {name} cannot be removed"):
             gone = VolumePaths(self._temporary())
-            rename_durably(paths.directory, gone.directory)
+            rename_durably(self.paths(name).directory, gone.directory)
             await _delete(gone)
 
     async def recovered(self) -> None:
@@ -425,7 +442,7 @@ class VolumeStore:
 
 
 @contextmanager
-def _as_failed_precondition(what: str) -> Iterator[None]:
+def as_failed_precondition(what: str) -> Iterator[None]:
     """Turns an OSError or ProgramFailed of the block into a FailedPrecondition whose message begins with
     ``what``.
     """

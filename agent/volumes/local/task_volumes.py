@@ -9,7 +9,9 @@ from contextlib import asynccontextmanager
 from msgspec.structs import replace
 
 from pyswarm.agent.engine import Engine
+from pyswarm.agent.volumes.local.deletion import Part, Why
 from pyswarm.agent.volumes.local.host import HostVolumes
+from pyswarm.agent.volumes.local.marks import plain_data
 from pyswarm.agent.volumes.local.store import VolumeDamaged
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.labels import PROJECT_LABEL, VOLUME_LABEL
@@ -17,7 +19,7 @@ from pyswarm.common.docker.recorded_paths import PATHS_LABEL, decode_paths, sour
 from pyswarm.common.docker.volume_drivers import local_options
 from pyswarm.common.errors import FailedPrecondition, PyswarmError
 from pyswarm.common.runtime.log import get_logger
-from pyswarm.common.types import Task
+from pyswarm.common.types import Task, VolumeInfo
 from pyswarm.common.types.container import Driver, Mount, VolumeOptions
 from pyswarm.common.types.volume import TaskVolume
 from pyswarm.common.volumes.epochs import epoch_label
@@ -89,14 +91,21 @@ class TaskVolumes:
         driver = mount.volume_options.driver_config if mount.volume_options is not None else None
         if mount.type != "volume" or (driver is not None and driver.name not in ("", "local")):
             return mount
-        if wanted is None and not self._store.has(name):
+        await self._host.upkeep.recovered()
+        if wanted is None and not self._store.has(name) and not self._host.shelter.has(name):
             return mount
         wanted = wanted or TaskVolume(name=name)
         if wanted.epoch:
             options, label = mount.volume_options or VolumeOptions(), epoch_label(wanted.uid, wanted.epoch, name)
             mount = replace(mount, volume_options=replace(options, labels=options.labels | label))
         async with self._store.lock(name):
-            if not await self._ensure(mount, wanted, created):
+            existing = next(iter(await self._engine.volumes(name)), None)
+            plain = plain_data(existing) if existing is not None else None
+            if self._host.shelter.has(name) or (plain is not None and plain.mark().set_aside is not None):
+                await self._host.set_aside.secure(name)
+                # If the copy is sheltered or loses its pointer meanwhile, these options make the engine add one.
+                return _with_options(mount, self._host.shelter.pointer_options(name))
+            if not await self._ensure(mount, wanted, existing, created):
                 return _with_options(mount, engine_options(local_options(mount)))
         await self._host.mount(name, is_synchronous=wanted.is_synchronous)
         if not self._store.get(name).is_complete:
@@ -109,14 +118,15 @@ class TaskVolumes:
         # forgotten.
         return _with_options(mount, self._host.bind_options(name))
 
-    async def _ensure(self, mount: Mount, wanted: TaskVolume, created: list[str]) -> bool:
+    async def _ensure(
+        self, mount: Mount, wanted: TaskVolume, existing: VolumeInfo | None, created: list[str]
+    ) -> bool:
         """Returns whether the task's volume is a fixed-size volume (a file system in an image file), and creates
         it if it is new and ``wanted`` has a size. The name of a created volume is added to ``created``. Raises
         FailedPrecondition if, for example, this host has lost the volume's data, or has both an ordinary Docker
         volume and a usable fixed-size volume of this name.
         """
         name, host = wanted.name, os.uname().nodename
-        existing = next(iter(await self._engine.volumes(name)), None)
         if existing is not None and not self._host.is_bind(existing):
             if self._store.has(name) and self._store.get(name).is_complete:
                 raise FailedPrecondition(
@@ -152,10 +162,15 @@ class TaskVolumes:
             # A database is better off with its old size than stopped.
             log.warning("a volume keeps its size", volume=wanted.name, reason=str(exc))
 
+    async def remove_scratch(self, name: str) -> None:
+        """Deletes a volume that was made for one task and has no data to keep. Raises VolumeInUse."""
+        async with self._store.lock(name):
+            await self._host.delete(name, Why.REDUNDANT, Part.ENGINE)
+
     async def _remove(self, names: list[str]) -> None:
         for name in names:
             try:
-                await self._host.remove(name)
+                await self._host.remove(name, why=Why.REDUNDANT)
             except PyswarmError as exc:
                 log.warning("the volume of a rejected task stays", volume=name, reason=str(exc))
 

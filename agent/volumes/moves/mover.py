@@ -17,14 +17,16 @@ from pathlib import Path
 
 from pyswarm.agent.engine import Engine, NoSuchContainer
 from pyswarm.agent.volumes.jobs import Job, Jobs
+from pyswarm.agent.volumes.local.deletion import Part, Why
 from pyswarm.agent.volumes.local.directories import flush, used_bytes
 from pyswarm.agent.volumes.local.floor import Floor
 from pyswarm.agent.volumes.local.host import HostVolumes
+from pyswarm.agent.volumes.local.marks import Mark, VolumeData
 from pyswarm.agent.volumes.moves import rsync
 from pyswarm.agent.volumes.moves.changed import InitialListing
 from pyswarm.agent.volumes.paths.files import Files
 from pyswarm.common.command_lines import quoted_command
-from pyswarm.common.docker.labels import VOLUME_LABEL
+from pyswarm.common.docker.labels import MOVE_LABEL, VOLUME_LABEL
 from pyswarm.common.docker.recorded_paths import FILE_LABEL
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound
 from pyswarm.common.runtime.clock import Clock
@@ -37,8 +39,6 @@ from pyswarm.common.volumes.settings import BTRFS
 from pyswarm.proto import jobs as actions
 from pyswarm.proto.jobs import MovedVolumes
 
-#: The label with the ID of the move that has created a plain volume.
-MOVE_LABEL = "com.pyswarm.move"
 #: How many initial listings the source keeps. It is not told of a move that is cancelled, so it keeps the listings
 #: of the latest moves.
 _MAX_BASELINES = 32
@@ -136,6 +136,7 @@ class Mover:
             size_bytes=usage.size_bytes if usage is not None else 0,
             file_system=usage.file_system if usage is not None else "",
             used_bytes=usage.used_bytes if usage is not None else await used_bytes(directory),
+            set_aside=info.set_aside,
         )
 
     def _keep_baseline(self, name: str, baseline: InitialListing) -> None:
@@ -185,7 +186,7 @@ class Mover:
                 # The engine keeps a volume for as long as the containers of earlier tasks exist.
                 for container_id in info.used_by:
                     await self._engine.remove(container_id)
-                await self._volumes.remove(moved.name, force=True)
+                await self._volumes.remove(moved.name, force=True, why=Why.after_copy(info))
 
     # --- the target ---
 
@@ -202,12 +203,13 @@ class Mover:
         for moved in volumes:
             if is_path(moved.name):
                 needed_bytes += moved.used_bytes
-                self._floor.require(Path(moved.name), "the copy", needed_bytes)
+                await self._floor.require(Path(moved.name), "the copy", needed_bytes)
                 await self._paths.begin(moved.name, moved.labels)
             elif not moved.size_bytes:
                 copy = await self._engine.create_volume(staging_name(moved.name), moved.options, moved.labels)
+                VolumeData(copy.name, Path(copy.mountpoint)).write_mark(Mark(is_incoming=True))
                 needed_bytes += moved.used_bytes
-                self._floor.require(Path(copy.mountpoint), "the copy", needed_bytes)
+                await self._floor.require(Path(copy.mountpoint), "the copy", needed_bytes)
             elif moved.file_system != BTRFS:
                 async with self._store.lock(moved.name):
                     size_bytes, file_system = moved.size_bytes, moved.file_system
@@ -217,12 +219,9 @@ class Mover:
         if not moved.size_bytes:
             if copies := await self._engine.volumes(staging_name(moved.name)):
                 return Path(copies[0].mountpoint)
-        elif self._is_incomplete(moved.name):
+        elif self._store.is_incomplete(moved.name):
             return await self._volumes.mount(moved.name)
         raise NotFound(f"the copy of volume {moved.name} was removed")
-
-    def _is_incomplete(self, name: str) -> bool:
-        return self._store.has(name) and not self._store.get(name).is_complete
 
     async def _receive(self, job: Job[MoveRound]) -> None:
         order = job.request
@@ -252,7 +251,10 @@ class Mover:
             if moved.size_bytes:
                 if any(not self._volumes.is_bind(info) for info in await self._engine.volumes(moved.name)):
                     raise _name_taken_error(moved.name)
+                self._store.data(moved.name).write_mark(Mark(set_aside=moved.set_aside))
                 await self._store.set_complete(moved.name)
+                return
+            if moved.set_aside is not None and self._volumes.shelter.has(moved.name):
                 return
             directory = await self._copy_directory(moved)
             labels = {**moved.labels, VOLUME_LABEL: "", MOVE_LABEL: job.operation_id}
@@ -262,16 +264,19 @@ class Mover:
             # The directory is gone already if a daemon was killed after this step.
             if directory.exists():
                 await asyncio.to_thread(rename_durably, directory, Path(volume.mountpoint))
+            if moved.set_aside is not None:
+                VolumeData(moved.name, Path(volume.mountpoint)).write_mark(Mark(set_aside=moved.set_aside))
+                await self._volumes.set_aside.secure(moved.name)
 
     async def _discard(self, job: Job[MovedVolumes]) -> None:
         for moved in job.request:
             if is_path(moved.name):
                 await self._paths.discard(moved.name)
             elif not moved.size_bytes:
-                await self._engine.remove_volume(staging_name(moved.name), force=True)
-            elif self._is_incomplete(moved.name):
+                await self._volumes.remove(staging_name(moved.name), force=True, why=Why.REDUNDANT)
+            elif self._store.is_incomplete(moved.name):
                 async with self._store.lock(moved.name):
-                    await self._store.remove(moved.name)
+                    await self._volumes.delete(moved.name, Why.REDUNDANT, Part.IMAGE)
 
 
 def _name_taken_error(name: str) -> AlreadyExists:

@@ -21,7 +21,14 @@ from pyswarm.agent.volumes.paths.files import Files
 from pyswarm.agent.volumes.paths.names import EXCHANGE_DIRECTORY, is_data, staging_name
 from pyswarm.common.docker.host_paths import why_left_out
 from pyswarm.common.docker.recorded_paths import is_within
-from pyswarm.common.system.mount_table import FSTAB, MOUNTINFO, MountEntry, read_fstab, read_mounts
+from pyswarm.common.system.mount_table import (
+    FSTAB,
+    MOUNTINFO,
+    MountEntry,
+    containing_mount,
+    read_fstab,
+    read_mounts,
+)
 from pyswarm.common.text import escaped
 from pyswarm.common.types.hosts import NO_ANSWER, PathInfo, PathState
 from pyswarm.common.types.replacement import KEPT_DIRECTORY
@@ -154,7 +161,7 @@ class Inspector:
         It does no I/O.
         """
         real = found.real
-        holder = _containing_mount(real, tables.mounts)
+        holder = containing_mount(real, tables.mounts)
         inside = [mount for mount in tables.mounts if mount.point != real and is_within(mount.point, real)]
         absent = [e for e in tables.unmounted if is_within(real, e.point) or is_within(e.point, real)]
         left_out = self._why_left_out(found, holder, tables)
@@ -194,7 +201,7 @@ def guess(path: str, mounts: Sequence[MountEntry]) -> Seen:
     """Returns the inspection result that is assumed for a path whose file system does not answer: the path has
     data, and may be neither copied nor written.
     """
-    holder = _containing_mount(path, mounts)
+    holder = containing_mount(path, mounts)
     info = PathInfo(
         state=PathState.DATA,
         mount_point=escaped(holder.point),
@@ -225,14 +232,6 @@ def _own_mode(path: Path) -> int:
     with suppress(OSError):
         return path.lstat().st_mode
     return 0
-
-
-def _containing_mount(path: str, mounts: Sequence[MountEntry]) -> MountEntry:
-    """Returns the mount whose file system has the path. Of several mounts at one point, the latest hides the
-    others.
-    """
-    above = (mount for mount in reversed(mounts) if is_within(path, mount.point))
-    return max(above, key=lambda mount: len(mount.point), default=MountEntry("/", "", ""))
 
 
 def _hidden(found: PathProbe, holder: MountEntry, inside: Sequence[MountEntry]) -> tuple[Path, ...]:

@@ -17,12 +17,14 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from pyswarm.agent.volumes.local.deletion import Part, Why
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.replication import btrfs
 from pyswarm.agent.volumes.replication.records import Received, RecordedFileSystem, Records, ReplicaRecord
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound, Unavailable
 from pyswarm.common.system.programs import run_program
+from pyswarm.common.types.copies import SetAsideReason
 from pyswarm.common.types.replication import ReplicaOrder
 from pyswarm.common.volumes.names import on_host
 from pyswarm.common.volumes.settings import BTRFS
@@ -189,19 +191,18 @@ class Copies:
         async with self._store.lock(order.name):
             live = self._records.live(order.uid, order.name)
             if live is not None and live.epoch == order.epoch + 1 and self._store.get(order.name).is_unused:
-                await self._store.remove(order.name)
+                await self._volumes.delete(order.name, Why.REDUNDANT, Part.IMAGE)
 
-    async def release(self, uid: str) -> str:
-        """Turns the volume's newest copy into an ordinary volume named ``NAME-standby``, with a number appended if
+    async def release(self, order: ReplicaOrder) -> str:
+        """Sets the volume's newest copy aside as ``NAME-standby``, with a number appended if
         that name is taken, and deletes any other copies. Returns the new volume's name, or an empty string if
         there is no complete copy.
         """
-        name = ""
+        name, uid, copies = "", order.uid, self._volumes.set_aside
         if (copy := await self._copy_to_promote(uid)) is not None:
-            name = await self._volumes.free_name(copy.record.name, "standby", for_copy=copy.key)
             await self._make_writable(copy)
-            await self._store.mark(copy.key, is_salvaged=True)
-            await self._store.rename(copy.key, name)
+            mark = order.set_aside or copies.noted(SetAsideReason.STANDBY, uid, copy.record.name)
+            name = await copies.rename_sized(copy.key, copy.record.name, "standby", mark)
             await self._store.set_complete(name)
             await self._trim(RecordedFileSystem(name, replace(copy.record, received=None), is_live=True))
         await self.drop(uid)
@@ -216,7 +217,7 @@ class Copies:
         named = [key for key in self._store.names() if key.startswith(_prefix(uid))]
         for key in {*recorded, *named} - {keep}:
             async with self._store.lock(key):
-                await self._store.remove(key)
+                await self._volumes.delete(key, Why.REDUNDANT, Part.IMAGE)
 
     def _newest_accepted(self, uid: str) -> RecordedFileSystem | None:
         """Returns the received copy of the volume that has the newest accepted snapshot, or None. A snapshot is

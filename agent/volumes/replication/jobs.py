@@ -61,7 +61,7 @@ class VolumeReplicator:
         jobs.register(actions.PREPARE_REPLICA, self._handler(self._copies.prepare))
         jobs.register(actions.PROMOTE_REPLICA, self._handler(self._promote))
         jobs.register(actions.UNDO_PROMOTION, self._handler(self._copies.undo_promotion))
-        jobs.register(actions.RELEASE_REPLICA, self._handler(lambda order: self._copies.release(order.uid)))
+        jobs.register(actions.RELEASE_REPLICA, self._handler(self._copies.release))
         jobs.register(actions.DROP_REPLICA, self._handler(lambda order: self._copies.drop(order.uid)))
         jobs.register(actions.FORGET_REPLICA, self._handler(self._source.forget))
         jobs.register(actions.DISOWN_REPLICA, self._handler(self._outdated.disown))

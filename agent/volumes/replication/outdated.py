@@ -3,18 +3,15 @@ copy's data is kept but no task mounts it. The new name is ``NAME-unsent``, with
 taken.
 """
 
-import os
-from pathlib import Path
-
 from pyswarm.agent.engine import Engine, NoSuchContainer
-from pyswarm.agent.volumes.local.host import UNSENT_LABEL, HostVolumes
+from pyswarm.agent.volumes.local.deletion import Part, Why
+from pyswarm.agent.volumes.local.host import HostVolumes
+from pyswarm.agent.volumes.local.marks import plain_data
 from pyswarm.agent.volumes.replication.records import Records
 from pyswarm.agent.volumes.replication.source import ReplicationSource
-from pyswarm.common.docker.labels import STACK_LABEL
-from pyswarm.common.errors import FailedPrecondition, VolumeInUse
+from pyswarm.common.errors import VolumeInUse
 from pyswarm.common.runtime.log import get_logger
-from pyswarm.common.system.durable import rename_durably
-from pyswarm.common.types import VolumeInfo
+from pyswarm.common.types.copies import SetAsideReason
 from pyswarm.common.types.replication import ReplicaOrder
 from pyswarm.common.volumes.names import is_path
 
@@ -70,48 +67,25 @@ class Outdated:
             self._records.delete(order.name)
 
     async def _rename(self, order: ReplicaOrder) -> str:
-        existing = next(iter(await self._engine.volumes(order.name)), None)
-        is_sized = self._volumes.store.has(order.name)
-        if not is_sized and (existing is None or existing.driver != "local" or "device" in existing.options):
+        name, store, copies = order.name, self._volumes.store, self._volumes.set_aside
+        plain = await self._volumes.plain(name)
+        data = plain_data(plain) if plain is not None else None
+        if data is None and not store.has(name):
             return ""  # the engine has none of its files
-        if existing is not None:
-            for container_id in existing.used_by:
-                await self._remove_task_container(container_id, order.name)
-        if is_sized or not existing:
-            name = await self._rename_sized(order.name)
+        for volume in await self._engine.volumes(name):
+            for container_id in volume.used_by:
+                await self._remove_task_container(container_id, name)
+        mark = order.set_aside or copies.noted(SetAsideReason.UNSENT, order.uid, name)
+        if plain is not None and data is not None and (not store.has(name) or store.is_incomplete(name)):
+            new_name = await copies.rename_plain(data, plain.labels, _SUFFIX, mark)
         else:
-            name = await self._move(existing, order)
-        log.warning(
-            "a volume is in use on another host now; its data here is kept", volume=order.name, kept_as=name
-        )
-        return name
-
-    async def _rename_sized(self, name: str) -> str:
-        await self._source.forget_all(name)
-        new_name = await self._volumes.free_name(name, _SUFFIX)
-        await self._engine.remove_volume(name, force=True)
-        await self._volumes.store.mark(name, is_salvaged=True)
-        await self._volumes.store.rename(name, new_name)
+            await self._source.forget_all(name)
+            if plain is None:
+                async with store.lock(name):
+                    await self._volumes.delete(name, Why.REDUNDANT, Part.ENGINE)
+            new_name = await copies.rename_sized(name, name, _SUFFIX, mark)
+        log.warning("a volume is in use on another host now; its data here is kept", volume=name, kept_as=new_name)
         return new_name
-
-    async def _move(self, volume: VolumeInfo, order: ReplicaOrder) -> str:
-        """Moves an ordinary Docker volume's data into a new volume with a free name such as ``NAME-unsent``,
-        removes the old volume, and returns the new name. Docker Engine cannot rename a volume. A label lets a
-        repeated call find the new volume that an interrupted call has created.
-        """
-        mark = f"{order.uid}/{order.epoch}"
-        kept = next((v for v in await self._engine.volumes("") if v.labels.get(UNSENT_LABEL) == mark), None)
-        if kept is None:
-            stack = {key: value for key, value in volume.labels.items() if key == STACK_LABEL}
-            name = await self._volumes.free_name(volume.name, _SUFFIX)
-            kept = await self._engine.create_volume(name, {}, {**stack, UNSENT_LABEL: mark})
-        try:
-            if os.path.exists(volume.mountpoint):
-                rename_durably(Path(volume.mountpoint), Path(kept.mountpoint))
-        except OSError as exc:
-            raise FailedPrecondition(f"cannot rename volume {volume.name} to {kept.name}: {exc.strerror}") from exc
-        await self._volumes.remove(volume.name, force=True)
-        return kept.name
 
     async def _remove_task_container(self, container_id: str, name: str) -> None:
         try:

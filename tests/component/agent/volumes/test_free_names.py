@@ -24,5 +24,5 @@ async def test_the_name_of_an_incomplete_copy_is_free_only_for_that_copy(tmp_pat
     store.paths(copy.name).record.write_bytes(msgspec.json.encode(copy))
     volumes = HostVolumes(FakeEngine(), store)
     assert await volumes.all() == []
-    assert await volumes.free_name("data", "standby") == "data-standby-2"
-    assert await volumes.free_name("data", "standby", for_copy=copy.name) == "data-standby"
+    assert await volumes.set_aside.free_name("data", "standby") == "data-standby-2"
+    assert await volumes.set_aside.free_name("data", "standby", for_copy=copy.name) == "data-standby"

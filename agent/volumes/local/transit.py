@@ -1,0 +1,168 @@
+"""Moves a volume's data into the trash or the shelter, and out of the trash, by renames alone. The rules:
+
+1. The data first goes into a parcel in the folder ``transit``, whose record names the destination. ``settle`` does
+   the rest, and can be repeated. So whenever a daemon is killed, the next one completes the move.
+2. The engine deletes a plain volume's files with the volume, so it is asked to remove the volume only after they
+   have left. If it refuses, the files go back.
+3. If the engine does not answer, it may still remove the volume. So the files stay in transit until it answers.
+4. Undeleted data whose name has been taken goes back into the trash.
+
+The caller holds the locks of the volume's old and new name.
+"""
+
+import os
+import secrets
+import shutil
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from pyswarm.agent.engine import Engine, EngineUnavailable
+from pyswarm.agent.volumes.local.file_systems import VolumePaths
+from pyswarm.agent.volumes.local.marks import Mark, VolumeData, is_empty, plain_data
+from pyswarm.agent.volumes.local.replicas import remove_drbd_files
+from pyswarm.agent.volumes.local.shelter import Shelter, bind_options
+from pyswarm.agent.volumes.local.store import VolumeStore
+from pyswarm.agent.volumes.local.trash import Parcel, Record, read_parcel
+from pyswarm.common.errors import AlreadyExists, NotFound, PyswarmError
+from pyswarm.common.system.durable import make_directory_durably, remove_durably, rename_durably
+from pyswarm.common.types import timestamp
+from pyswarm.common.types.copies import TrashEntry, Undeletion
+
+FOLDER = "transit"
+
+
+class Transit:
+    """Takes data away from volumes and delivers it. ``remove_hollow`` has the engine remove a volume whose files
+    have left.
+    """
+
+    def __init__(
+        self,
+        engine: Engine,
+        store: VolumeStore,
+        shelter: Shelter,
+        remove_hollow: Callable[[str], Awaitable[None]],
+    ) -> None:
+        self._engine = engine
+        self._store = store
+        self._shelter = shelter
+        self._remove_hollow = remove_hollow
+
+    def home_of(self, data: VolumeData) -> Path:
+        """Returns our directory on the file system of the data."""
+        return self._store.directory if data.is_sized else self._shelter.home
+
+    def unsettled(self) -> list[Path]:
+        """Returns the directories of the parcels that are in transit."""
+        return [path for home in {self._store.directory, self._shelter.home} for path in home.glob(f"{FOLDER}/*")]
+
+    async def send(self, data: VolumeData, entry: TrashEntry, destination: Undeletion | None = None) -> None:
+        """Moves data to ``destination`` as a copy that is set aside, or else into the trash. If the data lies in a
+        volume of the engine, that volume is removed. A volume with a size has to be unmounted.
+        """
+        entry = replace(entry, id=secrets.token_hex(6), deleted_at=timestamp(self._store.clock.now()))
+        is_engines = not data.is_sized and data != self._shelter.data(data.name)
+        record = Record(
+            entry=entry,
+            is_sized=data.is_sized,
+            origin=str(data.directory) if is_engines else "",
+            destination=destination,
+            is_set_aside=destination is not None,
+        )
+        parcel = Parcel(self.home_of(data) / FOLDER / entry.id, record)
+        make_directory_durably(parcel.directory)
+        try:
+            rename_durably(data.directory, parcel.written(record).data)
+        finally:
+            await self.settle(parcel.directory)
+
+    async def undelete(self, order: Undeletion) -> None:
+        """Moves an entry of the trash to the volume that ``order`` names. Raises NotFound if it is missing."""
+        if (parcel := self._store.trash.take(order.entry_id, FOLDER)) is None:
+            raise NotFound(f"the trash of {os.uname().nodename} no longer has the data of volume {order.name}")
+        destination = replace(order, set_aside=order.set_aside or parcel.record.entry.set_aside)
+        try:
+            parcel.written(replace(parcel.record, destination=destination))
+        finally:
+            await self.settle(parcel.directory)
+
+    async def settle(self, directory: Path) -> None:
+        """Completes the move of the parcel in ``directory``, or undoes the move and raises the reason."""
+        if not os.path.lexists(directory / "data"):
+            shutil.rmtree(directory, ignore_errors=True)
+            return
+        if (parcel := read_parcel(directory)) is None:
+            return
+        record = parcel.record
+        try:
+            await self._remove_origin(parcel)
+            if record.destination is not None:
+                await self._deliver(parcel, record.destination)
+        except EngineUnavailable:
+            raise
+        except (PyswarmError, OSError):
+            self._clear(parcel)
+            raise
+        self._clear(parcel)
+
+    def _clear(self, parcel: Parcel) -> None:
+        """Deletes a parcel whose data has left, and puts any other parcel of deleted data into the trash."""
+        if not os.path.lexists(parcel.data):
+            shutil.rmtree(parcel.directory)
+        elif not parcel.record.is_set_aside and not _is_hollow(parcel.record.origin):
+            self._store.trash.add(parcel)
+
+    async def _remove_origin(self, parcel: Parcel) -> None:
+        origin = parcel.record.origin
+        if not _is_hollow(origin):
+            return
+        try:
+            await self._remove_hollow(parcel.record.entry.name)
+        except EngineUnavailable:
+            raise
+        except PyswarmError:
+            rename_durably(parcel.data, Path(origin))
+            raise
+
+    async def _deliver(self, parcel: Parcel, destination: Undeletion) -> None:
+        name, labels = destination.name, parcel.record.entry.labels
+        mark = Mark(name=name, set_aside=destination.set_aside, entry_id=destination.entry_id)
+        if self._shelter.has(name) or (self._store.has(name) and not parcel.record.is_set_aside):
+            raise name_taken(name)
+        if parcel.record.is_sized:
+            target, options = self._store.data(name), bind_options(self._store.paths(name).live)
+            if (await self._engine.create_volume(name, options, labels, as_given=True)).options != options:
+                raise name_taken(name)
+            # The volume comes back without a standby.
+            remove_drbd_files(VolumePaths(parcel.data))
+            remove_durably(VolumePaths(parcel.data).replica_record)
+            VolumeData(name, parcel.data, is_sized=True).write_mark(mark)
+        elif destination.set_aside is not None:
+            target = self._shelter.data(name)
+            make_directory_durably(target.directory.parent)
+            target.write_mark(replace(mark, labels=labels))
+        else:
+            target = await self._empty_volume(name, labels)
+            target.write_mark(mark)
+        rename_durably(parcel.data, target.directory)
+
+    async def _empty_volume(self, name: str, labels: dict[str, str]) -> VolumeData:
+        """Creates a plain volume, unless an interrupted attempt has, and returns the place for its files."""
+        await self._engine.create_volume(name, {}, labels, as_given=True)
+        for volume in await self._engine.volumes(name):
+            data = plain_data(volume)
+            if data is not None and is_empty(data.directory) and volume.labels == labels and not volume.used_by:
+                return data
+        raise name_taken(name)
+
+
+def name_taken(name: str) -> AlreadyExists:
+    """Returns the error for data that cannot become the volume ``name``."""
+    return AlreadyExists(f"volume {name} exists on {os.uname().nodename}")
+
+
+def _is_hollow(origin: str) -> bool:
+    """Returns whether the engine still has the volume whose files were in ``origin``, without any files."""
+    return bool(origin) and os.path.isdir(os.path.dirname(origin)) and not os.path.lexists(origin)

@@ -1,0 +1,154 @@
+"""Volumes go into the trash and come back, on a real engine, wherever the daemon is killed."""
+
+import itertools
+import stat
+from collections.abc import AsyncIterator, Iterator
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+from support.dockerd import Dockerd, real_engine
+from support.trash_host import LABELS, TrashHost, trash_host
+
+from pyswarm.agent.engine import EngineUnavailable
+from pyswarm.agent.volumes.local.deletion import Why
+from pyswarm.common.errors import AlreadyExists, InvalidArgument, NotFound, VolumeInUse
+from pyswarm.common.system.programs import run_program
+from pyswarm.common.types import VolumeInfo, VolumePrune
+from pyswarm.common.types.copies import DEFAULT_TRASH_S, Undeletion
+from pyswarm.common.volumes.settings import MIB
+
+pytestmark = pytest.mark.integration_docker
+
+both_kinds = pytest.mark.parametrize("size_bytes", [0, 256 * MIB], ids=["plain", "sized"])
+
+
+@pytest.fixture(scope="module")
+def dockerd() -> Iterator[Dockerd]:
+    with real_engine() as dockerd:
+        yield dockerd
+
+
+@pytest.fixture
+async def host(dockerd: Dockerd, tmp_path: Path) -> AsyncIterator[TrashHost]:
+    async with trash_host(dockerd, tmp_path) as made:
+        yield made
+
+
+@both_kinds
+async def test_a_volume_comes_back_with_its_labels_owner_and_mode(host: TrashHost, size_bytes: int) -> None:
+    await host.make("data", "kept", size_bytes)
+    assert [volume.trash_s for volume in await host.volumes.all()] == [DEFAULT_TRASH_S]
+    await host.volumes.remove("data", uid="u")
+    assert (host.docker("volume", "ls", "-q"), await host.rows()) == ("", {})
+    host.docker("volume", "prune", "--force")
+    host.restart()
+    (entry,) = await host.volumes.deleted()
+    assert (entry.name, entry.uid, entry.labels, entry.size_bytes) == ("data", "u", LABELS, size_bytes)
+    for _ in range(2):
+        await host.volumes.undelete(Undeletion(entry_id=entry.id, name="data"))
+    (volume,) = await host.volumes.all()
+    found = Path(volume.mountpoint).stat()
+    assert (volume.labels, found.st_uid, found.st_gid, stat.S_IMODE(found.st_mode)) == (LABELS, 70, 71, 0o700)
+    assert (host.row_in_container("data"), await host.deleted()) == ("kept", [])
+
+
+@both_kinds
+async def test_no_undeletion_touches_a_volume_that_has_the_name(host: TrashHost, size_bytes: int) -> None:
+    await host.make("data", "old", size_bytes)
+    await host.volumes.remove("data")
+    await host.make("data", "new")
+    with pytest.raises(AlreadyExists):
+        await host.undelete()
+    with pytest.raises(InvalidArgument):
+        await host.undelete("../data")
+    with pytest.raises(NotFound):
+        await host.volumes.undelete(Undeletion(entry_id="unknown", name="other"))
+    await host.undelete("other")
+    assert await host.rows() == {"data": "new", "other": "old"}
+
+
+@both_kinds
+@pytest.mark.parametrize("is_listed", [True, False], ids=["listed", "just-started"])
+async def test_a_volume_in_use_stays(
+    host: TrashHost, size_bytes: int, is_listed: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    files = await host.make("data", "kept", size_bytes)
+    host.docker("create", "-v", "data:/d", "busybox:latest", "true")
+    changed_ns, listed = files.stat().st_ctime_ns, host.engine.volumes
+
+    async def without_users(name: str = "") -> list[VolumeInfo]:
+        return [replace(volume, used_by=()) for volume in await listed(name)]
+
+    if not is_listed:
+        monkeypatch.setattr(host.engine, "volumes", without_users)
+    with pytest.raises(VolumeInUse, match="remove data: volume is in use"):
+        await host.volumes.remove("data", force=True)
+    assert (await host.rows(), await host.deleted()) == ({"data": "kept"}, [])
+    assert not is_listed or files.stat().st_ctime_ns == changed_ns
+
+
+async def test_the_files_stay_away_while_the_engine_may_still_remove_the_volume(
+    host: TrashHost, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def unanswered(_name: str, *, force: bool) -> None:
+        raise EngineUnavailable("the engine did not answer")
+
+    await host.make("data", "kept")
+    with monkeypatch.context() as patched:
+        patched.setattr(host.engine, "remove_volume", unanswered)
+        with pytest.raises(EngineUnavailable):
+            await host.volumes.remove("data")
+    host.docker("volume", "rm", "data")
+    await host.volumes.upkeep.check()
+    await host.undelete()
+    assert await host.rows() == {"data": "kept"}
+
+
+async def test_a_prune_uses_the_trash_for_all_but_caches(host: TrashHost) -> None:
+    for name in ("data", "cache", "scratch"):
+        await host.make(name, name)
+    await host.volumes.remove("scratch", why=Why.REDUNDANT)
+    gone = await host.volumes.prune(VolumePrune(purge=("cache",), uids={"data": "u"}))
+    assert {volume.name: volume.trash_s for volume in gone} == {"data": DEFAULT_TRASH_S, "cache": 0}
+    (entry,) = await host.volumes.deleted()
+    assert (entry.name, entry.uid) == ("data", "u")
+    await host.volumes.purge([entry.id, "unknown"])
+    assert not list(host.volumes.shelter.home.rglob("row"))
+
+
+async def test_what_the_trash_cannot_keep_is_deleted_as_by_the_engine(host: TrashHost, tmp_path: Path) -> None:
+    (tmp_path / "bound").mkdir()
+    (tmp_path / "bound" / "row").write_text("of the host")
+    await host.engine.create_volume("bound", {"type": "none", "o": "bind", "device": str(tmp_path / "bound")}, {})
+    volumes_dir = (await host.make("data", "gone")).parent.parent
+    # No rename leads out of a mount, even if that has the same file system.
+    await run_program("mount", "--bind", volumes_dir, volumes_dir)
+    try:
+        assert [volume.trash_s for volume in await host.volumes.all()] == [0, 0]
+        for name in ("bound", "data"):
+            await host.volumes.remove(name)
+    finally:
+        await run_program("umount", volumes_dir)
+    assert (await host.rows(), await host.deleted()) == ({}, [])
+    assert (tmp_path / "bound" / "row").read_text() == "of the host"
+
+
+@both_kinds
+@pytest.mark.parametrize("command", ["remove", "undelete"])
+async def test_a_kill_at_any_step_loses_nothing(host: TrashHost, size_bytes: int, command: str) -> None:
+    await host.make("data", "kept", size_bytes)
+    for step in itertools.count():
+        if command == "undelete":
+            await host.volumes.remove("data")
+        work = host.undelete if command == "undelete" else lambda: host.volumes.remove("data")
+        is_killed = await host.is_killed_at(step, work)
+        if await host.deleted():
+            assert (await host.rows(), await host.deleted()) == ({}, ["data"])
+            await host.undelete()
+        assert (await host.rows(), await host.deleted()) == ({"data": "kept"}, [])
+        assert [volume.labels for volume in await host.volumes.all()] == [LABELS]
+        assert not list(host.volumes.shelter.home.glob("transit/*"))
+        if not is_killed:
+            break
+    assert step >= 4
