@@ -124,12 +124,13 @@ _VOLUME = {
     ),
     "ls": LazyCommand("commands.volume.commands", "ls", "List volumes of all nodes", "list"),
     "move": LazyCommand("commands.volume.move", "move", "Move a volume and its tasks to another node"),
-    "prune": LazyCommand("commands.volume.commands", "prune", "Remove unused volumes"),
+    "prune": LazyCommand("commands.volume.removal", "prune", "Remove unused volumes"),
     "restore": LazyCommand("commands.backup.commands", "restore", "Create a volume from a backup or an archive"),
     "restore-unsent": LazyCommand(
         "commands.volume.unsent", "restore_unsent", "Go back to the data that a failover has left on a node"
     ),
-    "rm": LazyCommand("commands.volume.commands", "rm", "Remove one or more volumes", "remove"),
+    "rm": LazyCommand("commands.volume.removal", "rm", "Remove one or more volumes", "remove"),
+    "undelete": LazyCommand("commands.volume.undelete", "undelete", "Bring deleted volumes back from the trash"),
     "update": LazyCommand("commands.volume.commands", "update", "Change the size or other settings of a volume"),
 }
 _BACKUP = {

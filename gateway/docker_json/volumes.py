@@ -5,12 +5,36 @@ from typing import Any
 
 import msgspec
 
-from pyswarm.common.types import VolumeInfo
+from pyswarm.common.types import Object, VolumeInfo
+from pyswarm.common.types.copies import TrashEntry
 
 
 def prune_report(gone: Sequence[VolumeInfo], names: Sequence[str]) -> dict[str, Any]:
     """Returns Docker's JSON for the result of a prune that has removed the volumes ``gone``, called ``names``."""
     return {"VolumesDeleted": names, "SpaceReclaimed": sum(volume.size_bytes for volume in gone)}
+
+
+def trash_json(entry: TrashEntry) -> dict[str, Any]:
+    """Returns the JSON of a deleted volume in a host's trash."""
+    view = {
+        "ID": entry.id,
+        "Name": entry.name,
+        "NodeID": entry.node_id,
+        "Hostname": entry.hostname,
+        "Labels": entry.labels,
+        "DeletedAt": msgspec.to_builtins(entry.deleted_at),
+        "ExpiresAt": msgspec.to_builtins(entry.expires_at),
+        "DiskBytes": entry.disk_bytes,
+        "SizeBytes": entry.size_bytes,
+    }
+    if entry.set_aside is not None:
+        view["SetAside"] = _all_fields(entry.set_aside)
+    return view
+
+
+def _all_fields(obj: Object) -> dict[str, Any]:
+    """Returns an object's JSON, including the fields that have their default value."""
+    return {f.encode_name: msgspec.to_builtins(getattr(obj, f.name)) for f in msgspec.structs.fields(obj)}
 
 
 def _name(volume: VolumeInfo, own_node_id: str) -> str:
@@ -48,6 +72,14 @@ def _cluster_details(volume: VolumeInfo) -> dict[str, Any]:
             for claim in volume.claims
         ],
     }
+    if volume.state is not None:
+        view["State"] = volume.state.value
+    if volume.set_aside is not None:
+        view["SetAside"] = _all_fields(volume.set_aside)
+    if volume.provenance is not None:
+        view["Provenance"] = _all_fields(volume.provenance)
+    if volume.trash_s:
+        view["TrashFor"] = volume.trash_s
     if volume.last_backup_at is not None:
         view["LastBackupAt"] = volume.last_backup_at
     if stored is not None and stored.restore.value:

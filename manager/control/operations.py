@@ -18,7 +18,7 @@ from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.reads import wait_until_readable
 from pyswarm.manager.control.replies import list_reply, object_reply
-from pyswarm.manager.control.volumes.listing_removal import VolumeControl
+from pyswarm.manager.control.volumes.listing import VolumeControl
 from pyswarm.manager.volume_data import drain
 from pyswarm.manager.volume_data.operations import failover, move, standby_change, steps
 from pyswarm.proto.control import calls

@@ -60,10 +60,13 @@ from pyswarm.manager.control.volumes.backups import VolumeBackups
 from pyswarm.manager.control.volumes.baselines import Baselines
 from pyswarm.manager.control.volumes.copies import VolumeCopies
 from pyswarm.manager.control.volumes.hosts import HostSearch
-from pyswarm.manager.control.volumes.listing_removal import VolumeControl
+from pyswarm.manager.control.volumes.listing import VolumeControl
 from pyswarm.manager.control.volumes.mounted import MountedVolumes
 from pyswarm.manager.control.volumes.paths import PathHandlers
 from pyswarm.manager.control.volumes.projects import ProjectDataControl
+from pyswarm.manager.control.volumes.removal import VolumeRemoval
+from pyswarm.manager.control.volumes.trash import TrashControl
+from pyswarm.manager.control.volumes.undelete import UndeleteControl
 from pyswarm.manager.control.volumes.unsent import UnsentData
 from pyswarm.manager.control.volumes.update import VolumeUpdates
 from pyswarm.manager.control.why import WhyControl
@@ -125,6 +128,7 @@ class ControlServicer:
         self.auditor = Auditor(self._trail, store, identity.node_id, clock)
         nodes = NodeHandlers(store, raft, clock, managers, status.losses.facts)
         volumes = VolumeControl(store, raft, clock, queries)
+        trash = TrashControl(store, raft, queries)
         volume_copies = VolumeCopies(store, raft, queries)
         mounted = MountedVolumes(store, queries)
         image_copies = ImageCopies(store, queries)
@@ -167,10 +171,13 @@ class ControlServicer:
             ServiceLifecycle(store, queries),
             StackComparison(store, raft, image_copies),
             StatusControl(store, raft, self._leader, status, queries),
+            trash,
+            UndeleteControl(store, clock, queries, trash, volumes),
             UnsentData(store, raft, queries),
             UsageControl(store, clock, usage, status.losses, status.domains),
             UserControl(users, self.auditor),
             VolumeBackups(store, volumes, queries),
+            VolumeRemoval(store, clock, queries, volumes),
             VolumeUpdates(store, clock, queries, volumes),
             WhyControl(store, raft, clock, volume_copies, domains, status.losses),
             ZoneControl(store, raft, clock),

@@ -126,6 +126,12 @@ PLAN_HOST_LOSS = Call(
 )
 LIST_VOLUMES = Call("ListVolumes", pb.VolumesRequest, pb.ListReply, READ, None, _ALL_NODES_TIMEOUT_S)
 REMOVE_VOLUME = Call("RemoveVolume", pb.VolumesRequest, pb.WarningsReply, WRITE, "admin", _ALL_NODES_TIMEOUT_S)
+PURGE_VOLUME = Call("PurgeVolume", pb.VolumesRequest, pb.WarningsReply, WRITE, "admin", _ALL_NODES_TIMEOUT_S)
+LIST_TRASH = Call("ListTrash", pb.VolumesRequest, pb.ListReply, READ, None, _ALL_NODES_TIMEOUT_S, large_reply=True)
+PURGE_TRASH = Call("PurgeTrash", pb.VolumesRequest, pb.Empty, WRITE, "admin", _ALL_NODES_TIMEOUT_S)
+UNDELETE_VOLUMES = Call(
+    "UndeleteVolumes", pb.UndeleteVolumesRequest, pb.ObjectReply, WRITE, "admin", _PROJECT_TIMEOUT_S
+)
 UPDATE_VOLUME = Call(
     "UpdateVolume", pb.UpdateVolumeRequest, pb.ObjectReply, WRITE, "operator", _ALL_NODES_TIMEOUT_S
 )

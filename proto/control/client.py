@@ -229,7 +229,7 @@ class ControlClient(BaseClient):
     async def remove_volume(
         self, name: str, node: str = "", force: bool = False, all_nodes: bool = False
     ) -> list[str]:
-        """Removes a volume with its data, and returns warnings. Of a recorded host path, only the record is
+        """Removes a volume, by way of its host's trash, and returns warnings. Of a host path, only the record is
         removed. With ``force``, a volume on a node that does not answer is given up, and its data stays there.
 
         Without ``node``, the call is refused if several nodes of the swarm have a volume of that name, unless

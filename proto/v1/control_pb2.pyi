@@ -343,6 +343,14 @@ class VolumesRequest(_message.Message):
     filters: _containers.MessageMap[str, Values]
     def __init__(self, name: _Optional[str] = ..., node: _Optional[str] = ..., force: _Optional[bool] = ..., all_nodes: _Optional[bool] = ..., filters: _Optional[_Mapping[str, Values]] = ...) -> None: ...
 
+class UndeleteVolumesRequest(_message.Message):
+    __slots__ = ("name", "options")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    OPTIONS_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    options: bytes
+    def __init__(self, name: _Optional[str] = ..., options: _Optional[bytes] = ...) -> None: ...
+
 class UpdateVolumeRequest(_message.Message):
     __slots__ = ("ref", "settings")
     class SettingsEntry(_message.Message):

@@ -178,6 +178,26 @@ class ControlStub:
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.VolumesRequest.SerializeToString,
                 response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.WarningsReply.FromString,
                 _registered_method=True)
+        self.PurgeVolume = channel.unary_unary(
+                '/pyswarm.v1.Control/PurgeVolume',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.VolumesRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.WarningsReply.FromString,
+                _registered_method=True)
+        self.ListTrash = channel.unary_unary(
+                '/pyswarm.v1.Control/ListTrash',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.VolumesRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ListReply.FromString,
+                _registered_method=True)
+        self.PurgeTrash = channel.unary_unary(
+                '/pyswarm.v1.Control/PurgeTrash',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.VolumesRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+                _registered_method=True)
+        self.UndeleteVolumes = channel.unary_unary(
+                '/pyswarm.v1.Control/UndeleteVolumes',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.UndeleteVolumesRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
+                _registered_method=True)
         self.UpdateVolume = channel.unary_unary(
                 '/pyswarm.v1.Control/UpdateVolume',
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.UpdateVolumeRequest.SerializeToString,
@@ -758,6 +778,33 @@ class ControlServicer:
 
     def RemoveVolume(self, request, context):
         """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def PurgeVolume(self, request, context):
+        """Removes a volume without keeping its data in the trash.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListTrash(self, request, context):
+        """The deleted volumes that the nodes keep. To purge, the request's name is NAME or NAME@ID.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def PurgeTrash(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def UndeleteVolumes(self, request, context):
+        """The reply has an Undeleted.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
@@ -1418,6 +1465,26 @@ def add_ControlServicer_to_server(servicer, server):
                     servicer.RemoveVolume,
                     request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.VolumesRequest.FromString,
                     response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.WarningsReply.SerializeToString,
+            ),
+            'PurgeVolume': grpc.unary_unary_rpc_method_handler(
+                    servicer.PurgeVolume,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.VolumesRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.WarningsReply.SerializeToString,
+            ),
+            'ListTrash': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListTrash,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.VolumesRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ListReply.SerializeToString,
+            ),
+            'PurgeTrash': grpc.unary_unary_rpc_method_handler(
+                    servicer.PurgeTrash,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.VolumesRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
+            ),
+            'UndeleteVolumes': grpc.unary_unary_rpc_method_handler(
+                    servicer.UndeleteVolumes,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.UndeleteVolumesRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.SerializeToString,
             ),
             'UpdateVolume': grpc.unary_unary_rpc_method_handler(
                     servicer.UpdateVolume,
@@ -2574,6 +2641,114 @@ class Control:
             '/pyswarm.v1.Control/RemoveVolume',
             pyswarm_dot_proto_dot_v1_dot_control__pb2.VolumesRequest.SerializeToString,
             pyswarm_dot_proto_dot_v1_dot_control__pb2.WarningsReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PurgeVolume(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/PurgeVolume',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.VolumesRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.WarningsReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListTrash(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/ListTrash',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.VolumesRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.ListReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PurgeTrash(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/PurgeTrash',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.VolumesRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def UndeleteVolumes(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/UndeleteVolumes',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.UndeleteVolumesRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
             options,
             channel_credentials,
             insecure,

@@ -75,7 +75,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "walk-last-standby-deleted",
         "the standby of a lost volume outlives the removal of that volume",
-        "VolumeControl._remove_one",
+        "VolumeRemoval._remove_one",
         "if has_standby and is_lost:",
         "if False:",
         _WALKS,

@@ -21,7 +21,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "others-volumes-named",
         "an operator lists, changes, backs up and fails over only the volumes of their stacks",
-        "VolumeControl._ask",
+        "VolumeControl.ask",
         "if sees_listed(caller, volume, self._store.view)]",
         "]",
         _PROPERTY,

@@ -178,9 +178,9 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "only-copy-pruned",
         "pruning spares the copies of data that a slot waits for",
-        "VolumeControl._order_for",
-        "(*kept, *awaited, *busy)",
-        "kept",
+        "_needed_names",
+        "(*claimed, *awaited, *busy)",
+        "claimed",
         f"{REJOIN}::test_a_host_without_a_proof_keeps_its_copy_until_an_admin_chooses_it",
     ),
     safeguard(

@@ -69,7 +69,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "lost-volume-takes-standby",
         "removing a lost volume does not delete its standby",
-        "VolumeControl._remove_one",
+        "VolumeRemoval._remove_one",
         "        if has_standby and is_lost:",
         "        if False:",
         "component/manager/resources/volume_records/test_volumes_last_copy.py",

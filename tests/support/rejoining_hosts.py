@@ -12,7 +12,8 @@ from pyswarm.common.types.container import Mount
 from pyswarm.manager.consensus.state import StoreLoop, Transaction
 from pyswarm.manager.control.nodes import NodeHandlers
 from pyswarm.manager.control.volumes.copies import VolumeCopies
-from pyswarm.manager.control.volumes.listing_removal import VolumeControl
+from pyswarm.manager.control.volumes.listing import VolumeControl
+from pyswarm.manager.control.volumes.removal import VolumeRemoval
 from pyswarm.manager.nodes.queries import Answers
 from pyswarm.manager.nodes.queries.broker import NodeUnreachable
 from pyswarm.manager.resources.volume_records.rejoin import RejoinWatcher
@@ -47,6 +48,7 @@ class Hosts(Swarm):
         raft: Any = SoleLeader()
         self.nodes = NodeHandlers(self.store, raft, self.clock)
         self.volumes = VolumeControl(self.store, raft, self.clock, broker)
+        self.removal = VolumeRemoval(self.store, self.clock, broker, self.volumes)
         self.copies = VolumeCopies(self.store, raft, broker)
         self._watcher = RejoinWatcher(self.store, self.clock, broker)
 

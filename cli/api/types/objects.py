@@ -340,6 +340,37 @@ class VolumeExtras(TypedDict, total=False):
     ImageMount: ImageMount
     Shadowed: bool
     DeclaredAt: list[ImageMount]
+    State: str
+    SetAside: SetAside
+    Provenance: Provenance
+    TrashFor: int
+
+
+class SetAside(TypedDict, total=False):
+    Reason: str
+    At: str
+    OperationID: str
+    UID: str
+    Name: str
+    IsReturned: bool
+
+
+class Provenance(TypedDict, total=False):
+    MadeFor: str
+    IsExternal: bool
+
+
+class TrashEntry(TypedDict, total=False):
+    ID: str
+    Name: str
+    NodeID: str
+    Hostname: str
+    Labels: dict[str, str]
+    DeletedAt: str
+    ExpiresAt: str
+    DiskBytes: int
+    SizeBytes: int
+    SetAside: SetAside
 
 
 class ImageMount(TypedDict, total=False):

@@ -32,9 +32,7 @@ if TYPE_CHECKING:
 @click.argument("services", metavar="[SERVICE...]", nargs=-1)
 @click.option("--remove-orphans", is_flag=True, hidden=True, expose_value=False)
 @timeout_option
-@click.option(
-    "-v", "--volumes", is_flag=True, help="Also remove the project's volumes and their data, on all nodes"
-)
+@click.option("-v", "--volumes", is_flag=True, help="Also move the project's volumes to the trash, on all nodes")
 @pass_client
 def down(client: Client, services: tuple[str, ...], timeout: int | None, volumes: bool) -> None:
     """Remove a project's services, networks, secrets and configs, or only the named services. They stop in the

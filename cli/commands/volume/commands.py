@@ -1,4 +1,4 @@
-"""``pyswarm volume ls``, ``inspect``, ``rm``, ``update``, ``adopt`` and ``prune``, for the volumes of all nodes.
+"""``pyswarm volume ls``, ``inspect``, ``update`` and ``adopt``, for the volumes of all nodes.
 
 ``NODE/NAME`` selects a volume if several nodes have one of that name. ``NODE:/PATH`` names a host path that a
 Compose project writes to.
@@ -16,9 +16,10 @@ from urllib.parse import quote
 import click
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.parsing.base import command, is_confirmed, may_be_stale, pass_client
+from pyswarm.cli.commands.volume.undelete import list_deleted
+from pyswarm.cli.parsing.base import command, may_be_stale, pass_client
 from pyswarm.cli.shared.errors import DaemonError, UsageError
-from pyswarm.cli.shared.output import Row, each, emit, list_rows, natural, parse_filters, warn
+from pyswarm.cli.shared.output import Row, emit, list_rows, natural, parse_filters, warn
 from pyswarm.cli.shared.output import inspect as print_inspected
 from pyswarm.cli.shared.units import ago, go_duration, human_bytes, parse_time
 from pyswarm.cli.specs.backups import writable_paths
@@ -133,20 +134,24 @@ def _note_host_paths(client: Client) -> None:
 
 @command(
     "ls",
-    "pyswarm volume ls\npyswarm volume ls --filter node=h2 --filter dangling=true -q",
+    "pyswarm volume ls\npyswarm volume ls --filter node=h2 --filter dangling=true -q\npyswarm volume ls --deleted",
     help="List volumes of all nodes.",
 )
 @click.option(
     "-f", "--filter", "filters", multiple=True, help="Filter by driver, label, name, dangling, node or service"
 )
+@click.option("--deleted", is_flag=True, help="List the deleted volumes in the trash instead")
 @click.option("--format", "form", help="'json', 'table TEMPLATE' or a Go template")
 @click.option("-q", "--quiet", is_flag=True, help="Only display NODE/NAME")
 @pass_client
 @may_be_stale
-def ls(client: Client, filters: tuple[str, ...], form: str | None, quiet: bool) -> None:
+def ls(client: Client, filters: tuple[str, ...], deleted: bool, form: str | None, quiet: bool) -> None:
     """List the volumes, sorted by node and name."""
     wanted = parse_filters(filters)
     query = {"filters": json.dumps(wanted)} if wanted else {}
+    if deleted:
+        list_deleted(client, query, form, quiet=quiet)
+        return
     found = _fetch_volumes(client, **query)
     found.sort(key=lambda v: (natural(v["Pyswarm"]["Hostname"]), natural(v["Name"])))
     if quiet:
@@ -202,26 +207,6 @@ def inspect(client: Client, refs: tuple[str, ...], form: str | None) -> None:
     print_inspected(list(volumes), get, form, None)
 
 
-@command(
-    "rm",
-    "pyswarm volume rm h1/data\npyswarm volume rm --all-nodes cache",
-    help="Remove one or more volumes with their data. A path is only forgotten: its files stay.",
-)
-@click.argument("refs", metavar="[NODE/]VOLUME [[NODE/]VOLUME...]", nargs=-1, required=True)
-@click.option("-f", "--force", is_flag=True, help="Ignore missing volumes; give up data on lost nodes")
-@click.option("--all-nodes", is_flag=True, help="Remove the volume of that name on every node that has one")
-@pass_client
-def rm(client: Client, refs: tuple[str, ...], force: bool, all_nodes: bool) -> None:
-    """Remove volumes. Services that kept data in them may then move to other nodes."""
-    flags = {name: "1" for name, given in (("force", force), ("all", all_nodes)) if given}
-
-    def remove(ref: str) -> None:
-        node, name = split_ref(ref)
-        warn(client.delete(f"/pyswarm/volumes/{quote(name, safe='')}", node=node, warnings="1", **flags))
-
-    each(refs, remove)
-
-
 def _with_setting_flags(function: Callable[..., None]) -> Callable[..., None]:
     for setting in reversed(SETTINGS):
         function = click.option(f"--{setting.name}", metavar=setting.metavar, help=setting.help)(function)
@@ -267,32 +252,3 @@ def adopt(client: Client, ref: str, slot: str) -> None:
         raise UsageError("a volume is needed, as in 'pyswarm volume adopt h3/data db.1'")
     warn(client.post(f"/pyswarm/volumes/{quote(name, safe='')}/adopt", None, node=node, slot=slot))
     emit(ref)
-
-
-@command(
-    "prune",
-    "pyswarm volume prune\npyswarm volume prune --all --force --filter label=tier=test",
-    help="Remove volumes that no container uses and in which no service keeps data, on all nodes.",
-)
-@click.option("-a", "--all", "every", is_flag=True, help="Also remove named volumes, not just anonymous ones")
-@click.option("-f", "--force", is_flag=True, help="Do not prompt for confirmation")
-@click.option("--filter", "filters", multiple=True, help='Provide filter values ("label=KEY[=VALUE]")')
-@click.option("--node", default="", help="Only prune this node")
-@pass_client
-def prune(client: Client, every: bool, force: bool, filters: tuple[str, ...], node: str) -> None:
-    """Remove unused volumes after a confirmation, as their data is lost."""
-    wanted = {**parse_filters(filters), "all": [str(every).lower()]}
-    if not force:
-        which = "volumes" if every else "anonymous volumes"
-        where = f"node {node}" if node else "all nodes"
-        emit(f"WARNING! This will remove all {which} on {where} that are not used by a container or service.")
-        if not is_confirmed(client):
-            return
-    answer = client.post("/pyswarm/volumes/prune", None, filters=json.dumps(wanted), node=node)
-    warn(answer)
-    if answer["VolumesDeleted"]:
-        emit("Deleted Volumes:")
-        for name in answer["VolumesDeleted"]:
-            emit(name)
-        emit("")
-    emit(f"Total reclaimed space: {human_bytes(answer['SpaceReclaimed'])}")

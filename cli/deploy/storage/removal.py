@@ -1,19 +1,12 @@
 """Removes a project's volumes, for ``compose down -v`` and ``compose rm -v``.
 
-The managers list the project's volumes, with those that were taken over from Docker Compose and without those that
-it has taken back. These volumes stay all the same:
-
-1. A volume that the project calls external, even if the project has once created it. Also a volume that the
-   managers have recorded as external, as the files that said so may be gone.
-2. A volume of Docker Compose while the project is not the swarm's, as after a failed ``up --move-in``.
-3. The volume of a ``./directory``. Docker Compose never deletes a bind mount's files, so scripts rely on that.
-4. What a restore or a failover has left behind, which may be the last copy of some data.
+The managers list the volumes with the project's label, and ``common/volumes/removal_rules.py`` says which of them
+stay. A volume that the project's files call external stays too, even if they have not been deployed yet.
 """
 
 from __future__ import annotations
 
 import json
-import re
 import time
 from collections.abc import Collection, Iterable
 from http import HTTPStatus
@@ -24,14 +17,14 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import filters_of
 from pyswarm.cli.composefile.cluster.mounts.storage import SOURCE_LABEL
 from pyswarm.cli.composefile.project.model import Project
+from pyswarm.cli.deploy.storage.trash import as_info, showing_undo, shown, warn_unless_kept
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import emit_lines, warn
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.labels import STACK_LABEL
-from pyswarm.common.docker.ownership import EXTERNAL_VOLUME_LABEL, is_volume_of_compose
 from pyswarm.common.errors import InUse, VolumeInUse
-from pyswarm.common.types.replacement import KEPT_INFIX
 from pyswarm.common.volumes.names import on_host
+from pyswarm.common.volumes.removal_rules import kept_by_project
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service, Volume
@@ -72,10 +65,8 @@ def remove_volumes(
     """Removes the project's volumes whose names begin with one of the ``prefixes``, and returns the error
     messages.
 
-    The volumes in ``external`` stay. Some other volumes stay with a warning, such as the volume of a
-    ``./directory`` and what a restore or a failover has left behind. Docker Compose's volumes stay unless
-    ``is_in_swarm``, which says that the project had services until now, or that the swarm has finished taking it
-    over.
+    The volumes in ``external`` stay. Other volumes that must stay get a warning. ``is_in_swarm`` says that the
+    project had services until now, or that the swarm has finished taking it over.
     """
     found = client.get("/pyswarm/volumes", filters=json.dumps(filters_of(project)))
     volumes = [
@@ -85,38 +76,24 @@ def remove_volumes(
     ]
     errors = [f"Volumes may be left: {warning}" for warning in found.get("Warnings") or ()]
     node_ids = {node["ID"] for node in client.get("/nodes")} if volumes else set()
-    until_s = time.monotonic() + _IN_USE_TIMEOUT_S
+    removable = []
     for volume in sorted(volumes, key=lambda volume: (volume["Name"], volume["Pyswarm"]["Hostname"])):
-        shown = on_host(volume["Pyswarm"]["Hostname"], volume["Name"])
-        if what := _description_if_kept(volume, project, is_in_swarm=is_in_swarm):
-            warn(None, [f"{what} stays: {quoted_command('pyswarm volume rm', shown)} deletes it"])
-            continue
-        emit_lines([f"Removing volume {shown}"])
-        try:
-            _remove_volume(client, volume, until_s, give_up=volume["Pyswarm"]["NodeID"] not in node_ids)
-        except DaemonError as exc:
-            errors.append(f"Failed to remove volume {shown}: {exc.prefix}{exc}{_force_hint(exc, volume)}")
+        directory = (volume.get("Labels") or {}).get(SOURCE_LABEL, "")
+        if what := kept_by_project(as_info(volume), project, directory=directory, is_in_swarm=is_in_swarm):
+            warn(None, [f"{what} stays: {quoted_command('pyswarm volume rm', shown(volume))} deletes it"])
+        else:
+            removable.append(volume)
+    warn_unless_kept(removable)
+    until_s = time.monotonic() + _IN_USE_TIMEOUT_S
+    with showing_undo(client, removable):
+        for volume in removable:
+            emit_lines([f"Removing volume {shown(volume)}"])
+            try:
+                _remove_volume(client, volume, until_s, give_up=volume["Pyswarm"]["NodeID"] not in node_ids)
+            except DaemonError as exc:
+                hint = _force_hint(exc, volume)
+                errors.append(f"Failed to remove volume {shown(volume)}: {exc.prefix}{exc}{hint}")
     return errors
-
-
-def _description_if_kept(volume: Volume, project: str, *, is_in_swarm: bool) -> str:
-    """Returns a phrase for a volume that must not be removed, such as "the external volume". Empty if it may be
-    removed.
-    """
-    labels = volume.get("Labels") or {}
-    if re.search(rf"{KEPT_INFIX}\d", volume["Name"]):
-        return "the data that a restore has replaced"
-    if EXTERNAL_VOLUME_LABEL in labels:
-        return "the external volume"
-    if directory := labels.get(SOURCE_LABEL):
-        return f"the data of the directory {directory}"
-    if not is_in_swarm and is_volume_of_compose(volume["Name"], labels, project):
-        return "the volume that Docker Compose has made"
-    # A volume of the files may have such a name too, but tasks have used that, so the swarm has its settings.
-    found = re.search(r"-(unsent|standby)(-\d+)?$", volume["Name"])
-    if found is None or "Settings" in volume["Pyswarm"]:
-        return ""
-    return "the data that a failover has left behind" if found[1] == "unsent" else "the standby of a lost volume"
 
 
 def _remove_volume(client: Client, volume: Volume, until_s: float, *, give_up: bool) -> None:

@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Sequence
 
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.host_paths import why_left_out
@@ -39,7 +40,7 @@ from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import encoded
 from pyswarm.manager.control.validate.labels import check_labels
 from pyswarm.manager.control.volumes.gateway_end import gateway_end
-from pyswarm.manager.control.volumes.listing_removal import VolumeControl
+from pyswarm.manager.control.volumes.listing import VolumeControl
 from pyswarm.manager.control.volumes.unsent import unsent_path
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.copies import remedies, volume_ref
@@ -185,6 +186,7 @@ class VolumeBackups:
             else:
                 spec = VolumeSpec(name=name, labels={**_stack_label(view, name, caller, backup), **labels})
                 if backup is not None:
+                    _require_mount_free(view, name, backup, node)
                     spec = with_former_mount(view.volumes.values(), spec, backup.spec)
             source = backup or gateway_end(view, context.entry_node_id)
             return restore.begin(tx, source, spec, settings, node), node.id
@@ -269,6 +271,27 @@ def _readable_backup(view: View, ref: str) -> Backup:
             "or was removed: bring that host back, or choose another backup from 'pyswarm backup ls'"
         )
     return backup
+
+
+def _require_mount_free(view: View, name: str, backup: Backup, node: Node) -> None:
+    """Raises AlreadyExists if the volume of an image's ``VOLUME`` is restored under its own name, although its
+    replica has another volume there by now. No task would mount the restored volume.
+    """
+    mount = backup.spec.image_mount
+    if mount is None or name != backup.spec.name:
+        return
+    for other in view.volumes.values():
+        if (
+            other.spec.image_mount == mount
+            and other.spec.name != name
+            and (mount.slot or other.node_id == node.id)
+        ):
+            ref = volume_ref(view, other)
+            command = quoted_command("pyswarm volume restore --replace", backup.original_id, ref)
+            raise AlreadyExists(
+                f"{mount.service_name} has the volume {ref} at {mount.target} by now: give that volume the data "
+                f"with {command}, or choose another name"
+            )
 
 
 def _check_restore_request(request: pb.RestoreVolumeRequest, view: View) -> None:

@@ -1,4 +1,5 @@
-"""Decides which of the listed volumes are a stack's. ``compose down -v`` removes those.
+"""Decides which of the listed volumes are a stack's. ``common/volumes/removal_rules.py`` says which of those
+``compose down -v`` removes.
 
 1. A volume that the swarm has created for a stack usually has the stack's label on its Docker engine.
 2. An engine cannot add labels, so a volume that was there before the stack has the label only in the managers'
@@ -17,7 +18,9 @@ from msgspec.structs import replace
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.ownership import EXTERNAL_VOLUME_LABEL, is_volume_of_compose
 from pyswarm.common.types import Node, VolumeInfo
+from pyswarm.common.types.copies import Provenance
 from pyswarm.common.types.volume import ForeignUse
+from pyswarm.common.volumes.removal_rules import provenance_in_labels
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.control.asked_nodes import left_out
 from pyswarm.manager.control.volumes.filters import Filters
@@ -27,25 +30,20 @@ from pyswarm.manager.resources.volume_records.provenance import provenance_of
 from pyswarm.proto.queries import FOREIGN_USE
 
 
-def with_recorded_labels(view: View, volume: VolumeInfo, node: Node) -> VolumeInfo:
-    """Returns a listed volume with labels added from the managers' record of it, as a Docker engine cannot add
-    labels to a volume.
-
-    The volume of an image's ``VOLUME`` gets all recorded labels. A volume that Docker Compose has made for the
-    same project gets the stack's label, if the node's release can report whether Docker Compose uses the volume.
-    A volume that is recorded as external gets the label that says so.
-    """
+def with_provenance(view: View, volume: VolumeInfo, node: Node) -> VolumeInfo:
+    """Returns a listed volume with its provenance, and with the labels that only its record has."""
     if volume.stored is None:
-        return volume
-    spec = volume.stored.spec
+        return replace(volume, provenance=provenance_in_labels(volume.labels))
+    spec, provenance = volume.stored.spec, provenance_of(view, volume.stored)
+    labels, stack = volume.labels, spec.labels.get(STACK_LABEL)
     if spec.image_mount is not None:
-        return replace(volume, labels={**spec.labels, **volume.labels})
-    stack, provenance = spec.labels.get(STACK_LABEL), provenance_of(view, volume.stored)
-    if stack and (provenance.is_external or provenance.made_for != stack):
-        volume = replace(volume, labels={**volume.labels, EXTERNAL_VOLUME_LABEL: "true"})
-    if stack and is_volume_of_compose(volume.name, volume.labels, stack) and reports_foreign_use(node):
-        return replace(volume, labels={STACK_LABEL: stack, **volume.labels})
-    return volume
+        labels = {**spec.labels, **labels}
+    elif stack and is_volume_of_compose(volume.name, labels, stack) and reports_foreign_use(node):
+        labels = {STACK_LABEL: stack, **labels}
+    if STACK_LABEL in labels and provenance != Provenance(made_for=labels[STACK_LABEL]):
+        # A client of release 0.6 knows no provenance, and spares a volume with this label.
+        labels = {**labels, EXTERNAL_VOLUME_LABEL: "true"}
+    return replace(volume, labels=labels, provenance=provenance)
 
 
 def selects_stack(wanted: Filters) -> bool:

@@ -20,7 +20,7 @@ from pyswarm.manager.access.users.allowance import require_allowance
 from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import object_reply
-from pyswarm.manager.control.volumes.listing_removal import VolumeControl
+from pyswarm.manager.control.volumes.listing import VolumeControl
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.nodes.queries.broker import NodeUnreachable
 from pyswarm.manager.resources.volume_records.copies import is_lost, remedies

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 @click.option("-a", "--all", is_flag=True, hidden=True, expose_value=False)
 @click.option("-f", "--force", is_flag=True, help="Do not ask for confirmation")
 @click.option("-s", "--stop", is_flag=True, help="Stop the services first")
-@click.option("-v", "--volumes", is_flag=True, help="Also remove their anonymous volumes, with the data")
+@click.option("-v", "--volumes", is_flag=True, help="Also move their anonymous volumes to the trash")
 @pass_client
 def rm(client: Client, services: tuple[str, ...], force: bool, stop: bool, volumes: bool) -> None:
     """Remove services that were stopped or have exited. Named volumes stay."""

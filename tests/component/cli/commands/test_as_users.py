@@ -49,7 +49,7 @@ swarm unlock-key; swarm update --task-history-limit 3; swarm upgrade {closed}
 user ca; user create bob --role viewer; user ls; user update ann --renew; user rm bob
 volume adopt app_data; volume backup -d app_data; volume failover -f app_data; volume inspect app_data; volume ls
 volume move -d app_data h2; volume prune -f; volume restore -d b app_other; volume update --standby 0 app_data
-volume restore-unsent -f h1/app_data-unsent; volume rm app_data
+volume restore-unsent -f h1/app_data-unsent; volume rm app_data; volume undelete app_data
 compose config; compose version; compose ls; compose ps; compose images; compose diff; compose build
 compose events --until 0s; compose logs; compose port web 80; compose top; compose stats --no-stream
 compose exec -T web true; compose cp web:/etc/hostname copy; compose cp file web:/tmp

@@ -16,10 +16,11 @@ from pyswarm.common import types as stored
 from pyswarm.common.compatibility.node_formats import PLUGIN_TYPE
 from pyswarm.common.docker.labels import PUBLIC_ADDR_LABEL, STACK_LABEL
 from pyswarm.common.docker.secret_versions import version_id
+from pyswarm.common.types.copies import TrashEntry
 from pyswarm.common.types.volume import VolumeInfo
 from pyswarm.gateway.docker_json import service_views, views
 from pyswarm.gateway.docker_json.certificates import _tls_info
-from pyswarm.gateway.docker_json.volumes import volume_json
+from pyswarm.gateway.docker_json.volumes import trash_json, volume_json
 
 SCALARS = {
     inspect.StrType: "x",
@@ -94,6 +95,7 @@ def shown() -> Iterator[tuple[type, views.Json]]:
     yield objects.Swarm, views.swarm(filled(stored.Cluster), {})
     yield objects.Network, views.network(network, {}, [])
     yield objects.VolumeList, {"Volumes": [volume_json(filled(VolumeInfo))], "Warnings": []}
+    yield objects.TrashEntry, trash_json(filled(TrashEntry))
     yield objects.SecretOrConfig, views.secret(secret, history)
     yield objects.SecretOrConfig, views.config(filled(stored.Config), history)
 

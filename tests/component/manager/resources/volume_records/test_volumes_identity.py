@@ -92,7 +92,7 @@ class Swarm(Hosts):
         await self.clock.advance(INTERVAL_S + SETTLE_S)
 
     async def give_up(self) -> list[str]:
-        reply = await self.volumes.remove(pb.VolumesRequest(name="data", node=OLD, force=True), CONTEXT)
+        reply = await self.removal.remove(pb.VolumesRequest(name="data", node=OLD, force=True), CONTEXT)
         await self.clock.advance(SETTLE_S)
         return list(reply.warnings)
 

@@ -11,7 +11,7 @@ from pyswarm.common.types import Volume, VolumeSpec
 from pyswarm.common.types.operation import Operation, OperationSpec
 from pyswarm.common.types.replication import Replication
 from pyswarm.manager.consensus.state import Transaction
-from pyswarm.manager.control.volumes import listing_removal
+from pyswarm.manager.control.volumes import removal
 from pyswarm.manager.resources.volume_records import volume_id
 
 
@@ -28,7 +28,7 @@ async def test_a_lost_volume_with_a_standby_needs_force_and_leaves_the_standby(
     def forget(tx: Transaction, node_id: str, name: str) -> None:
         forgotten.append(tx.view.volumes.find(volume_id(node_id, name)))
 
-    monkeypatch.setattr(listing_removal, "release_volume" if fault == "missing" else "give_up_volume", forget)
+    monkeypatch.setattr(removal, "release_volume" if fault == "missing" else "give_up_volume", forget)
     async with running(2) as (cluster, (one, two)):
         volume = replace(
             data(one.identity.node_id), uid="u", replication=Replication(standby_node_id=two.identity.node_id)

@@ -196,7 +196,7 @@ async def test_a_slot_that_has_run_elsewhere_goes_back_only_by_command(hosts: Ho
     proof = hosts.proof()
     await hosts.lose()
     await hosts.nodes.remove(OLD, force=True)
-    await hosts.volumes.remove(pb.VolumesRequest(name="data", node="h1", force=True), CONTEXT)
+    await hosts.removal.remove(pb.VolumesRequest(name="data", node="h1", force=True), CONTEXT)
     assert await hosts.places() == {1: "h2"}
     hosts.has("node-h2", "data")
     await hosts.join("again", proof)
@@ -222,7 +222,7 @@ async def test_a_host_without_a_proof_keeps_its_copy_until_an_admin_chooses_it(h
         ("h1", "current, but its node left the swarm", f"pyswarm volume rm --force {OLD}/data"),
         ("again", "not in use", "pyswarm volume adopt again/data db.1"),
     ]
-    reply = await hosts.volumes.prune(pb.VolumesRequest(filters=filter_values({"all": ["true"]})), CONTEXT)
+    reply = await hosts.removal.prune(pb.VolumesRequest(filters=filter_values({"all": ["true"]})), CONTEXT)
     pruned = [msgspec.msgpack.decode(each, type=VolumeInfo) for each in reply.objects]
     assert [volume.name for volume in pruned] == ["junk"]
     with pytest.raises(FailedPrecondition, match="again has no volume wal, which is used together with data"):

@@ -1,0 +1,115 @@
+"""Tells the user which volumes a deletion loses for good, and how to undo the deletion of the others."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.output import note, warn
+from pyswarm.cli.shared.units import human_duration
+from pyswarm.common.command_lines import quoted_command
+from pyswarm.common.text import abridged
+from pyswarm.common.types import VolumeInfo
+from pyswarm.common.types.copies import CopyState, Provenance, SetAside, SetAsideReason
+from pyswarm.common.volumes.legacy_names import mark_in_name
+from pyswarm.common.volumes.names import is_path, on_host
+from pyswarm.common.volumes.removal_rules import provenance_in_labels
+from pyswarm.common.volumes.trash_refs import trash_ref
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.objects import TrashEntry, Volume
+
+#: With more deleted volumes than this, the undo is too long to be pasted.
+_MAX_NAMED = 50
+
+
+def shown(volume: Volume) -> str:
+    """Returns a listed volume as ``HOST/NAME``."""
+    return on_host(volume["Pyswarm"]["Hostname"], volume["Name"])
+
+
+def as_info(volume: Volume) -> VolumeInfo:
+    """Returns what the rules for removals need to know of a listed volume. Managers of release 0.6 report neither
+    a state nor a provenance, so the volume's name and labels stand in for them.
+    """
+    extras, labels = volume["Pyswarm"], volume.get("Labels") or {}
+    if "State" in extras:
+        return VolumeInfo(
+            name=volume["Name"],
+            labels=labels,
+            state=CopyState(extras["State"]),
+            set_aside=msgspec.convert(extras["SetAside"], SetAside) if "SetAside" in extras else None,
+            provenance=msgspec.convert(extras.get("Provenance", {}), Provenance),
+        )
+    mark = mark_in_name(volume["Name"])
+    # A volume of the files may have such a name too, but tasks have used that, so the swarm has its settings.
+    if mark is not None and mark.reason is not SetAsideReason.REPLACED and "Settings" in extras:
+        mark = None
+    return VolumeInfo(name=volume["Name"], labels=labels, set_aside=mark, provenance=provenance_in_labels(labels))
+
+
+def _is_cache(volume: Volume) -> bool:
+    return volume["Pyswarm"].get("Settings", {}).get("IsCache", False)
+
+
+def _has_files_on_host(volume: Volume) -> bool:
+    """Returns whether a removal deletes files. It does not for a path, for a volume whose driver keeps the files,
+    and for a volume that is missing or whose host does not answer.
+    """
+    is_local = volume["Driver"] == "local" and "device" not in (volume.get("Options") or {})
+    return is_local and bool(volume["Mountpoint"]) and not is_path(volume["Name"])
+
+
+def warn_unless_kept(volumes: Sequence[Volume]) -> None:
+    """Warns of those volumes whose data their host would not keep after a deletion, except for caches."""
+    lost = [v for v in volumes if _has_files_on_host(v) and not _is_cache(v) and not v["Pyswarm"].get("TrashFor")]
+    if lost:
+        names = abridged([shown(volume) for volume in lost])
+        reasons = "the trash is off or on another file system, or a host runs an earlier release"
+        warn(None, [f"the deletion of {names} cannot be undone: {reasons}"])
+
+
+@contextmanager
+def showing_undo(client: Client, volumes: Sequence[Volume]) -> Iterator[None]:
+    """Wraps the deletion of some of these volumes. Afterwards, even after an error, it prints the command that
+    undeletes those that have gone into the trash.
+    """
+    kept = [volume for volume in volumes if volume["Pyswarm"].get("TrashFor") and not _is_cache(volume)]
+    before = _entries(client, kept) if kept else None
+    try:
+        yield
+    finally:
+        if kept:
+            _show_undo(before, _entries(client, kept), min(volume["Pyswarm"]["TrashFor"] for volume in kept))
+
+
+def _entries(client: Client, volumes: Sequence[Volume]) -> list[TrashEntry] | None:
+    """Returns the entries of the trash that have the hosts and names of these volumes, or None if a host or the
+    managers do not say.
+    """
+    places = {(volume["Pyswarm"]["NodeID"], volume["Name"]) for volume in volumes}
+    try:
+        answer = client.get("/pyswarm/trash", filters=json.dumps({"node": sorted({node for node, _ in places})}))
+    except CliError:
+        return None
+    if answer["Warnings"]:
+        return None
+    return [entry for entry in answer["Entries"] if (entry["NodeID"], entry["Name"]) in places]
+
+
+def _show_undo(before: Sequence[TrashEntry] | None, after: Sequence[TrashEntry] | None, kept_s: int) -> None:
+    how = "'pyswarm volume ls --deleted' lists it"
+    if before is not None and after is not None:
+        known = {entry["ID"] for entry in before}
+        refs = sorted(trash_ref(entry["Name"], entry["ID"]) for entry in after if entry["ID"] not in known)
+        if not refs:
+            return
+        if len(refs) <= _MAX_NAMED:
+            how = f"{quoted_command('pyswarm volume undelete', *refs)} brings it back"
+    note(f"The trash keeps deleted data for up to {human_duration(kept_s).lower()}: {how}")
