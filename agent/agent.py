@@ -16,10 +16,8 @@ from pyswarm.agent.engine.api import VOLUME_REMOVED
 from pyswarm.agent.host.engine_monitor import ENGINE_TIMEOUT_S, EngineMonitor
 from pyswarm.agent.host.facts import HostFacts, first_description
 from pyswarm.agent.host.listening import register_listeners_query
-from pyswarm.agent.host.recorded_volumes import RecordedVolumes
 from pyswarm.agent.host.usage.kernel import KernelCounters
 from pyswarm.agent.host.usage.sampler import UsageSampler
-from pyswarm.agent.host.volume_removal import LocalVolumeRemoval
 from pyswarm.agent.images.queries import register_image_queries
 from pyswarm.agent.images.removal import ImageRemoval
 from pyswarm.agent.images.transfer import SwarmImages
@@ -28,7 +26,9 @@ from pyswarm.agent.leader.enginelink import ManagerLinks
 from pyswarm.agent.leader.execsignals import register_signal_query
 from pyswarm.agent.leader.leave_notice import send_leave_notice
 from pyswarm.agent.leader.queries import QueryFeed
+from pyswarm.agent.leader.recorded_volumes import RecordedVolumes
 from pyswarm.agent.leader.session import LeaderSession
+from pyswarm.agent.leader.volume_removal import LocalVolumeRemoval
 from pyswarm.agent.logs import LogFeed
 from pyswarm.agent.metrics import AgentMetrics
 from pyswarm.agent.network.dataplane import DataPlane, register_network_queries

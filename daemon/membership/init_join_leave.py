@@ -24,8 +24,8 @@ import msgspec
 from prometheus_client import CollectorRegistry
 
 from pyswarm.agent.engine import DockerEngine, EngineError
-from pyswarm.agent.host.volume_removal import LocalVolumeRemoval
 from pyswarm.agent.images.removal import ImageRemoval
+from pyswarm.agent.leader.volume_removal import LocalVolumeRemoval
 from pyswarm.agent.secrets.files import remove_leftover_files
 from pyswarm.common.backups.swarm_file import decode_backup
 from pyswarm.common.errors import FailedPrecondition, PyswarmError, SwarmLocked, Unavailable, WrongMembership

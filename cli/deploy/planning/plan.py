@@ -307,7 +307,7 @@ class Planner:
         require_known_end(plan.before, self.replaced_databases(plan))
 
     def replaced_databases(self, plan: ProjectPlan) -> list[str]:
-        """Returns the names of the services that the plan removes, and on whose data it starts a database server."""
+        """Returns the names of the services that the plan removes, and on whose data it starts a database."""
         return replaced_databases(plan.steps.gone, self._starting_specs(plan))
 
     def apply(self, plan: ProjectPlan) -> None:

@@ -7,7 +7,7 @@
 
 from msgspec.structs import replace
 
-from pyswarm.agent.host.recorded_volumes import RecordedVolumes
+from pyswarm.agent.leader.recorded_volumes import RecordedVolumes
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.local.task_use import TaskUseRecord
 from pyswarm.common.errors import NotFound
