@@ -413,6 +413,8 @@ uninstall_pyswarm() {
   say "pyswarm is removed from this host."
   [[ ! -e $BACKUPS ]] || say "Backups of the swarm stay in $BACKUPS."
   [[ ! -e /var/lib/pyswarm-volumes ]] || say "Volumes with a size, and backups of volumes, stay in /var/lib/pyswarm-volumes."
+  ! compgen -G '/var/lib/docker/pyswarm/*/*' >/dev/null ||
+    say "Deleted volumes, and copies that were set aside, stay in /var/lib/docker/pyswarm."
 }
 
 with_packages=0 upgrade=0 doctor=1 uninstall=0 force=0 source=''

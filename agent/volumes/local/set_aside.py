@@ -142,4 +142,4 @@ class SetAsideCopies:
                 )
             await self._deletions.delete(name, Why.REDUNDANT, Part.ENGINE)
         labels = self._shelter.data(name).mark().labels
-        await self._engine.create_volume(name, self._shelter.pointer_options(name), labels, as_given=True)
+        await self._engine.create_volume(name, self._shelter.pointer_options(name), labels)

@@ -185,8 +185,14 @@ class Trash:
             if (left_s := self._left_s(parcel)) > 0
         ]
 
-    def directories(self) -> list[Path]:
-        """Returns the directories in which there are entries."""
+    def warning_at_leave(self) -> str:
+        """Returns what the user has to know when this host leaves its swarm, or an empty string."""
+        if not (directories := self._directories()):
+            return ""
+        places = " and ".join(map(str, directories))
+        return f"deleted volumes stay in {places} until this host is in a swarm again, or you delete them there"
+
+    def _directories(self) -> list[Path]:
         return sorted({parcel.directory.parent for parcel in self._oldest_first()})
 
     def add(self, parcel: Parcel) -> None:
@@ -304,7 +310,7 @@ class Trash:
             while self._leftovers:
                 _delete_tree(self._leftovers.pop())
             self.purge([parcel.record.entry.id for parcel in self._oldest_first() if self._left_s(parcel) <= 0])
-            for directory in self.directories():
+            for directory in self._directories():
                 self._free(directory, self._lacking_bytes(directory))
                 for parcel in _on_disk_of(directory, self._oldest_first()):
                     if not _is_short_of_inodes(directory):
