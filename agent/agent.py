@@ -185,7 +185,12 @@ class Agent:
         self._jobs = Jobs(clock, lambda: self._identity)
         replicator = VolumeReplicator(engine, self._volumes)
         replicator.register(self._jobs)
-        self._backup_disk = DiskStore(volumes.backups_dir, os.uname().nodename, volumes.free_bytes)
+        self._backup_disk = DiskStore(
+            volumes.backups_dir,
+            os.uname().nodename,
+            volumes.free_bytes,
+            lambda needed_bytes: volumes.trash.make_room(volumes.backups_dir, needed_bytes),
+        )
         self._repositories = Repositories(
             self._backup_disk, lambda: self._identity, lambda name: self._session.managers_for(name), clock
         )
@@ -201,6 +206,7 @@ class Agent:
             containers=self._worker.running_containers,
             requests=overlay.request_totals,
             data_dirs=lambda: (engine.root_dir if isinstance(engine, DockerEngine) else "", str(data_dir)),
+            trash_bytes=volumes.trash.held_bytes,
         )
         self._queries = QueryFeed(self._query_handlers(proofs, run_dir), clock)
         self._backup_sources: BackupSources | None = None
@@ -360,7 +366,8 @@ class Agent:
             log.warning("left the swarm without removing the containers of this node", reason=str(exc))
             warning = f"containers and networks of the swarm stay on this host ({exc}); {_CLEANUP_HINT}"
             await self._leave_overlay()
-        warning = "; ".join(filter(None, (warning, await self._synchronous.leave())))
+        warnings = (warning, await self._synchronous.leave(), self._volumes.trash.warning_at_leave())
+        warning = "; ".join(filter(None, warnings))
         await self._worker.remove_files()
         if is_notified and (reason := await send_leave_notice(self._identity, managers, statuses)):
             log.warning("left the swarm without notifying the managers", reason=reason)
@@ -561,6 +568,7 @@ class Agent:
             self._host.container_ended()
         elif event.action == VOLUME_REMOVED:
             self.task_use.volume_removed(event.volume_name)
+            self._volumes.upkeep.volume_removed(event.volume_name)
         self._volumes.foreign_use.engine_event(event)
         self._worker.engine_event(event)
 

@@ -239,7 +239,9 @@ def _prepare(view: View, op: Operation, data: _Data, volume: Volume) -> Run:
 
 
 def _restore(view: View, op: Operation, data: _Data, volume: Volume) -> Run | WaitForChange:
-    order = RestoreOrder(volume=data.swap.incoming, settings=volume.settings, labels=volume.spec.labels)
+    order = RestoreOrder(
+        volume=data.swap.incoming, settings=volume.settings, labels=volume.spec.labels, replaces=data.swap.location
+    )
     job = restore.job(view, op, data.node_id, order, data.backup or data.sender)
     following = advanced(op, STOPPING) if _restores_after_stop(data.swap) else _staged(op, data)
     return records.wait_for_pruning(view, op) or Run([job], lambda _tx, _results: following)

@@ -7,7 +7,7 @@ from typing import Any, get_type_hints
 
 import msgspec
 
-from pyswarm.agent.volumes.backups.jobs import RESTORE_LABEL
+from pyswarm.common.docker.labels import RESTORE_LABEL
 from pyswarm.common.docker.recorded_paths import is_within
 from pyswarm.common.errors import (
     AlreadyExists,
