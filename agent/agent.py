@@ -320,6 +320,7 @@ class Agent:
 
     def _session_message(self, message: dispatcher_pb2.SessionMessage) -> None:
         if message.HasField("volumes"):
+            self._volumes.trash.set_retention(message.volumes.trash_s)
             self._recorded_volumes.set(message.volumes.recorded)
         self._on_session(message)
 

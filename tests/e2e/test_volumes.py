@@ -215,3 +215,30 @@ def test_docker_volume_prune_affects_only_its_host_and_keeps_data_of_services(cl
     lab.docker("h2", "volume", "create", "photos")
     lab.sh("h2", "docker", "volume", "prune", "-f", "--filter", "all=true")
     assert lab.docker("h2", "volume", "ls", "-q").stdout.split() == ["uploads"]
+
+
+def test_docker_removes_and_prunes_on_a_worker_by_way_of_the_trash(cluster: Cluster) -> None:
+    lab = cluster.lab
+
+    def docker(*argv: str) -> str:
+        done = lab.sh("h2", "docker", *argv, check=False)
+        return done.stdout + done.stderr
+
+    def trash() -> set[str]:
+        return set(pyswarm(cluster, "volume", "ls", "--deleted", "--format", "{{.Name}}").split())
+
+    docker("run", "--name", "writer", "-v", "named:/a", "-v", "pruned:/b", "busybox", "touch", "/a/1", "/b/2")
+    assert "remove named: volume is in use - [" in docker("volume", "rm", "named")
+    docker("rm", "writer")
+    assert docker("volume", "rm", "named") == "named\n"
+    assert "no such volume" in docker("volume", "rm", "named").lower()
+    assert docker("volume", "prune", "-f", "--filter", "all=true").startswith("Deleted Volumes:\npruned\n")
+    assert trash() >= {"named", "pruned"}
+    pyswarm(cluster, "volume", "undelete", "h2/named")
+    assert docker("run", "--rm", "-v", "named:/a", "busybox", "ls", "/a") == "1\n"
+
+    pyswarm(cluster, "swarm", "update", "--volume-trash", "0")
+    try:
+        wait_until(lambda: not trash(), 20, "the worker has emptied its trash")
+    finally:
+        pyswarm(cluster, "swarm", "update", "--volume-trash", "7d")
