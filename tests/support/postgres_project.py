@@ -1,7 +1,8 @@
-"""A Compose project whose PostgreSQL keeps its data directly in a path of its host, under pgbench."""
+"""A Compose project whose PostgreSQL keeps its data in a path of its host or in a volume, under pgbench."""
 
 from collections.abc import Sequence
 from pathlib import Path
+from typing import Any
 
 import yaml
 
@@ -28,7 +29,8 @@ exec {postgres.AS_POSTGRES} postgres
 
 
 class PostgresProject:
-    """Deploys and checks a Compose project whose service ``NAME_db`` runs PostgreSQL on a host path.
+    """Deploys and checks a Compose project whose service ``NAME_db`` runs PostgreSQL on a host path, or on the
+    volume ``path`` once ``volumes`` declares that.
 
     Marks are rows by which a test tells one state of the data from another. ``hosts`` are the hosts that have
     imported the image.
@@ -37,6 +39,7 @@ class PostgresProject:
     def __init__(self, cluster: Cluster, directory: Path, name: str, path: str, hosts: Sequence[str]) -> None:
         self._hosts = hosts
         self.cluster, self.name, self.path = cluster, name, path
+        self.volumes: dict[str, Any] = {}
         self._file = directory / "compose.yaml"
 
     def compose(self, *argv: str) -> str:
@@ -50,15 +53,16 @@ class PostgresProject:
         image = f"{self.name}:{release}"
         for host in self._hosts:
             self.cluster.lab.docker(host, "tag", debian_image.NAME, image)
-        service = {
+        service: dict[str, Any] = {
             "image": image,
             "command": ["sh", "-ec", _SERVE.replace("$", "$$")],
             "restart": "always",
             "stop_signal": "SIGINT",
             "volumes": [f"{self.path}:/data"],
-            "labels": {"pyswarm.path./data": "backup-every=1d backup-max-pause=60s"},
         }
-        self._file.write_text(yaml.safe_dump({"services": {"db": service}}))
+        if self.path not in self.volumes:
+            service["labels"] = {"pyswarm.path./data": "backup-every=1d backup-max-pause=60s"}
+        self._file.write_text(yaml.safe_dump({"services": {"db": service}, "volumes": self.volumes}))
         said = self.compose("up", "--wait")
         self.check_and_load()
         return said

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
+from pyswarm.common.compatibility import features
 from pyswarm.common.docker.recorded_paths import bound_path
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound
 from pyswarm.common.ids import new_id
@@ -39,6 +40,7 @@ from pyswarm.manager.nodes.queries import Answers, QueryBroker
 from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.manager.resources.volume_records.copies import remedies
 from pyswarm.manager.resources.volume_records.index import restore_problem
+from pyswarm.manager.resources.volume_records.marks import with_reported_mark
 from pyswarm.manager.resources.volume_records.mounts import innermost
 from pyswarm.manager.resources.volume_records.paths import paths_on
 from pyswarm.manager.resources.volume_records.presence import is_substitute
@@ -169,6 +171,8 @@ class VolumeControl:
                 _record_from_info(stored, info) if info.node_id in answers.replies or stored is None else stored
             )
             volume = replace(volume, uid=volume.uid or uid)
+            if tx.can_store(features.DATA_IDENTITY):
+                volume = with_reported_mark(tx.view, volume, info)
             if stored is None:
                 tx.create(volume)
             elif volume != stored:

@@ -40,8 +40,9 @@ def with_provenance(view: View, volume: VolumeInfo, node: Node) -> VolumeInfo:
         labels = {**spec.labels, **labels}
     elif stack and is_volume_of_compose(volume.name, labels, stack) and reports_foreign_use(node):
         labels = {STACK_LABEL: stack, **labels}
-    if STACK_LABEL in labels and provenance != Provenance(made_for=labels[STACK_LABEL]):
-        # A client of release 0.6 knows no provenance, and spares a volume with this label.
+    is_own = provenance == Provenance(made_for=labels.get(STACK_LABEL, "")) and volume.set_aside is None
+    if STACK_LABEL in labels and not is_own:
+        # A client of release 0.6 knows neither provenances nor marks, and spares a volume with this label.
         labels = {**labels, EXTERNAL_VOLUME_LABEL: "true"}
     return replace(volume, labels=labels, provenance=provenance)
 

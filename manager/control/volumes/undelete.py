@@ -38,6 +38,7 @@ from pyswarm.manager.control.volumes.trash import TrashControl, TrashListing
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records import undeleted, volume_id
 from pyswarm.manager.resources.volume_records.copies import volume_ref
+from pyswarm.manager.resources.volume_records.marks import restored_uid
 from pyswarm.manager.volume_data.backups import records, replacement
 from pyswarm.manager.volume_data.backups.replacement_plan import plan_replacement
 from pyswarm.manager.volume_data.operations.steps import require_idle
@@ -96,7 +97,9 @@ class UndeleteControl:
             reply = await self._store.update(lambda tx: _swap(tx, back, asked.backups), reason="volume undelete")
         else:
             reply = _reply(self._store.view, back)
-        return object_reply(replace(reply, warnings=tuple(trash.warnings)))
+        done = (item for item in wanted if item.record and not item.record.is_missing and not item.occupant)
+        notes = [f"{entry_ref(item.entry)} was undeleted already" for item in done]
+        return object_reply(replace(reply, warnings=(*trash.warnings, *notes)))
 
     async def _with_occupant(self, item: _Wanted) -> _Wanted:
         entry = item.entry
@@ -234,8 +237,7 @@ def _target_of(view: View, record: Volume) -> Volume | None:
         raise FailedPrecondition(
             f"the deleted data is in {volume_ref(view, record)}, and the volume that was to get it is removed"
         )
-    own = {backup.original_id for backup in view.backups.values() if backup.repository.volume_id == record.uid}
-    return None if target.replacement is not None and target.replacement.backup_id in own else target
+    return None if restored_uid(view, target) == record.uid else target
 
 
 def _can_swap(volume: Volume, node_id: str, size_bytes: int, file_system: str) -> bool:
