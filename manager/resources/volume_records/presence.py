@@ -87,7 +87,8 @@ class PresenceWatcher(StoreLoop):
 
     async def tick(self) -> None:
         now_s, cluster = self.clock.monotonic(), self.store.view.cluster
-        if cluster is not None and not cluster.has_marked_copies and self.store.can_store(features.DATA_IDENTITY):
+        # The migration alone is no reason to leave the format that an earlier release can read.
+        if cluster is not None and not cluster.has_marked_copies and self.store.format >= features.DATA_IDENTITY:
             await self.store.update_each(to_migrate(self.store.view), migrate, reason="marks of copies")
             await self.store.update(end_migration, reason="marks of copies")
         if now_s >= self._round_at_s:
