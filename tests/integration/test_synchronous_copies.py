@@ -25,6 +25,7 @@ from pyswarm.agent.volumes.local.store import VolumeStore
 from pyswarm.agent.volumes.replacement import Replacements
 from pyswarm.common.errors import InvalidArgument, VolumeInUse
 from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.types.copies import Undeletion
 from pyswarm.common.types.operation import JobOrder
 from pyswarm.common.types.replacement import FormerData, Swap
 from pyswarm.common.types.synchronous import (
@@ -266,6 +267,10 @@ async def test_removal_takes_the_resource_down_unless_it_is_in_use(primary: Sync
         await primary.volumes.remove("data")
     await primary.volumes.remove("data")
     assert (primary.drbd.commands, primary.store.names()) == (["secondary", "down"], [])
+    (entry,) = await primary.volumes.deleted()
+    await primary.volumes.undelete(Undeletion(entry_id=entry.id, name="back"))
+    assert not primary.store.paths("back").drbd_record.exists()
+    assert os.listdir(primary.store.paths("back").live) == ["kept"]
 
 
 async def test_replaced_data_becomes_an_ordinary_volume(primary: SynchronousHost) -> None:

@@ -23,6 +23,9 @@ from pyswarm.common.types import VolumeInfo, timestamp
 from pyswarm.common.types.copies import SetAside, SetAsideReason, TrashEntry, Undeletion
 
 _MAX_STEM_CHARS = 230
+#: On a copy that cannot be sheltered: the volume that it was made from. The engine cannot rename a volume, so a
+#: repeated call has to find the volume that an interrupted call has created.
+_MADE_FROM_LABEL = "com.pyswarm.made-from"
 
 
 class SetAsideCopies:
@@ -76,7 +79,7 @@ class SetAsideCopies:
         free, or an empty string if an interrupted call has taken the files away already.
         """
         kept_labels = {key: value for key, value in labels.items() if key == STACK_LABEL} | {VOLUME_LABEL: ""}
-        new_name = await self._unfilled(mark) or await self.free_name(data.name, suffix)
+        new_name = await self._unfilled(data.name) or await self.free_name(data.name, suffix)
         async with self._store.lock(data.name), self._store.lock(new_name):
             if not data.directory.exists():
                 await self._deletions.delete(data.name, Why.REDUNDANT, Part.PLAIN)
@@ -87,7 +90,9 @@ class SetAsideCopies:
                 if data.can_move_into(self._shelter.home):
                     await self._send(data, kept_labels, new_name, mark)
                     return new_name
-                kept = plain_data(await self._engine.create_volume(new_name, {}, kept_labels))
+                kept = plain_data(
+                    await self._engine.create_volume(new_name, {}, kept_labels | {_MADE_FROM_LABEL: data.name})
+                )
                 if kept is None:
                     raise FailedPrecondition(f"another kind of volume has the name {new_name}: remove it first")
                 kept.write_mark(Mark(set_aside=mark))
@@ -95,16 +100,13 @@ class SetAsideCopies:
                 await self._deletions.delete(data.name, Why.REDUNDANT, Part.ENGINE)
         return new_name
 
-    async def _unfilled(self, mark: SetAside) -> str:
-        """Returns the name of an empty volume that an interrupted ``rename_plain`` has made for the same data
-        outside the shelter, or an empty string.
+    async def _unfilled(self, name: str) -> str:
+        """Returns the name of an empty volume that an interrupted ``rename_plain`` has created for the files of
+        volume ``name``, or an empty string.
         """
-        for volume in await self._listing():
-            found, data = volume.set_aside, plain_data(volume)
-            if found is None or data is None or volume.usage is not None or self._shelter.has(volume.name):
-                continue
-            is_same = (found.reason, found.uid, found.name) == (mark.reason, mark.uid, mark.name)
-            if is_same and is_empty(data.directory) and not data.can_move_into(self._shelter.home):
+        for volume in await self._engine.volumes():
+            data = plain_data(volume)
+            if volume.labels.get(_MADE_FROM_LABEL) == name and data is not None and is_empty(data.directory):
                 return volume.name
         return ""
 

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from pyswarm.agent.volumes.local.deletion import Part, Why
 from pyswarm.agent.volumes.local.host import HostVolumes
+from pyswarm.agent.volumes.local.marks import Mark
 from pyswarm.agent.volumes.replication import btrfs
 from pyswarm.agent.volumes.replication.records import Received, RecordedFileSystem, Records, ReplicaRecord
 from pyswarm.common.command_lines import quoted_command
@@ -165,6 +166,8 @@ class Copies:
         above ``order.epoch``. The epoch is a number that rises with each failover or recovery. If this host's
         volume has such an epoch already, the volume keeps its data. Otherwise the call fails if, for example,
         there is no complete copy (NotFound) or the host has a volume of that name.
+
+        ``order.set_aside`` is given if a copy that is set aside moves to this host.
         """
         live = self._records.live(order.uid, order.name)
         if live is None or live.epoch <= order.epoch:
@@ -176,6 +179,7 @@ class Copies:
             record = replace(copy.record, epoch=max(copy.epoch, order.epoch) + 1)
             await self._records.write(copy.key, record)
             await self._store.mark(copy.key, is_unused=True)
+            self._store.data(copy.key).write_mark(Mark(name=order.name, set_aside=order.set_aside))
             await self._store.rename(copy.key, order.name)
             await self._store.set_complete(order.name)
             live = RecordedFileSystem(order.name, record, is_live=True)
@@ -191,6 +195,8 @@ class Copies:
         async with self._store.lock(order.name):
             live = self._records.live(order.uid, order.name)
             if live is not None and live.epoch == order.epoch + 1 and self._store.get(order.name).is_unused:
+                # Even if it has moved here as a copy that is set aside, its sender still has the data.
+                await self._store.set_complete(order.name, False)
                 await self._volumes.delete(order.name, Why.REDUNDANT, Part.IMAGE)
 
     async def release(self, order: ReplicaOrder) -> str:

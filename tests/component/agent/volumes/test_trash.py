@@ -1,0 +1,147 @@
+"""The trash gives up its entries by age and for room, the oldest first, and never early."""
+
+import ast
+import shutil
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+import pyswarm.agent
+from pyswarm.agent.volumes.local.floor import Floor
+from pyswarm.agent.volumes.local.marks import VolumeData
+from pyswarm.agent.volumes.local.store import VolumeStore
+from pyswarm.agent.volumes.local.trash import Parcel, Record
+from pyswarm.common.backupstores.disk import DiskStore
+from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.types.copies import TrashEntry
+from pyswarm.common.volumes.settings import GIB
+
+DAY_S = 24 * 3600
+
+
+class SetClock(SystemClock):
+    def __init__(self) -> None:
+        self.now_s, self.monotonic_s = 1_700_000_000.0, 100.0
+
+    def now(self) -> float:
+        return self.now_s
+
+    def monotonic(self) -> float:
+        return self.monotonic_s
+
+
+class Host:
+    """A disk of 100 GiB with a floor of 10 GiB, on which each entry of the trash takes 10 GiB."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory, self.clock, self.others_gib = directory, SetClock(), 0
+        self.restart()
+
+    def restart(self) -> None:
+        self.store = VolumeStore(self.directory, self.clock)
+        self.trash = self.store.trash
+
+    def disk_usage(self, _path: Path) -> SimpleNamespace:
+        return SimpleNamespace(total=100 * GIB, free=(100 - self.others_gib - 10 * len(self.on_disk())) * GIB)
+
+    def on_disk(self) -> str:
+        return "".join(sorted(path.parent.name for path in self.directory.glob("*/*/data")))
+
+    def delete(self, names: str) -> None:
+        for name in names:
+            record = Record(entry=TrashEntry(id=name, name=name, disk_bytes=10 * GIB))
+            parcel = Parcel(self.directory / "transit" / name, record)
+            parcel.data.mkdir(parents=True)
+            self.trash.add(parcel)
+            self.clock.monotonic_s += 1
+
+    async def after(self, days: float) -> str:
+        self.clock.monotonic_s += days * DAY_S
+        await self.trash.check()
+        assert "".join(sorted(entry.name for entry in self.trash.entries())) == self.on_disk()
+        return self.on_disk()
+
+
+@pytest.fixture
+def host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Host:
+    made = Host(tmp_path)
+    monkeypatch.setattr(shutil, "disk_usage", made.disk_usage)
+    return made
+
+
+async def test_entries_expire_by_the_running_time_across_restarts(host: Host) -> None:
+    host.delete("a")
+    assert await host.after(days=4) == "a"
+    host.delete("b")
+    host.clock.now_s += 365 * DAY_S
+    assert await host.after(days=1) == "ab"
+    host.clock.monotonic_s = 5.0
+    host.restart()
+    left_s = host.trash.entries()[0].expires_at.timestamp() - host.clock.now()
+    assert left_s == pytest.approx(2 * DAY_S, abs=5)
+    assert (await host.after(days=1.9), await host.after(days=0.2), await host.after(days=4)) == ("ab", "b", "")
+
+
+async def test_the_setting_outlasts_a_restart_and_zero_empties_the_trash(host: Host) -> None:
+    host.trash.set_retention(30 * DAY_S)
+    host.delete("a")
+    host.restart()
+    assert await host.after(days=29) == "a"
+    host.trash.set_retention(0)
+    assert await host.after(days=0) == ""
+
+
+async def test_the_oldest_entries_go_well_before_the_floor_is_reached(host: Host) -> None:
+    host.delete("cba")
+    data = VolumeData("d", host.directory / "transit")
+    for host.others_gib, left in ((55, "abc"), (56, "ab"), (70, "a")):
+        assert await host.after(days=0) == left
+        assert host.trash.would_keep_s(data, host.directory) == 7 * DAY_S
+    host.others_gib = 86
+    assert (await host.after(days=0), host.trash.would_keep_s(data, host.directory)) == ("", 0)
+
+
+async def test_the_trash_counts_as_free_and_gives_way_only_if_that_helps(host: Host) -> None:
+    host.delete("abc")
+    host.others_gib = 50
+    floor = Floor(host.store, host.clock)
+    assert host.store.free_bytes() == 40 * GIB
+    with pytest.raises(FailedPrecondition, match="50GiB is free"):
+        await floor.require(host.directory, "the copy", 41 * GIB)
+    await floor.require(host.directory, "the copy", 10 * GIB)
+    assert host.on_disk() == "abc"
+    await floor.require(host.directory, "the copy", 11 * GIB)
+    assert host.on_disk() == "bc"
+
+    host.others_gib = 70
+    await host.store.reserve("data", host.directory / "image", 4096)
+    assert host.on_disk() == "c"
+
+    host.others_gib = 80
+    backups = host.store.backups_dir
+    DiskStore(backups, "h1", host.store.free_bytes, lambda size: host.trash.make_room(backups, size)).put(
+        "k", b"x"
+    )
+    assert host.on_disk() == ""
+
+
+async def test_an_entry_whose_deletion_was_interrupted_is_deleted_after_a_restart(host: Host) -> None:
+    host.delete("ab")
+    host.trash.take("a", "discarded")
+    host.restart()
+    assert await host.after(days=0) == "b"
+
+
+def test_only_the_gate_has_the_engine_or_the_store_remove_a_volume() -> None:
+    root, callers = Path(pyswarm.agent.__file__).parent, set()
+    for path in root.rglob("*.py"):
+        for node in ast.walk(ast.parse(path.read_text())):
+            if not isinstance(node, ast.Attribute):
+                continue
+            if node.attr == "remove_volume" or (
+                node.attr == "remove" and ast.unparse(node.value).endswith("store")
+            ):
+                callers.add(str(path.relative_to(root)))
+    assert callers == {"volumes/local/deletion.py"}
