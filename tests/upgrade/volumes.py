@@ -175,7 +175,9 @@ class Scenario:
         in_use = [f"{SERVER}/{name}" for name in ("store_rows", "store_wal", *self._old.replaced)]
         wanted: dict[str, object] = dict.fromkeys((*in_use, *EXTERNAL), CopyState.CURRENT)
         wanted |= dict.fromkeys(self._set_aside, CopyState.SET_ASIDE)
-        self._wait_for_details("State", CopyState, {**wanted, MOVED_OUT: CopyState.MOVED_OUT})
+        # Release 0.6 stores the same for a volume that has moved out as for a volume that was deleted.
+        wanted[MOVED_OUT] = CopyState.UNMANAGED
+        self._wait_for_details("State", CopyState, wanted)
 
     def _check_reasons(self) -> None:
         for ref, wanted in self._set_aside.items():
