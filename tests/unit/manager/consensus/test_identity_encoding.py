@@ -1,4 +1,4 @@
-"""What a swarm knows about the identity of its data opens in every later release."""
+"""What a swarm knows about the identity and the recovery of its data opens in every later release."""
 
 from datetime import UTC, datetime
 from pathlib import Path
@@ -8,18 +8,19 @@ import pytest
 
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.formats import format_of
-from pyswarm.common.types import Cluster, ClusterSpec, Volume
+from pyswarm.common.types import Cluster, ClusterSpec, Service, Volume
 from pyswarm.common.types.cluster import ClusterExtras
 from pyswarm.common.types.copies import Predecessor, Provenance, SetAside, SetAsideReason
+from pyswarm.common.types.service import ServiceRecovery
 from pyswarm.common.types.volume import OutdatedCopy, RemovedVolume, VolumeSpec
 from pyswarm.manager.consensus.state import entry
 
 GOLDEN = Path(__file__).parents[3] / "golden" / "state"
-MADE, ENDED = datetime(2026, 3, 1, tzinfo=UTC), datetime(2026, 3, 14, 9, 30, tzinfo=UTC)
+ENDED = datetime(2026, 3, 14, 9, 30, tzinfo=UTC)
 SPEC = VolumeSpec(name="shop_data")
 MARKS = [SetAside(reason=reason, at=ENDED, operation_id="op", uid="u1", name="data") for reason in SetAsideReason]
 PROVENANCE = Provenance(made_for="shop", is_external=True)
-PREDECESSOR = Predecessor(uid="u0", name="shop_data", created_at=MADE, removed_at=ENDED)
+PREDECESSOR = Predecessor(uid="u0", name="shop_data", removed_at=ENDED)
 REMOVED = RemovedVolume(
     uid="u1", name="shop_data", record=Volume(id="v", spec=SPEC, uid="u1"), removed_at=ENDED, is_moved_out=True
 )
@@ -33,6 +34,9 @@ STORED: dict[str, list[entry.Stored]] = {
     "provenance": [Volume(id="v", spec=SPEC, provenance=known) for known in (PROVENANCE, Provenance())],
     "predecessors": [Volume(id="v", spec=SPEC, predecessors=(PREDECESSOR,))],
     "removed_volume": [Cluster(id="c", removed_volumes=(REMOVED,))],
+    "returned_copy": [Volume(id="v", spec=SPEC, set_aside=SetAside(is_returned=True))],
+    "trash_entry": [Volume(id="v", spec=SPEC, trash_entry_id="e1")],
+    "service_recovery": [Service(id="s", recovery=ServiceRecovery(at=ENDED, is_waiting=True))],
     "volume_trash": [
         Cluster(id="c", spec=ClusterSpec(pyswarm=ClusterExtras(volume_trash_s=seconds))) for seconds in (3600, 0)
     ],
