@@ -28,11 +28,12 @@ from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.copies import volume_ref
 from pyswarm.manager.resources.volume_records.presence import ask_before_restore, by_volume_id, inspect_paths
+from pyswarm.manager.resources.volume_records.unsent_copies import UnsentCopy, paths_in_place
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.replacement_plan import ReplacementPlan
 from pyswarm.manager.volume_data.operations.restorability import PathReports
 from pyswarm.manager.volume_data.projects import choice, data, restore, unsent
-from pyswarm.manager.volume_data.projects.unsent import UnsentCopy, UnsentSet
+from pyswarm.manager.volume_data.projects.unsent import UnsentSet
 from pyswarm.proto.control import calls
 from pyswarm.proto.queries import LIST_VOLUMES
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -110,7 +111,7 @@ class UnsentData:
         await self._store.require_readers(features.UNSENT_DATA)
         node = _node_of(self._store.view, wanted.copies)
         listed = await self._queries.ask(node.id, LIST_VOLUMES, VolumeQuery())
-        paths = [copy.source.spec.name for copy in unsent.paths_in_place(self._store.view, node.id)]
+        paths = [copy.source.spec.name for copy in paths_in_place(self._store.view, node.id)]
         infos = await inspect_paths(self._queries, node.id, paths)
         reports = by_volume_id({node.id: list(infos)}, {node.id: list(infos.values())})
         view = self._store.view
@@ -131,7 +132,7 @@ async def unsent_path(view: View, queries: QueryBroker, ref: str) -> Volume | No
     for node in view.nodes.values():
         if node_ref not in (node.id, node.description.hostname) or node.status.is_away:
             continue
-        for copy in unsent.paths_in_place(view, node.id):
+        for copy in paths_in_place(view, node.id):
             if copy.source.spec.name != path or copy.volume.id not in callers_view(view).volumes:
                 continue
             require_own_path(require_caller(view, ORIGIN.get()), node.id, path, view)

@@ -24,7 +24,7 @@ from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.manager.resources.volume_records.moved_out import reports_foreign_use
 from pyswarm.manager.resources.volume_records.outdated import outdated_copies
 from pyswarm.manager.resources.volume_records.stranded import is_gone
-from pyswarm.manager.volume_data.projects.unsent import listed_unsent
+from pyswarm.manager.resources.volume_records.unsent_copies import listed_unsent
 from pyswarm.proto.queries import FOREIGN_USE, LIST_VOLUMES, NETWORK_PATHS
 
 #: How many nodes are asked about their network in one round, taking turns. Each node probes all other nodes, so a

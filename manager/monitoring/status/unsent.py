@@ -13,14 +13,13 @@ from pyswarm.common.types.status import Problem, Severity
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.wording import MAX_NAMED
+from pyswarm.manager.resources.volume_records.unsent_copies import UnsentCopy, paths_in_place
 from pyswarm.manager.volume_data.operations.restorability import PathReports
 from pyswarm.manager.volume_data.projects.data import only_project, shown
 from pyswarm.manager.volume_data.projects.unsent import (
-    UnsentCopy,
     UnsentSet,
     failed_over_at,
     is_offered,
-    paths_in_place,
     spared_paths,
     unsent_sets,
     why_not_returnable,

@@ -15,8 +15,8 @@ from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.copies import copies_of
 from pyswarm.manager.resources.volume_records.groups import Groups
 from pyswarm.manager.resources.volume_records.outdated import can_set_aside, is_overwritten
+from pyswarm.manager.resources.volume_records.unsent_copies import listed_copies
 from pyswarm.manager.volume_data.operations.replicas import age_s
-from pyswarm.manager.volume_data.projects.unsent import listed_copies
 from pyswarm.manager.volume_data.standby.decisions import is_late
 
 _NEEDS_NOBODY = (Condition.PENDING, Condition.RESYNCHRONIZING, Condition.CURRENT, Condition.FAILING_OVER)

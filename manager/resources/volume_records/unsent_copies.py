@@ -1,0 +1,106 @@
+"""Finds the copies with unsent data on a node, and the volume to which each belongs. Pure."""
+
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from pyswarm.common.types import Volume, VolumeInfo, VolumeSpec
+from pyswarm.common.types.copies import SetAside, SetAsideReason
+from pyswarm.common.types.volume import VolumeSettings
+from pyswarm.common.volumes.names import is_path, on_host, split_ref
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.claims import volumes_named
+from pyswarm.manager.resources.volume_records.marks import restored_uid
+from pyswarm.manager.resources.volume_records.mounts import volume_id
+from pyswarm.manager.resources.volume_records.outdated import mark_of, uid_of_outdated_path
+from pyswarm.manager.resources.volume_records.paths import paths_on
+from pyswarm.manager.resources.volume_records.states import has_marks, is_copy_of, set_aside_of, with_state
+
+#: Stands for the operation of a copy whose mark names none, and after which the node has had another failover.
+EARLIER_FAILOVERS = "earlier"
+
+
+class UnsentCopy(NamedTuple):
+    """The data of ``volume`` that a failover has left behind on the former node."""
+
+    #: The volume that has continued.
+    volume: Volume
+    #: The record of the unsent data, or a stand-in for it that is not stored.
+    source: Volume
+    mark: SetAside
+    #: Several volumes have the name, and nothing shows that ``volume`` is the one that has continued.
+    is_guess: bool = False
+
+
+def listed_unsent(view: View, node_id: str, listed: Iterable[VolumeInfo]) -> list[VolumeInfo]:
+    """Returns those of a node's listed volumes that have unsent data, each with its mark."""
+    stated = (with_state(view, node_id, info) for info in listed if not is_path(info.name))
+    return [info for info in stated if info.set_aside and info.set_aside.reason is SetAsideReason.UNSENT]
+
+
+def paths_in_place(view: View, node_id: str) -> Iterator[UnsentCopy]:
+    """Yields the unsent data that is still at its own path on the node. The swarm only remembers it, and the
+    node's user may have deleted it since.
+
+    Its ``source`` is not stored, because a record would let tasks start on the data.
+    """
+    for volume in view.volumes.values():
+        source_id = volume_id(node_id, volume.spec.name) if volume.outdated else ""
+        for outdated in volume.outdated:
+            if outdated.is_unsent and outdated.node_id == node_id and source_id not in view.volumes:
+                source = Volume(
+                    id=source_id,
+                    node_id=node_id,
+                    uid=uid_of_outdated_path(volume, outdated),
+                    spec=VolumeSpec(name=volume.spec.name, labels=volume.spec.labels),
+                    settings=VolumeSettings(backup_to=volume.settings.backup_to),
+                )
+                yield _copy(view, volume, source, mark_of(volume, outdated))
+
+
+def renamed_paths(view: View, node_id: str) -> Iterator[UnsentCopy]:
+    """Yields the unsent data of paths that the node has moved aside, because the swarm needed its place."""
+    for record in paths_on(view, node_id).values():
+        mark = set_aside_of(view, record)
+        if mark is not None and mark.reason is SetAsideReason.UNSENT and not record.is_missing:
+            yield from _with_volume(view, record, mark)
+
+
+def listed_copies(view: View, node_id: str, listed: Iterable[VolumeInfo]) -> Iterator[UnsentCopy]:
+    """Yields the unsent data among a node's listed volumes."""
+    for info in listed_unsent(view, node_id, listed):
+        stand_in = Volume(id=volume_id(node_id, info.name), node_id=node_id, spec=VolumeSpec(name=info.name))
+        if info.set_aside is not None:
+            yield from _with_volume(view, view.volumes.get(stand_in.id) or stand_in, info.set_aside)
+
+
+def _with_volume(view: View, source: Volume, mark: SetAside) -> Iterator[UnsentCopy]:
+    """Yields a set-aside copy together with the volume that has continued, unless there is none or it is a cache.
+    If the volume was removed, another volume of its name takes its place.
+    """
+    named = volumes_named(view, mark.name)
+    volumes = [volume for volume in named if is_copy_of(mark, volume)] or named
+    ref = on_host(view.nodes.display_name(source.node_id), source.spec.name)
+    volumes = [volume for volume in volumes if volume.replication.unsent == ref] or volumes
+    if not volumes or volumes[0].settings.is_cache:
+        return
+    if not mark.operation_id and _has_later_failover(view, volumes[0], source):
+        mark = replace(mark, operation_id=EARLIER_FAILOVERS)
+    yield _copy(view, volumes[0], source, mark)._replace(is_guess=len(volumes) > 1)
+
+
+def _has_later_failover(view: View, volume: Volume, source: Volume) -> bool:
+    """Returns whether a later failover of the volume is known to have left another copy beside ``source``."""
+    hostname, name = split_ref(volume.replication.unsent)
+    if hostname == view.nodes.display_name(source.node_id) and name != source.spec.name:
+        return True
+    # The data of a later failover may still have the volume's own name. A path's copy can also stem from a move.
+    later = (outdated for outdated in volume.outdated if outdated.node_id == source.node_id)
+    return any(outdated.is_unsent or not is_path(source.spec.name) for outdated in later)
+
+
+def _copy(view: View, volume: Volume, source: Volume, mark: SetAside) -> UnsentCopy:
+    if not has_marks(view) and source.uid and restored_uid(view, volume) == source.uid:
+        mark = replace(mark, is_returned=True)  # Managers of release 0.6 could not store this.
+    return UnsentCopy(volume, source, mark)
