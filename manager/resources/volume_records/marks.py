@@ -67,6 +67,9 @@ def migrate(tx: Transaction, volume_id: str) -> bool:
     if (volume := tx.view.volumes.get(volume_id)) is None:
         return False
     if volume.set_aside is None and (mark := set_aside_of(tx.view, volume)) is not None:
+        if volume.replacement is not None:
+            # The copy was swapped with its volume, and has kept its name.
+            mark = replace(mark, reason=SetAsideReason.REPLACED, at=volume.replacement.at)
         tx.update(replace(volume, set_aside=mark))
     if source_uid := restored_uid(tx.view, volume):
         note_returned(tx, volume_id, source_uid)

@@ -210,3 +210,14 @@ def test_a_mark_that_a_host_reports_gets_into_the_record(db: Database) -> None:
     lost = db.fail_over()
     db.run("volume backup app_data-unsent")
     assert record(db, "app_data-unsent").set_aside == lost.volumes["app_data-unsent"].set_aside
+
+
+def test_a_copy_that_release_0_6_has_swapped_in_has_no_unsent_data(db: Database) -> None:
+    db.up(("app_data",))
+    db.home().volumes["app_data-unsent"] = Directory(UNSENT)
+    db.run("volume restore --replace --force app_data-unsent app_data")
+    forget_marks(db)
+    assert db.unsent_problems() == []
+    mark = record(db, "app_data-unsent").set_aside
+    assert mark is not None
+    assert mark.reason is SetAsideReason.REPLACED
