@@ -377,6 +377,8 @@ class ForeignUse(Object, frozen=True):
     containers: tuple[str, ...] = ()
     #: The Compose projects whose containers have mounted it since a task of that project last did.
     compose_projects: tuple[str, ...] = ()
+    #: Those of the ``containers`` that run. Nodes of release 0.6 do not report them.
+    running: tuple[str, ...] = ()
 
 
 class VolumeResize(Object, frozen=True):

@@ -19,6 +19,7 @@ from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.requests import decoded
+from pyswarm.manager.control.volumes.foreign_users import require_no_foreign_user
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.presence import ask_before_restore
 from pyswarm.manager.volume_data.backups.surveys import Surveys
@@ -89,6 +90,7 @@ class ProjectDataControl:
             parts.append(replace(part, new_host=view.nodes.display_name(planned.node.id) if is_moving else ""))
             if planned.is_mount_point and isinstance(planned.source, Backup):
                 mount_points.append(data.shown(view, planned.volume))
+        await require_no_foreign_user(self._queries, plans)
         return object_reply(replace(chosen.plan, parts=tuple(parts), mount_points=tuple(mount_points)))
 
     async def _ask_about_paths(self, project: str) -> PathReports:
