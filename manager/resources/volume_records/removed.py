@@ -88,7 +88,7 @@ def _first_to_forget(view: View, now: datetime) -> RemovedVolume:
     backed_up = backed_up_uids(view)
 
     def worth(removed: RemovedVolume) -> tuple[bool, bool]:
-        return bool(removed.outdated), removed.uid in backed_up or may_be_in_trash(view, removed, now)
+        return bool(removed.outdated), removed.uid in backed_up or _may_be_in_trash(view, removed, now)
 
     return min(removed_volumes(view), key=worth)
 
@@ -98,7 +98,7 @@ def backed_up_uids(view: View) -> set[str]:
     return {backup.repository.volume_id for backup in view.backups.values() if backup.may_be_intact}
 
 
-def may_be_in_trash(view: View, removed: RemovedVolume, now: datetime) -> bool:
+def _may_be_in_trash(view: View, removed: RemovedVolume, now: datetime) -> bool:
     """Returns whether the volume was deleted so recently that its host's trash may still have it."""
     if view.cluster is None or removed.removed_at is None or removed.is_moved_out or removed.given_up_on:
         return False

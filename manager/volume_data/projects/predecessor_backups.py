@@ -14,9 +14,11 @@ from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import ServiceSpec, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.project_data import ProjectRestoreRequest
+from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.mounts import mounts_of_volume, stand_in
 from pyswarm.manager.resources.volume_records.outdated import removed_volumes
+from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.tasks.deployments.history import history_of
 from pyswarm.manager.volume_data.projects import data
 
@@ -86,8 +88,8 @@ def require_volumes(view: View, project: str, unused: Iterable[Backup], volumes:
     present_uids = {volume.uid for volume in view.volumes.values()}
     for backup in unused:
         holders = (d for d in history_of(view, project) if backup.original_id in d.backups)
-        is_mounted = any(_mounts(spec, backup) for deployment in holders for spec in deployment.spec.services)
-        if not is_mounted or backup.repository.volume_id in present_uids:
+        users = {spec.name for deployment in holders for spec in deployment.spec.services if _mounts(spec, backup)}
+        if not users or backup.repository.volume_id in present_uids:
             continue
         name, mount = backup.spec.name, backup.spec.image_mount
         in_place = [v for v in volumes if v.spec.name == name or (mount and v.spec.image_mount == mount)]
@@ -95,7 +97,10 @@ def require_volumes(view: View, project: str, unused: Iterable[Backup], volumes:
             target = data.shown(view, in_place[0])
             command = quoted_command("pyswarm volume restore --replace", short_id(backup), target)
         else:
-            command = quoted_command("pyswarm volume restore", short_id(backup), name)
+            # A service needs all its volumes on one host.
+            beside = (v for v in volumes if any(claim.service_name in users for claim in v.claims))
+            target = next((on_host(hostname_of(view, volume), name) for volume in beside), name)
+            command = quoted_command("pyswarm volume restore", short_id(backup), target)
         raise FailedPrecondition(
             f"volume {name} was removed after its backup {short_id(backup)} was made, and the other data would "
             f"not fit without it: run {command}, and then repeat this command"

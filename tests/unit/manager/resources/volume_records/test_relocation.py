@@ -9,6 +9,7 @@ from support.store import local_store
 from support.virtual_clock import VirtualClock
 
 from pyswarm.common.types import Node, Volume, VolumeClaim, VolumeSpec
+from pyswarm.common.types.copies import Predecessor, Provenance, SetAside
 from pyswarm.common.types.replication import Replication
 from pyswarm.common.types.volume import (
     ExceededPause,
@@ -50,6 +51,10 @@ OF_THE_VOLUME = {
     "last_used_on": "n0",
     "declared_at": (ImageMount(service_name="db", target="/data"),),
     "retention_waits_until": datetime(2026, 1, 2, tzinfo=UTC),
+    "set_aside": SetAside(uid="u0"),
+    "provenance": Provenance(made_for="shop"),
+    "predecessors": (Predecessor(uid="u0"),),
+    "trash_entry_id": "e1",
 }
 CLAIM = VolumeClaim(service_name="db", slot=1)
 VOLUME = Volume(
