@@ -136,12 +136,12 @@ class ForeignUseWatcher:
         users = await self._scan()
         report = {}
         for name in names:
-            containers = {
-                user.container_name for user in users if not user.is_task and is_within(user.source, name)
-            }
+            foreign = [user for user in users if not user.is_task and is_within(user.source, name)]
             projects = {mount.project for mount in self._remembered.mounts if is_within(mount.source, name)}
             report[name] = ForeignUse(
-                containers=tuple(sorted(containers)), compose_projects=tuple(sorted(projects))
+                containers=tuple(sorted({user.container_name for user in foreign})),
+                compose_projects=tuple(sorted(projects)),
+                running=tuple(sorted({user.container_name for user in foreign if user.is_running})),
             )
         return report
 

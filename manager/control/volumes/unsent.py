@@ -25,6 +25,7 @@ from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.requests import decoded
+from pyswarm.manager.control.volumes.foreign_users import require_no_foreign_user
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.copies import volume_ref
 from pyswarm.manager.resources.volume_records.presence import ask_before_restore, by_volume_id, inspect_paths
@@ -62,6 +63,7 @@ class UnsentData:
         view = self._store.view
         # The backups do not exist yet, so this plans for archives, whose size is not known either.
         plans = _plan_replacements(view, copies, [StreamEnd()] * len(copies), reports)
+        await require_no_foreign_user(self._queries, plans)
         return object_reply(
             ProjectData(
                 parts=tuple(

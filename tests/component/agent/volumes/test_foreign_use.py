@@ -56,7 +56,8 @@ async def test_a_container_that_a_move_has_left_counts_only_once_it_runs_again(h
 
 
 async def test_a_container_of_no_project_is_only_named(host: Host) -> None:
-    assert await host.use(replace(COMPOSE, project="")) == ForeignUse(containers=("shop-db-1",))
+    use = await host.use(replace(COMPOSE, project=""))
+    assert use == ForeignUse(containers=("shop-db-1",), running=("shop-db-1",))
 
 
 async def test_a_path_counts_with_what_is_below_it_and_not_with_what_is_above(host: Host) -> None:
@@ -64,7 +65,7 @@ async def test_a_path_counts_with_what_is_below_it_and_not_with_what_is_above(ho
     above = replace(COMPOSE, container_name="files-1", source="/srv", project="files")
     monitoring = replace(TASK, source="/", project="monitoring")
     use = await host.use(below, above, monitoring, name="/srv/shop")
-    assert use == ForeignUse(containers=("shop-db-1",), compose_projects=("shop",))
+    assert use == ForeignUse(containers=("shop-db-1",), compose_projects=("shop",), running=("shop-db-1",))
 
 
 async def test_a_damaged_file_leaves_the_present_containers(host: Host) -> None:
