@@ -29,8 +29,8 @@ async def stop(request: web.Request) -> web.Response:
 async def start(request: web.Request) -> web.Response:
     """Starts a stopped service, and does not wait for its tasks."""
     control = await request.app[BACKEND].control()
-    await control.call(calls.START_SERVICE, pb.StartServiceRequest(ref=request.match_info["ref"]))
-    return web.Response(status=204)
+    reply = await control.call(calls.START_SERVICE, pb.StartServiceRequest(ref=request.match_info["ref"]))
+    return json_response({"Warnings": list(reply.warnings)}) if reply.warnings else web.Response(status=204)
 
 
 async def send_signal(request: web.Request) -> web.Response:

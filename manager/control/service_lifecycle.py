@@ -20,6 +20,7 @@ from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.consensus.state.statuses import is_on_live_node
 from pyswarm.manager.control.engine_reach import require_rights_of
 from pyswarm.manager.control.handler_table import HandlerContext, handles
+from pyswarm.manager.control.volumes.started_empty import empty_start_warnings
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.tasks.orchestrator.commit import commit_steps
 from pyswarm.manager.tasks.orchestrator.plan_stopped import restart_steps, started
@@ -62,10 +63,12 @@ class ServiceLifecycle:
         return pb.WarningsReply(warnings=await self._send(stopping, signal.SIGKILL))
 
     @handles(calls.START_SERVICE)
-    async def start(self, request: pb.StartServiceRequest, _context: HandlerContext) -> pb.Empty:
+    async def start(self, request: pb.StartServiceRequest, _context: HandlerContext) -> pb.WarningsReply:
         """Starts a stopped service, so that the leader gives a task to each replica that has none. A job service
-        continues its current run, or waits for its schedule.
+        continues its current run, or waits for its schedule. Returns warnings about volumes that start empty.
         """
+        present = _own_service(self._store.view, request.ref)
+        warnings = await empty_start_warnings(self._store.view, self._queries, present.spec, present)
 
         def build(tx: Transaction) -> Service:
             service = _own_service(tx.view, request.ref)
@@ -76,7 +79,7 @@ class ServiceLifecycle:
         service = await self._store.update(build, reason="service start")
         steps = restart_steps(service, self._store.view.tasks.by_service(service.id))
         await commit_steps(self._store, steps, "service start")
-        return pb.Empty()
+        return pb.WarningsReply(warnings=warnings)
 
     @handles(calls.SIGNAL_SERVICE)
     async def signal(self, request: pb.SignalServiceRequest, _context: HandlerContext) -> pb.Empty:

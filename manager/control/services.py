@@ -50,6 +50,7 @@ from pyswarm.manager.control.validate.sidecars import require_no_sidecar_gains_n
 from pyswarm.manager.control.validate.thread import run_check
 from pyswarm.manager.control.volumes.existing import record_existing
 from pyswarm.manager.control.volumes.mounted import MountedVolumes
+from pyswarm.manager.control.volumes.started_empty import empty_start_warnings
 from pyswarm.manager.control.volumes.warnings import VolumeWarnings
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.allocator.endpoints import allocate_endpoint
@@ -101,7 +102,7 @@ class ServiceControl:
         self._store = store
         self._mounted = mounted
         self._copies = copies
-        self._record_existing = partial(record_existing, store, queries)
+        self._queries = queries
         self._volume_warnings = VolumeWarnings(store, clock, queries)
         self._changes = ServiceChanges(store, clock)
 
@@ -111,7 +112,7 @@ class ServiceControl:
         spec = decoded(request.spec, ServiceSpec)
         await self._mounted.require(spec, None)
         spec, warnings = await self._copies.settle(spec, None, context.entry_node_id)
-        warnings = [*warnings, *await self._record_existing(spec, None)]
+        warnings = [*warnings, *await self._find_data(spec, None)]
         stored = await self._changes.create(spec, request.registry_auth)
         return _reply(stored, [*warnings, *await self._volume_warnings.of(stored.service, None)])
 
@@ -137,9 +138,14 @@ class ServiceControl:
             resolve=request.resolve_image,
             may_resolve=bool(request.registry_auth_from),
         )
-        warnings = [*warnings, *await self._record_existing(spec, present)]
+        warnings = [*warnings, *await self._find_data(spec, present)]
         stored = await self._changes.update(ref, version, spec, auth, auth_from)
         return _reply(stored, [*warnings, *await self._volume_warnings.of(stored.service, present)])
+
+    async def _find_data(self, spec: ServiceSpec, present: Service | None) -> list[str]:
+        """Records the volumes that the hosts have for a service, and returns warnings about data that it lacks."""
+        warnings = await record_existing(self._store, self._queries, spec, present)
+        return warnings + await empty_start_warnings(self._store.view, self._queries, spec, present)
 
     @handles(calls.REMOVE_SERVICE)
     async def remove(self, request: pb.RemoveRequest, _context: HandlerContext) -> pb.WarningsReply:

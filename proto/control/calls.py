@@ -100,7 +100,7 @@ REMOVE_SERVICE = Call("RemoveService", pb.RemoveRequest, pb.WarningsReply, WRITE
 STOP_SERVICE = Call(
     "StopService", pb.StopServiceRequest, pb.WarningsReply, IDEMPOTENT, "operator", _ALL_NODES_TIMEOUT_S
 )
-START_SERVICE = Call("StartService", pb.StartServiceRequest, pb.Empty, IDEMPOTENT, "operator")
+START_SERVICE = Call("StartService", pb.StartServiceRequest, pb.WarningsReply, IDEMPOTENT, "operator")
 SIGNAL_SERVICE = Call(
     "SignalService", pb.SignalServiceRequest, pb.Empty, WRITE, "operator", _ALL_NODES_TIMEOUT_S, permission="exec"
 )

@@ -71,7 +71,7 @@ class ControlStub:
         self.StartService = channel.unary_unary(
                 '/pyswarm.v1.Control/StartService',
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.StartServiceRequest.SerializeToString,
-                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.WarningsReply.FromString,
                 _registered_method=True)
         self.SignalService = channel.unary_unary(
                 '/pyswarm.v1.Control/SignalService',
@@ -1359,7 +1359,7 @@ def add_ControlServicer_to_server(servicer, server):
             'StartService': grpc.unary_unary_rpc_method_handler(
                     servicer.StartService,
                     request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.StartServiceRequest.FromString,
-                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.WarningsReply.SerializeToString,
             ),
             'SignalService': grpc.unary_unary_rpc_method_handler(
                     servicer.SignalService,
@@ -2073,7 +2073,7 @@ class Control:
             target,
             '/pyswarm.v1.Control/StartService',
             pyswarm_dot_proto_dot_v1_dot_control__pb2.StartServiceRequest.SerializeToString,
-            pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.WarningsReply.FromString,
             options,
             channel_credentials,
             insecure,

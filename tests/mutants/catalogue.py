@@ -24,6 +24,7 @@ import of_elections
 import of_failover
 import of_firewall
 import of_forwarder
+import of_identity
 import of_image_volumes
 import of_images
 import of_isolation
@@ -87,6 +88,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_sizes.MUTANTS,
     *of_drbd.MUTANTS,
     *of_users.MUTANTS,
+    *of_identity.MUTANTS,
     *of_isolation.MUTANTS,
     *of_revocation.MUTANTS,
     *of_images.MUTANTS,

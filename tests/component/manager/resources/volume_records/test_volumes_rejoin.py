@@ -45,7 +45,10 @@ async def hosts() -> AsyncIterator[Hosts]:
     await hosts.stop()
 
 
-async def test_a_host_that_proves_to_be_the_old_node_gets_its_slot_back(hosts: Hosts) -> None:
+async def test_a_host_that_proves_to_be_the_old_node_gets_its_slot_back(
+    hosts: Hosts, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(hosts.store, "can_store", lambda number: number <= 3)
     await hosts.database("data")
     proof = hosts.proof()
     await hosts.lose()

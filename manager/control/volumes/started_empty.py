@@ -1,0 +1,136 @@
+"""Tells the user of ``compose up`` that a volume starts empty while the data of its predecessor can still be had.
+
+Only the host of a removed predecessor is asked for its trash, so other deployments cost no query.
+"""
+
+from collections.abc import Iterator
+
+from pyswarm.common.command_lines import quoted_command
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
+from pyswarm.common.docker.image_volumes import keeps_image_volumes, mounted_paths
+from pyswarm.common.docker.labels import PROJECT_LABEL
+from pyswarm.common.docker.templates import has_template
+from pyswarm.common.security.origin import ORIGIN
+from pyswarm.common.types import Service, ServiceSpec, Volume
+from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.copies import TrashEntry
+from pyswarm.common.types.volume import RemovedVolume
+from pyswarm.common.volumes.trash_refs import entry_ref
+from pyswarm.manager.access.users import require_caller
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.control.validate import specs
+from pyswarm.manager.control.validate.thread import run_check
+from pyswarm.manager.nodes.queries import QueryBroker
+from pyswarm.manager.resources.volume_records.locations import follows_by_name
+from pyswarm.manager.resources.volume_records.mounts import mounts_of_volume, stand_in
+from pyswarm.manager.resources.volume_records.outdated import removed_volumes
+from pyswarm.manager.resources.volume_records.predecessors import is_predecessor
+from pyswarm.manager.volume_data.backups import records
+from pyswarm.manager.volume_data.projects.predecessor_backups import restore_command, short_id
+from pyswarm.proto.queries import LIST_TRASH
+
+_ANSWER_TIMEOUT_S = 3.0
+
+
+async def empty_start_warnings(
+    view: View, queries: QueryBroker, spec: ServiceSpec, present: Service | None
+) -> list[str]:
+    """Returns a warning for each volume that a project's service is about to start empty, if a host's trash or a
+    backup has the data of a predecessor. Call it before the service is stored or started.
+    """
+    if PROJECT_LABEL not in spec.labels or not removed_volumes(view):
+        return []
+    if any(has_template(mount.source) for mount in spec.task_template.container_spec.mounts):
+        # The templates are filled in on the event loop below, so their limits are checked first.
+        await run_check(specs.check_service, spec, present.spec if present is not None else None)
+    replaced = list(_about_to_be_replaced(view, spec))
+    if not replaced:
+        return []
+    node_ids = set()
+    for _, record in replaced:
+        node = view.nodes.get(record.node_id)
+        if node is not None and not node.status.is_away and read_by(node.description) >= features.VOLUME_TRASH:
+            node_ids.add(node.id)
+    answers = await queries.ask_all(LIST_TRASH, dict.fromkeys(node_ids), at_most_s=_ANSWER_TIMEOUT_S)
+    entries = {entry.uid: entry for listed in answers.replies.values() for entry in listed}
+    backups = records.by_volume(records.existing(view, records.listed(view)))
+    warnings: dict[str, str] = {}
+    for removed, record in replaced:
+        backup = backups[removed.uid][-1] if removed.uid in backups else None
+        if way_back := _way_back(view, spec, removed, entries.get(removed.uid), backup):
+            volume = _described(record)
+            warnings.setdefault(volume, f"{volume} starts empty, as it was removed: {way_back}")
+    return list(warnings.values())
+
+
+def _about_to_be_replaced(view: View, spec: ServiceSpec) -> Iterator[tuple[RemovedVolume, Volume]]:
+    """Yields the removed volumes in whose place the service will get a new volume, the latest first, each with its
+    last record. A volume is left out if a started service mounts it already, as its user has been told then.
+    """
+    is_shared = follows_by_name(Service(id="", spec=spec))
+    for removed in reversed(removed_volumes(view)):
+        record = removed.record
+        if record is None or record.settings.is_cache or removed.is_moved_out:
+            continue
+        slots = [claim.slot for claim in removed.claims if claim.service_name == spec.name]
+        slot = min(slots, default=1)
+        task = stand_in(spec, slot, record.node_id)
+        if not is_predecessor(removed, record.spec, task, is_shared=is_shared):
+            continue
+        started = (service.spec for service in view.services.values() if service.stopped is None)
+        if any(_mounts(other, slot, record) for other in started if is_shared or other.name == spec.name):
+            continue
+        if _mounts(spec, slot, record) and not _has_other_volume(
+            view, record, spec.name, None if is_shared else slot
+        ):
+            yield removed, record
+
+
+def _mounts(spec: ServiceSpec, slot: int, record: Volume) -> bool:
+    """Returns whether the service's replica would get a volume in the place of this one."""
+    mount, container = record.spec.image_mount, spec.task_template.container_spec
+    if not spec.mode.is_global and not spec.mode.is_job and slot > spec.replicas:
+        return False
+    if mount is None:
+        return bool(mounts_of_volume(stand_in(spec, slot), record.spec.name))
+    is_kept = keeps_image_volumes(spec.labels, container) and mount.target not in mounted_paths(container)
+    return is_kept and mount.service_name == spec.name
+
+
+def _has_other_volume(view: View, record: Volume, service_name: str, slot: int | None) -> bool:
+    """Returns whether a volume is in the place of the removed one already. With a ``slot``, only the volumes of
+    that replica count.
+    """
+    if record.spec.image_mount is not None:
+        return any(volume.spec.image_mount == record.spec.image_mount for volume in view.volumes.values())
+    for volume in view.volumes.named(record.spec.name):
+        if slot is None or any((c.service_name, c.slot) == (service_name, slot) for c in volume.claims):
+            return True
+    return False
+
+
+def _described(record: Volume) -> str:
+    mount = record.spec.image_mount
+    if mount is None:
+        return f"volume {record.spec.name}"
+    return f"the volume of {mount.service_name}.{mount.slot} at {mount.target}"
+
+
+def _way_back(
+    view: View, spec: ServiceSpec, removed: RemovedVolume, entry: TrashEntry | None, backup: Backup | None
+) -> str:
+    """Returns the advice that gives the new volume the removed volume's data, or an empty text if that is gone."""
+    if entry is not None:
+        command = quoted_command("pyswarm volume undelete --replace", entry_ref(entry))
+        caller = require_caller(view, ORIGIN.get())
+        by_whom = "" if caller is None or caller.role == "admin" else ", if an admin runs it"
+        return f"{command} brings its data back from the trash{by_whom}"
+    if backup is None or removed.record is None or removed.removed_at is None:
+        return ""
+    if removed.record.spec.image_mount is None and follows_by_name(Service(id="", spec=spec)):
+        command = quoted_command("pyswarm volume restore --replace", short_id(backup), removed.name)
+    else:
+        # The name does not say which volume is meant.
+        command = restore_command(view, spec.labels[PROJECT_LABEL], backup, removed.removed_at)
+    return f"{command} restores its backup of {backup.fresh_at:%Y-%m-%d %H:%M:%S %Z}"
