@@ -57,6 +57,7 @@ import of_status
 import of_store
 import of_support
 import of_transport_options
+import of_trash
 import of_updates
 import of_users
 import of_wireguard
@@ -86,6 +87,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_scheduler.MUTANTS,
     *of_sidecars.MUTANTS,
     *of_sizes.MUTANTS,
+    *of_trash.MUTANTS,
     *of_drbd.MUTANTS,
     *of_users.MUTANTS,
     *of_identity.MUTANTS,

@@ -312,7 +312,7 @@ def _install(view: View, op: Operation, move: VolumeMove) -> Run:
     """
     moved = move.volumes[move.position]
     if moved.file_system == BTRFS:
-        order = replicas.promote_order(_source(view, move, moved.name), move.target_id)
+        order = replicas.promote_order(_source(view, move, moved.name), move.target_id, moved.set_aside)
     else:
         order = Order.of(move.target_id, actions.INSTALL_MOVE, moved)
 

@@ -7,8 +7,10 @@ from collections.abc import Sequence
 from datetime import datetime
 
 import msgspec
+from msgspec.structs import replace
 
 from pyswarm.common.types import Volume
+from pyswarm.common.types.copies import SetAside
 from pyswarm.common.types.replication import ReplicaOrder, Replication
 from pyswarm.manager.volume_data.operations.steps import Order
 from pyswarm.proto import jobs as actions
@@ -57,11 +59,13 @@ def _transfer(node_id: str, body: ReplicaOrder) -> tuple[Order, Order]:
     )
 
 
-def promote_order(volume: Volume, target_id: str) -> Order:
+def promote_order(volume: Volume, target_id: str, set_aside: SetAside | None = None) -> Order:
     """Returns the job that turns the volume's replica on the node ``target_id`` into the volume that tasks mount.
-    The job's result is the volume's new epoch, a counter that tells which copy is the valid one.
+    The job's result is the volume's new epoch, a counter that tells which copy is the valid one. ``set_aside`` is
+    the mark that a moved copy keeps.
     """
-    return Order.of(target_id, actions.PROMOTE_REPLICA, replica_order(volume, target_id))
+    order = replace(replica_order(volume, target_id), set_aside=set_aside)
+    return Order.of(target_id, actions.PROMOTE_REPLICA, order)
 
 
 def promoted(state: Replication, target_id: str, epoch: int) -> Replication:
