@@ -1,8 +1,11 @@
 #!/usr/bin/env python3
-"""Writes ``docs/reference/commands`` from the help texts. With --check, only compares the pages."""
+"""Writes ``docs/reference/commands`` from the help texts, and ``docs/reference/compose-differences.md`` from the
+table of declared differences. With --check, only compares the pages.
+"""
 
 import inspect
 import re
+import string
 import subprocess
 import sys
 from collections.abc import Iterable, Iterator
@@ -10,9 +13,21 @@ from pathlib import Path
 
 import click
 
+from pyswarm.cli.composefile.cluster.differences import DIFFERENCES
 from pyswarm.cli.main import root
 
-PAGES_DIR = Path(__file__).resolve().parents[1] / "docs/reference/commands"
+_ROOT = Path(__file__).resolve().parents[1]
+PAGES_DIR = _ROOT / "docs/reference/commands"
+DIFFERENCES_PAGE = _ROOT / "docs/reference/compose-differences.md"
+_DIFFERENCES_HEAD = """\
+# Differences from Docker Compose
+
+<!-- Generated from cli/composefile/cluster/differences.py by `make docs`. Do not edit. -->
+
+`compose up` and the plan of `up --move-in` print a row of this table only if it affects your project, after the
+names of the affected services or networks. [Compose files](compose.md) has the details, and lists the keys that a
+swarm ignores or refuses.
+"""
 _NOTICE = "<!-- Generated from the help texts by `make docs`. Do not edit. -->"
 _INTRODUCTION = (
     "`pyswarm COMMAND --help` prints the same texts. Square brackets after a description contain the default, or "
@@ -141,20 +156,37 @@ def pages() -> dict[str, str]:
     return {f"{name}.md": "\n\n".join([_NOTICE, *parts]) + "\n" for name, parts in paragraphs.items()}
 
 
+def differences_page() -> str:
+    """Returns the page with the table of declared differences from Docker Compose."""
+    lines = [_DIFFERENCES_HEAD, "| When | What differs | What to write instead |", "|---|---|---|"]
+    for difference in DIFFERENCES.values():
+        cells = (difference.when, _with_placeholders(difference.differs), _with_placeholders(difference.instead))
+        lines.append(f"| {' | '.join(cells)} |")
+    return "\n".join(lines) + "\n"
+
+
+def _with_placeholders(template: str) -> str:
+    """Returns the text with each field, such as ``{port}``, replaced by its name in capitals."""
+    fields = [field for _, field, _, _ in string.Formatter().parse(template) if field]
+    return template.format(**{field: field.upper() for field in fields})
+
+
 def main() -> int:
-    wanted = pages()
-    present = {path.name: path.read_text(encoding="utf-8") for path in PAGES_DIR.glob("*.md")}
-    outdated = sorted(name for name in {*wanted, *present} if wanted.get(name) != present.get(name))
+    wanted = {PAGES_DIR / name: text for name, text in pages().items()}
+    wanted[DIFFERENCES_PAGE] = differences_page()
+    paths = [*PAGES_DIR.glob("*.md"), DIFFERENCES_PAGE]
+    present = {path: path.read_text(encoding="utf-8") for path in paths if path.exists()}
+    outdated = sorted(path for path in {*wanted, *present} if wanted.get(path) != present.get(path))
     if sys.argv[1:] == ["--check"]:
-        for name in outdated:
-            print(f"out of date: docs/reference/commands/{name} (run: make docs)", file=sys.stderr)
+        for path in outdated:
+            print(f"out of date: {path.relative_to(_ROOT)} (run: make docs)", file=sys.stderr)
         return 1 if outdated else 0
     PAGES_DIR.mkdir(parents=True, exist_ok=True)
-    for name in outdated:
-        if name in wanted:
-            (PAGES_DIR / name).write_text(wanted[name], encoding="utf-8")
+    for path in outdated:
+        if path in wanted:
+            path.write_text(wanted[path], encoding="utf-8")
         else:
-            (PAGES_DIR / name).unlink()
+            path.unlink()
     return 0
 
 

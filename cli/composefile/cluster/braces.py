@@ -34,7 +34,7 @@ def escape_braces(name: str, spec: dict[str, Any], notices: Notices) -> None:
     def in_variable(text: str) -> str:
         if not _SWARM_ACTION.search(text):
             return _escaped(text)
-        notices.add("templates such as {{.Task.Slot}} are filled in for each task", name)
+        notices.declare("template", name)
         return text if text == _escaped(text) or is_valid(text) else _escaped(text)
 
     def in_mount(text: str) -> str:
@@ -42,7 +42,7 @@ def escape_braces(name: str, spec: dict[str, Any], notices: Notices) -> None:
             return _escaped(text)
         # Release 0.3 has filled in any valid template here, and there may be data under the result.
         if not _SWARM_FIELD.search(text):
-            notices.add(f"{text} in a mount is filled in as a Go template", name)
+            notices.declare("mount-template", name, text=text)
         return text
 
     container = spec["TaskTemplate"]["ContainerSpec"]

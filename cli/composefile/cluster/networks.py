@@ -41,7 +41,7 @@ def network(key: str, given: Config, notices: Notices) -> Config:
             "not supported in a swarm: overlay networks have IPv4 only", "networks", key, "enable_ipv4"
         )
     if driver == "bridge":
-        notices.add("becomes an overlay network, as a bridge ends at its host", f"network {key}")
+        notices.declare("bridge", f"network {key}")
     if driver != "overlay":
         # Any container may join a bridge.
         found["attachable"] = True
@@ -63,7 +63,7 @@ def _options(key: str, given: Config, notices: Notices) -> dict[str, str]:
             text = "not supported in a swarm: isolate services with separate networks, or with internal: true"
             raise InvalidValue(text, "networks", key, "driver_opts", option)
         if option not in (*NETWORK_OPTIONS, *_ISOLATING, BINDING_OPTION):
-            notices.add(f"{option} is ignored: overlay networks have no such option", f"network {key}")
+            notices.declare("network-option", f"network {key}", option=option)
     return picked(options, NETWORK_OPTIONS)
 
 
@@ -82,7 +82,7 @@ def _subnets(key: str, given: Config, notices: Notices) -> list[Config]:
         if subnet.version == 4 and not found:
             found.append({"subnet": str(subnet)})
         else:
-            notices.add(f"subnet {subnet} is ignored: an overlay network has one IPv4 subnet", f"network {key}")
+            notices.declare("further-subnet", f"network {key}", subnet=subnet)
     return found
 
 
@@ -102,7 +102,7 @@ def network_mode(name: str, model: Config, notices: Notices) -> str:
     if len(names) == 1 and names[0] in PREDEFINED_NETWORKS:
         mode = names[0]
     if mode not in ("", "none"):
-        notices.add(f"uses the {mode} network of its own host, and other services may run elsewhere", name)
+        notices.declare("host-network", name, mode=mode)
     return "bridge" if mode == "default" else mode
 
 
@@ -127,7 +127,7 @@ def links(project: Project, notices: Notices) -> Links:
             has_alias = alias not in ("", target)
             # A move from Docker Compose also keeps the short names that a link has added, such as db-1.
             if has_alias or project.moved_in is not None:
-                notices.add("links become network aliases, which other services see too", name)
+                notices.declare("links", name)
             if has_alias:
                 for key in shared:
                     found.setdefault((target, key), []).append(alias)
@@ -148,11 +148,11 @@ def attachments(
         given = settings or {}
         aliases = [*given.get("aliases", []), *further_aliases.get(key, [])]
         if service.get("container_name", name) != name:
-            notices.add("container_name becomes a network alias; the swarm names containers itself", name)
+            notices.declare("container-name", name)
             aliases.append(service["container_name"])
         if address := given.get("ipv4_address"):
             _check_unused(address, services, "services", name, "networks", key, "ipv4_address")
-            notices.add("ipv4_address is ignored: the swarm allocates addresses, so use the service's name", name)
+            notices.declare("fixed-address", name)
         for alias in (name, *aliases):
             check_at(check_alias, alias, "services", name, "networks", key, "aliases")
         found[key] = {**picked(given, ("driver_opts",)), "aliases": sorted(set(aliases) - {name})}

@@ -1,5 +1,8 @@
 """Collects the notices that tell a user where a project behaves differently in a swarm than on one host. Pure."""
 
+from pyswarm.cli.composefile.cluster.differences import DIFFERENCES
+from pyswarm.cli.composefile.syntax.merge import Config
+
 
 class Notices:
     """Collects notices for the user. Notices with the same text share a line, however many services they
@@ -14,6 +17,16 @@ class Notices:
         back``.
         """
         self._subjects.setdefault(text, {})[subject] = None
+
+    def declare(self, row: str, subject: str, /, **fields: object) -> None:
+        """Adds the notice of a row of ``DIFFERENCES`` about ``subject``, with the row's fields filled in."""
+        self.add(DIFFERENCES[row].notice(**fields), subject)
+
+    def declare_affecting(self, name: str, service: Config) -> None:
+        """Adds the notice of each row of ``DIFFERENCES`` whose ``affects`` is true for a project's service."""
+        for row, difference in DIFFERENCES.items():
+            if difference.affects is not None and difference.affects(service):
+                self.declare(row, name)
 
     def lines(self) -> list[str]:
         """Returns one line for each distinct text, in the form ``web, db: text``."""

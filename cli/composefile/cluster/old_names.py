@@ -58,12 +58,12 @@ def add_replica_names(name: str, given: Config, translated: Config, names: list[
     has_slots = translated["deploy"]["mode"] == "replicated" and slot_names == set(names)
     if has_slots and not translated.get("hostname") and len(prefix) + _MAX_NUMBER_CHARS <= MAX_BYTES:
         translated["hostname"] = prefix + SLOT
-        notices.add(f"gets the hostname {prefix}{SLOT}, so that each replica keeps its container's name", name)
+        notices.declare("replica-hostname", name, hostname=f"{prefix}{SLOT}")
         return
     for attachment in translated["networks"].values():
         attachment["aliases"] = sorted({*attachment["aliases"], *names})
     if replicas(given) > 1:
-        notices.add(f"each of the names {', '.join(names)} leads to any of its replicas", name)
+        notices.declare("replica-names", name, names=", ".join(names))
 
 
 def _split(container_name: str) -> tuple[str, str]:

@@ -35,14 +35,12 @@ def resolve_own_names(name: str, service: Config, notices: Notices) -> None:
     if used and not service.get("hostname"):
         # The engine writes the host name into /etc/hosts, with the container's own address.
         service["hostname"] = used[0]
-        notices.add("gets the name by which it addresses itself as its hostname", name)
+        notices.declare("own-name", name)
     mapped = {service.get("hostname"), *(line.partition(":")[0] for line in service["extra_hosts"])}
     for own_name in in_check:
         if own_name not in mapped:
             service["extra_hosts"].append(f"{own_name}:127.0.0.1")
-            notices.add(
-                f"{own_name} is 127.0.0.1 in its own containers, so that the health check reaches them", name
-            )
+            notices.declare("own-name-in-check", name, name=own_name)
 
 
 def _hosts_in(text: str, names: list[str]) -> list[str]:

@@ -99,16 +99,15 @@ def _port(name: str, given: Config, has_mesh: bool, notices: Notices) -> Config:
         raise ValueError(f'the mode "{mode}" is none of ingress, host')
     published = port_range(given.get("published") or "0", check_port)
     if len(published) > 1:
-        notices.add(f"publishes port {published[0]}, the first of {given['published']}", name)
+        notices.declare("port-range", name, port=published[0], ports=given["published"])
     port = {"target": check_target(given.get("target", 0)), "published": published[0], "protocol": protocol}
     address = ip_address(given["host_ip"] or "::")
     if address.is_unspecified:
         if mode == "ingress" and not has_mesh:
-            notices.add("ports are published only on the task's host, as the service has no virtual IP", name)
+            notices.declare("ports-without-mesh", name)
         wildcard = str(address) if given["host_ip"] else ""
         return {**port, "mode": mode if has_mesh else "host", _WILDCARDS: {wildcard}}
-    hint = "" if address.is_loopback else "; a placement constraint must choose the host with that address"
-    notices.add(f"ports on {address} answer only on the host where the task runs{hint}", name)
+    notices.declare("port-on-loopback" if address.is_loopback else "port-on-address", name, address=address)
     return {**port, "mode": "host", "host_ip": str(address)}
 
 
@@ -123,5 +122,5 @@ def _merged_bindings(name: str, first: Config, second: Config, notices: Notices)
     addresses = {first.get("host_ip"), second.get("host_ip")}
     if first["target"] != second["target"] or addresses != {"127.0.0.1", "::1"}:
         raise ValueError(f"a service in a swarm publishes port {first['published']}/{first['protocol']} only once")
-    notices.add(f"port {first['published']} is published on 127.0.0.1 only, not on ::1", name)
+    notices.declare("port-on-both-loopbacks", name, port=first["published"])
     return {**first, "host_ip": "127.0.0.1"}

@@ -35,7 +35,7 @@ def process(name: str, service: Config, notices: Notices) -> Config:
     if found.get("privileged"):
         for key in ("cap_drop", "security_opt"):
             if found.pop(key, None):
-                notices.add(f"{key} is ignored: the service is privileged", name)
+                notices.declare("privileged", name, key=key)
     _check_supported(name, found)
     return found
 

@@ -83,5 +83,5 @@ def _gpus(name: str, service: Config, notices: Notices) -> list[Config]:
         count = 1
     if not count:
         return []
-    notices.add(f"reserves gpu={count} for itself, and waits for a host that advertises this resource", name)
+    notices.declare("gpus", name, count=count)
     return [{"discrete_resource_spec": {"kind": "gpu", "value": count}}]

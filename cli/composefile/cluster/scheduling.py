@@ -46,14 +46,14 @@ def deploy(name: str, service: Config, jobs: Collection[str], notices: Notices) 
     if schedule_labels(name, service) and not mode.endswith("-job"):
         mode += "-job"
     if name in jobs and not mode.endswith("-job"):
-        notices.add("runs as a job, because other services wait for it to complete", name)
+        notices.declare("awaited-job", name)
         mode += "-job"
     found["mode"] = mode
     if "scale" in service:
         found["replicas"] = service["scale"]
     for key, config in picked(given, _UPDATES).items():
         if mode.endswith("-job"):
-            notices.add(f"{key} is ignored: a job runs again instead of being updated", name)
+            notices.declare("job-update", name, key=key)
         else:
             found[key] = with_nanoseconds(config, "delay", "monitor")
     if policy := _restart_policy(name, service, notices):
@@ -73,7 +73,7 @@ def _restart_policy(name: str, service: Config, notices: Notices) -> Config:
         condition = policy.get("condition") or "any"
         return {**policy, "condition": _CONDITIONS.get(condition, condition)}
     if not service.get("restart"):
-        notices.add('restarts on failure, as restart is not set; restart: "no" runs it once', name)
+        notices.declare("no-restart", name)
         return {"condition": "on-failure"}
     return {"condition": "none"} if service["restart"] == "no" else {}
 
@@ -90,7 +90,7 @@ def _placement(name: str, service: Config, notices: Notices) -> Config:
     architecture = rest.partition("/")[0] or system
     if architecture in ("", "linux"):
         return placement
-    notices.add(f"runs only on {architecture} hosts, as platform is not emulated", name)
+    notices.declare("platform", name, architecture=architecture)
     constraints = [*placement.get("constraints", []), f"node.platform.arch=={architecture}"]
     return {**placement, "constraints": constraints}
 
@@ -114,9 +114,9 @@ def depends_on(name: str, services: dict[str, Config], notices: Notices) -> Conf
             )
             raise InvalidValue(text, "services", name, "depends_on", other)
         if dependency.get("restart") and other not in implied:
-            notices.add("is not restarted when a dependency is updated, as that keeps its address", name)
+            notices.declare("dependency-restart", name)
         if not dependency.get("required", True):
-            notices.add(f"waits for {other} although it is not required, because it is part of the project", name)
+            notices.declare("optional-dependency", name, service=other)
         found[other] = picked(dependency, ("condition",))
     return found
 

@@ -117,6 +117,7 @@ def _service(project: Project, name: str, jobs: set[str], linked: networks.Links
     """
     services = project.model["services"]
     service = services[name]
+    notices.declare_affecting(name, service)
     mode, owner = _network_mode(project, name, jobs, notices)
     deploy = scheduling.deploy(name, service, jobs, notices)
     deploy["labels"] = {**deploy.get("labels", {}), PROJECT_LABEL: project.name}
@@ -162,11 +163,10 @@ def _network_mode(project: Project, name: str, jobs: set[str], notices: Notices)
         return networks.network_mode(name, project.model, notices), ""
     sidecars.check_sidecar(name, owner, services, jobs)
     if services[owner].get("network_mode") == "host":
-        notices.add(f"uses the network of its own host, as {owner} does, which may run elsewhere", name)
+        notices.declare("sidecar-on-host-network", name, owner=owner)
         return "host", ""
     if not sidecars.has_health_check(services[owner]):
-        text = "has no healthcheck: unless its image has one, its sidecars may start before a VPN's tunnel is up"
-        notices.add(text, owner)
+        notices.declare("unchecked-sidecar-owner", owner)
     return "none", owner
 
 
@@ -179,7 +179,7 @@ def _resolve_image(name: str, service: Config, notices: Notices) -> str:
     """Returns the value of ``--resolve-image`` that comes closest to the service's ``pull_policy``."""
     policy = service.get("pull_policy", "")
     if policy == "never":
-        notices.add("pull_policy: never does not keep a host from pulling an image that the swarm lacks", name)
+        notices.declare("never-pull", name)
     if policy not in _RESOLVE_IMAGE:
-        notices.add(f"pull_policy: {policy} looks for a newer image at every up, and never in between", name)
+        notices.declare("pull-interval", name, policy=policy)
     return _RESOLVE_IMAGE.get(policy, "always")

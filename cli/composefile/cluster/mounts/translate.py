@@ -96,8 +96,6 @@ class _Mounts:
         for declared in self._declared[name]:
             for text in self._notices(declared):
                 notices.add(text, name)
-        if self._services[name].get("volumes_from"):
-            notices.add("volumes_from gives the mounts that the file lists, but no VOLUME of an image", name)
         attached = list(self._translated_mounts(name))
         service["volumes"] = [mount for mount, _ in attached]
         for mount, declared in attached:

@@ -1,0 +1,159 @@
+"""The table of declared differences between a project in a swarm and under Docker Compose. Pure.
+
+- ``up`` and the plan of ``--move-in`` print a row only for the services or networks that it affects.
+- ``docs/reference/compose-differences.md`` is generated from the table.
+- The comparisons with Docker Compose accept no difference without a row.
+
+Keys that a swarm ignores or refuses altogether are in ``keys.py``.
+"""
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from pyswarm.cli.composefile.syntax.merge import Config
+
+
+class Difference(NamedTuple):
+    """One declared difference. ``differs`` and ``instead`` may have fields such as ``{port}``."""
+
+    #: Which projects are affected, in Markdown for the reference.
+    when: str
+    #: What happens in a swarm, in words that can follow ``SERVICE:``.
+    differs: str
+    #: What to write instead. Empty if no setting gives Docker Compose's behaviour.
+    instead: str = ""
+    #: Returns whether a service of the loaded project is affected. Without this function, the code that makes the
+    #: difference reports it with ``Notices.declare``.
+    affects: Callable[[Config], bool] | None = None
+
+    def notice(self, **fields: object) -> str:
+        """Returns the text that ``up`` prints, with the fields filled in."""
+        text = f"{self.differs}; {self.instead}" if self.instead else self.differs
+        return text.format(**fields)
+
+
+#: All declared differences, by the names that the code and the comparisons use for them.
+DIFFERENCES: dict[str, Difference] = {
+    # Starting and restarting
+    "no-restart": Difference(
+        "Neither `restart` nor `deploy.restart_policy` is set",
+        "restarts on failure, as restart is not set",
+        'restart: "no" runs it once',
+    ),
+    "awaited-job": Difference(
+        "Another service waits with `service_completed_successfully`",
+        "runs as a job, because other services wait for it to complete",
+    ),
+    "job-update": Difference(
+        "A job has `update_config` or `rollback_config`",
+        "{key} is ignored: a job runs again instead of being updated",
+    ),
+    "dependency-restart": Difference(
+        "`depends_on` with `restart: true`",
+        "is not restarted when a dependency is updated, as that keeps its address",
+    ),
+    "optional-dependency": Difference(
+        "`depends_on` with `required: false`",
+        "waits for {service} although it is not required, because it is part of the project",
+    ),
+    # Images and hosts
+    "never-pull": Difference(
+        "`pull_policy: never`",
+        "pull_policy: never does not keep a host from pulling an image that the swarm lacks",
+    ),
+    "pull-interval": Difference(
+        "`pull_policy` with an interval, such as `daily`",
+        "pull_policy: {policy} looks for a newer image at every up, and never in between",
+    ),
+    "platform": Difference(
+        "`platform` names an architecture", "runs only on {architecture} hosts, as platform is not emulated"
+    ),
+    "gpus": Difference(
+        "`gpus`, reserved GPU `devices`, or `runtime: nvidia`",
+        "reserves gpu={count} for itself, and waits for a host that advertises this resource",
+    ),
+    # The container
+    "privileged": Difference(
+        "`privileged` with `cap_drop` or `security_opt`", "{key} is ignored: the service is privileged"
+    ),
+    "template": Difference(
+        "A variable or `hostname` has a swarm's template",
+        "templates such as {{{{.Task.Slot}}}} are filled in for each task",
+    ),
+    "mount-template": Difference("A mount has a Go template", "{text} in a mount is filled in as a Go template"),
+    "volumes-from": Difference(
+        "`volumes_from`",
+        "volumes_from gives the mounts that the file lists, but no VOLUME of an image",
+        affects=lambda service: bool(service.get("volumes_from")),
+    ),
+    # Names
+    "container-name": Difference(
+        "`container_name`", "container_name becomes a network alias; the swarm names containers itself"
+    ),
+    "links": Difference(
+        "`links` with an alias, or any link of a project that has moved in",
+        "links become network aliases, which other services see too",
+    ),
+    "own-name": Difference(
+        "A service has its own name as a host in its command, variables or health check, and no `hostname`",
+        "gets the name by which it addresses itself as its hostname",
+    ),
+    "own-name-in-check": Difference(
+        "A health check has a name of its own service as a host, and that name is not the `hostname`",
+        "{name} is 127.0.0.1 in its own containers, so that the health check reaches them",
+    ),
+    "replica-hostname": Difference(
+        "A service with several replicas has moved in",
+        "gets the hostname {hostname}, so that each replica keeps its container's name",
+    ),
+    "replica-names": Difference(
+        "A service with several replicas has moved in, and cannot get such a hostname",
+        "each of the names {names} leads to any of its replicas",
+    ),
+    # Networks
+    "bridge": Difference(
+        "A network has `driver: bridge`", "becomes an overlay network, as a bridge ends at its host"
+    ),
+    "network-option": Difference(
+        "A network has `driver_opts` of a bridge", "{option} is ignored: overlay networks have no such option"
+    ),
+    "further-subnet": Difference(
+        "A network has an IPv6 subnet, or several subnets",
+        "subnet {subnet} is ignored: an overlay network has one IPv4 subnet",
+    ),
+    "fixed-address": Difference(
+        "`ipv4_address`", "ipv4_address is ignored: the swarm allocates addresses, so use the service's name"
+    ),
+    "host-network": Difference(
+        "`network_mode: host` or `bridge`",
+        "uses the {mode} network of its own host, and other services may run elsewhere",
+    ),
+    "sidecar-on-host-network": Difference(
+        "`network_mode: service:NAME`, and that service has `network_mode: host`",
+        "uses the network of its own host, as {owner} does, which may run elsewhere",
+    ),
+    "unchecked-sidecar-owner": Difference(
+        "`network_mode: service:NAME`, and that service has no `healthcheck`",
+        "has no healthcheck: unless its image has one, its sidecars may start before a VPN's tunnel is up",
+    ),
+    # Published ports
+    "port-range": Difference(
+        "A range of ports is published for one target", "publishes port {port}, the first of {ports}"
+    ),
+    "ports-without-mesh": Difference(
+        "`ports` with `endpoint_mode: dnsrr` or `network_mode: bridge`",
+        "ports are published only on the task's host, as the service has no virtual IP",
+    ),
+    "port-on-loopback": Difference(
+        "A port is published on a loopback address",
+        "ports on {address} answer only on the host where the task runs",
+    ),
+    "port-on-address": Difference(
+        "A port is published on another single address",
+        "ports on {address} answer only on the host where the task runs",
+        "a placement constraint must choose the host with that address",
+    ),
+    "port-on-both-loopbacks": Difference(
+        "A port is published on `127.0.0.1` and on `::1`", "port {port} is published on 127.0.0.1 only, not on ::1"
+    ),
+}
