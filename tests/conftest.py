@@ -31,7 +31,13 @@ if TYPE_CHECKING:
     from support.sharing import Sharing
 
 #: The fixtures that take long to make and are shared by several files, and what ``sharing.py`` calls them.
-SHARED = {"formed": "cluster", "managers": "managers", "host": "engine", "mesh_hosts": "hosts"}
+SHARED = {
+    "formed": "cluster",
+    "managers": "managers",
+    "host": "engine",
+    "mesh_hosts": "hosts",
+    "parity_host": "parity",
+}
 
 # Engines, their helpers and etcd are written in Go. Dozens of them share the processors here, so threads that look
 # for work and frequent garbage collection only cost time: a ninth of what starting a container takes.

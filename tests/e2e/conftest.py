@@ -8,6 +8,7 @@ from support.bystanders import bystanders
 from support.cluster import Cluster
 from support.env import require_binary, require_root, wait_until
 from support.lab import Lab
+from support.parity_host import ParityHost
 
 
 @pytest.fixture(scope="session")
@@ -49,6 +50,13 @@ def managers() -> Iterator[Cluster]:
 def three(managers: Cluster) -> Cluster:
     """The managers, as the test before left them."""
     return managers
+
+
+@pytest.fixture(scope="session")
+def parity_host() -> Iterator[ParityHost]:
+    """One host that runs both pyswarm and Docker Compose 5. Each test removes its own projects."""
+    with ParityHost.on_a_new_lab() as host:
+        yield host
 
 
 def settle(cluster: Cluster) -> None:

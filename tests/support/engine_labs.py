@@ -12,6 +12,18 @@ from support.env import require_binary, require_root
 from support.lab import Lab, LabFailure
 
 
+def start_hosts(lab: Lab, engines: Sequence[str]) -> None:
+    """Gives the lab a host for each of ``engines``. If an engine cannot be downloaded, the test is skipped,
+    or fails in CI.
+    """
+    try:
+        lab.verb("up", str(len(engines)), "--engine", ",".join(engines), timeout_s=400)
+    except LabFailure as exc:
+        if re.search("Debian (release|archive)", str(exc)) and not os.environ.get("CI"):
+            pytest.skip(f"needs engines of other Debian releases: {exc}")
+        raise
+
+
 @contextmanager
 def with_engines(prefix: str, engines: Sequence[str]) -> Iterator[Cluster]:
     """Yields a cluster with a host for each of ``engines``, of which the first is the manager."""
@@ -19,12 +31,7 @@ def with_engines(prefix: str, engines: Sequence[str]) -> Iterator[Cluster]:
     require_binary("docker", "dockerd", "etcd", "nft", "curl")
     with Lab(prefix) as lab:
         lab.down()
-        try:
-            lab.verb("up", str(len(engines)), "--engine", ",".join(engines), timeout_s=400)
-        except LabFailure as exc:
-            if re.search("Debian (release|archive)", str(exc)) and not os.environ.get("CI"):
-                pytest.skip(f"needs engines of other Debian releases: {exc}")
-            raise
+        start_hosts(lab, engines)
         cluster = Cluster(lab, hosts=len(engines), managers=1)
         cluster.form()
         yield cluster

@@ -13,7 +13,7 @@ from xdist.scheduler import LoadGroupScheduling
 from xdist.workermanage import WorkerController
 
 #: How many workers may have each of the expensive things, by the part of the group's name before the colon.
-HOLDERS = {"cluster": 2, "managers": 1, "engine": 1, "hosts": 1}
+HOLDERS = {"cluster": 2, "managers": 1, "engine": 1, "hosts": 1, "parity": 2}
 #: Files that are given out by function: their tests share nothing, and take one worker too long.
 SPLIT_FILES = ("/test_data_walks.py",)
 
