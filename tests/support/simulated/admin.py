@@ -19,7 +19,7 @@ from pyswarm.manager.volume_data.backups.sets import key_of
 from support.simulated.agents import DOWN_AFTER_S
 from support.simulated.host import Data, Host, origin_of
 from support.simulated.model import Model, includes
-from support.simulated.world import World
+from support.simulated.world import PROJECT, World
 
 #: How a plan says that a task's volumes may not fit together.
 DIFFERENT_MOMENTS = "different moments"
@@ -52,6 +52,7 @@ class Admin:
         #: The origins of the snapshots of data that a restore has replaced since.
         self._superseded: set[str] = set()
         self._swarm_backup = b""
+        self._is_swarm_restored = False
         #: The output of the last command.
         self.output = ""
         #: What tasks could find when the swarm was backed up.
@@ -75,27 +76,43 @@ class Admin:
 
     def ref(self, volume: Volume) -> str:
         host = next((host for host in self._world.hosts if host.node_id == volume.node_id), None)
-        return on_host(host.name if host is not None and not host.proofs else volume.node_id, volume.spec.name)
+        if host is None or host.proofs or sum(each.name == host.name for each in self._world.hosts) > 1:
+            return on_host(volume.node_id, volume.spec.name)
+        return on_host(host.name, volume.spec.name)
 
     def _snapshots(self, *, only_up: bool = False) -> dict[str, Data]:
         hosts = (host for host in self._world.hosts if host.is_up or not only_up)
         return {snapshot_id: data for host in hosts for snapshot_id, data in host.backups().items()}
 
-    def _ask_for(self, backup: Backup) -> Data:
-        expected = self._model.expected_in(backup.spec.name)
-        expected.asked.add(data := self._snapshots().get(backup.snapshot.id, expected.current))
+    def data_of(self, backup: Backup) -> Data:
+        """Returns the data of a backup, or the volume's current data if no host has the backup any more."""
+        return self._snapshots().get(backup.snapshot.id, self._model.expected_in(backup.spec.name).current)
+
+    def ask_for(self, backup: Backup) -> Data:
+        """Tells the model that tasks may find a backup's data, and returns that data."""
+        self._model.expected_in(backup.spec.name).asked.add(data := self.data_of(backup))
         return data
 
     def restore(self, backup: Backup, host: str = "") -> bool:
-        self._ask_for(backup)
+        self.ask_for(backup)
         name = backup.spec.name
         return self.run("volume", "restore", backup.original_id, on_host(host, name) if is_path(name) else name)
+
+    def restore_removed(self, backup: Backup, node_id: str) -> bool:
+        """Restores a backup of a volume that was just removed, and returns whether that succeeded. After a
+        success, tasks have to find the backup's data.
+        """
+        name, data = backup.spec.name, self.ask_for(backup)
+        is_ok = self.run("volume", "restore", backup.original_id, on_host(node_id, name))
+        if is_ok:
+            self._model.got_back(name, data)
+        return is_ok
 
     def replace(self, backup: Backup, volume: Volume) -> bool:
         """Runs ``volume restore --replace``, and returns whether it succeeded. After a success, the model no
         longer accepts the replaced data.
         """
-        name, data = volume.spec.name, self._ask_for(backup)
+        name, data = volume.spec.name, self.ask_for(backup)
         expected = self._model.expected_in(name)
         before, is_alone = expected.current, sum(each.spec.name == name for each in self.volumes()) == 1
         earlier = {origin_of(each.snapshot.id) for each in self.backups() if each.spec.name == name}
@@ -115,7 +132,7 @@ class Admin:
             return self.run(*argv)
         self._world.wait(DOWN_AFTER_S)
         backups = [each for each in self.backups() if each.original_id in target.backups]
-        asked = {each.spec.name: self._ask_for(each) for each in backups}
+        asked = {each.spec.name: self.ask_for(each) for each in backups}
         earlier = {origin_of(each.snapshot.id) for each in self.backups() if each.spec.name in asked}
         is_ok = self.run(*argv, "--data", "--force")
         if is_ok and "stays as it is" not in self.output:
@@ -132,9 +149,8 @@ class Admin:
         asked = {}
         for ref in refs:
             where, name = split_ref(ref)
-            (host,) = (host for host in self._world.hosts if where in (host.name, host.node_id))
             mark = mark_in_name(name)
-            asked[mark.name if mark else name] = host.volumes[name].data
+            asked[mark.name if mark else name] = self._world.host(where).volumes[name].data
         for name, data in asked.items():
             self._model.expected_in(name).asked.add(data)
         earlier = {origin_of(backup.snapshot.id) for backup in self.backups() if backup.spec.name in asked}
@@ -223,38 +239,66 @@ class Admin:
             if len(members) > 1:
                 newest[frozenset(each.spec.name for each in members)] = members
         for backup in itertools.chain(*newest.values()):
-            self._ask_for(backup)
+            self.ask_for(backup)
 
     def _usable_backups(self, key: str) -> list[Data]:
         """Returns the data of the volume's backups that are not outdated and are on hosts that are up. A snapshot
-        that no manager has heard of is no backup, as any worker could have made it.
+        that no manager has heard of is no backup, as any worker could have made it. The backups of a removed
+        volume are not those of the volume that was made in its place.
         """
         unreported = (ids for host in self._world.hosts for ids in host.unreported.values())
         unusable = self._superseded.union(origin_of(each) for ids in unreported for each in ids)
         found = (data for each, data in self._snapshots(only_up=True).items() if origin_of(each) not in unusable)
-        return [data for data in found if self._model.key_of(data) in (key, "")]
+        own = [data for data in found if self._model.key_of(data) in (key, "")]
+        # A restored swarm may know nothing of a removal.
+        return [data for data in own if self._is_swarm_restored or self._model.is_of_present_volume(data)]
 
     def remove(self, volume: Volume, *options: str) -> bool:
         name, hosts = volume.spec.name, (host for host in self._world.hosts if host.node_id == volume.node_id)
-        with self._removing([host.volumes[name].data for host in hosts if name in host.volumes], {name}):
+        named = [host.volumes[name].data for host in hosts if name in host.volumes]
+        with self.removing(named, {name}, is_purge="--purge" in options):
             return self.run("volume", "rm", *options, self.ref(volume))
 
-    def remove_project(self) -> bool:
-        """Runs ``compose down -v``, and returns whether it succeeded. The model lets it delete all the project's
-        volumes, also the copies that were set aside.
+    def remove_project(self, project: str = PROJECT) -> bool:
+        """Runs ``compose down -v``, and returns whether it succeeded. That names the project's volumes, but
+        neither its external volumes nor the copies that were set aside.
         """
-        named = [directory.data for host in self._world.hosts for directory in host.volumes.values()]
-        with self._removing(named, {name for name in self._model.keys if not is_path(name)}):
-            return self.run("compose", "down", "-v")
+        names = {name for name in self._model.keys if name.startswith(f"{project}_")} - self._model.external
+        with self.removing(self._data_in(names), names):
+            return self.run("compose", *(() if project == PROJECT else ("-p", project)), "down", "-v")
+
+    def prune(self, *options: str) -> bool:
+        with self.removing(self.unneeded(), self._unmounted()):
+            return self.run("volume", "prune", "--all", "--force", *options)
+
+    def _unmounted(self) -> set[str]:
+        """Returns the names of the volumes that tasks have used, and that no existing service mounts."""
+        services = self._world.store.view.services.values()
+        mounted = {m.source for each in services for m in each.spec.task_template.container_spec.mounts}
+        names = {each.spec.name for each in services}
+        keys = self._model.keys.items()
+        return {n for n, key in keys if not is_path(n) and n not in mounted and key.partition(".")[0] not in names}
+
+    def unneeded(self) -> list[Data]:
+        """Returns the data that a prune names: that of volumes which no service mounts, and that of strays."""
+        model = self._model
+        volumes = [each for host in self._world.hosts for each in host.volumes.items()]
+        strays = [each.data for name, each in volumes if each.is_foreign and name not in model.keys]
+        return [*self._data_in(self._unmounted()), *strays]
+
+    def _data_in(self, names: set[str]) -> list[Data]:
+        return [each.data for host in self._world.hosts for name, each in host.volumes.items() if name in names]
 
     @contextmanager
-    def _removing(self, named: list[Data], names: set[str]) -> Iterator[None]:
-        """Wraps a command that removes volumes, and lets it delete the ``named`` data. The model treats the
-        volumes in ``names`` as given up, unless they are still listed as before afterwards.
+    def removing(self, named: list[Data], names: set[str], *, is_purge: bool = False) -> Iterator[None]:
+        """Wraps a command that removes volumes, and lets it delete the ``named`` data. All other volumes have to
+        stay, even if they have backups, and only a purge may skip the trash. The model treats the volumes in
+        ``names`` as given up, unless they are still listed as before afterwards.
         """
-        model = self._model
+        model, hosts = self._model, self._world.hosts
         was_given_up = {name: model.expected_in(name).is_given_up for name in names}
         before = {name: self._listed(name) for name in names}
+        on_disks = {each.data: name for host in hosts for name, each in host.volumes.items() if each.data}
         for name in names:
             model.expected_in(name).is_given_up = True
         with model.removing(named):
@@ -262,6 +306,15 @@ class Admin:
         for name in names:
             if before[name] and before[name] <= self._listed(name):
                 model.expected_in(name).is_given_up = was_given_up[name]
+        left = [each.data for host in hosts for each in host.volumes.values()]
+        trashed = [each.directory.data for host in hosts for each in host.trash.values()]
+        for data, name in on_disks.items():
+            if any(includes(each, data) for each in left):
+                continue
+            if data not in named:
+                model.violations.append(f"the command has deleted {name} with {data}, which it has not named")
+            elif not is_purge and not any(includes(each, data) for each in trashed):
+                model.violations.append(f"the command has deleted {name} with {data} without the trash")
 
     def _listed(self, name: str) -> set[tuple[str, str]]:
         return {(volume.id, volume.uid) for volume in self.volumes() if volume.spec.name == name}
@@ -281,6 +334,7 @@ class Admin:
             for then in self._expected_then.get(key, ()):
                 expected.asked.update(data for data in copies if includes(data, then))
         self._superseded.clear()
+        self._is_swarm_restored = True
         self._world.run(self._world.restore_swarm(self._swarm_backup))
 
     def follow_advice(self, task: Task) -> None:

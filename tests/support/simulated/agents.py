@@ -215,6 +215,8 @@ class Agents(StoreLoop):
         container, error = host.containers.get(task.id), ""
         if not task.is_wanted:
             if container is not None and container.is_running:
+                if self._is_still_stopping(host, container):
+                    return None
                 self._application.stopping(host, container)
             _remove(host, task.id)
             state = TaskState.SHUTDOWN
@@ -242,6 +244,15 @@ class Agents(StoreLoop):
             declared_paths=_declared_paths(task) if state is TaskState.RUNNING else None,
         )
         return StatusReport(status)
+
+    def _is_still_stopping(self, host: Host, container: Container) -> bool:
+        now_s = self.clock.monotonic()
+        if container.stopping_since_s is None:
+            container.stopping_since_s = now_s
+        left_s = container.stopping_since_s + host.stop_s - now_s
+        if left_s > 0:
+            self.wake_in(left_s)
+        return left_s > 0
 
 
 def _remove(host: Host, task_id: str) -> None:

@@ -122,6 +122,76 @@ UNSENT_CHAINS = (
     ("pass_time", "lose_host", "fail_over_node", "bring_back", "move", "move", "restore_unsent"),
     ("pass_time", "lose_host", "fail_over_node", "bring_back", "elect_soon", "restore_unsent"),
 )
+_HOST_STEPS = ("lose_host", "destroy_host", "bring_back", "reinstall_host", "drain", "pause", "activate")
+_PRUNES = ("prune", "prune_on_worker", "prune_on_engine")
+#: With services and a stack outside Compose.
+SERVICE_WEIGHTS = {
+    **dict.fromkeys(("create_service", "remove_service", "deploy_stack", "remove_stack", "follow_advice"), 3),
+    **dict.fromkeys(("restore_unused", "move_favorite", "fail_over_node", "back_up"), 2),
+    **dict.fromkeys((*_HOST_STEPS, *_PRUNES, "remove_host", "remove_volume", "down_stack_with_volumes"), 1),
+    "elect": 0.5,
+}
+_RESTORED = ("create_service", "remove_service", "restore_unused", "back_up")
+SERVICE_CHAINS = (
+    (*_RESTORED, "lose_host", "create_service", "reinstall_host", "fail_over_node"),
+    ("deploy_stack", "move_favorite", "remove_stack", "down_stack_with_volumes", "deploy_stack"),
+    ("create_service", "remove_service", "drain", "create_service", "follow_advice"),
+    ("deploy_stack", "back_up", "remove_stack", "lose_host", "deploy_stack", "bring_back"),
+    ("create_service", "back_up", "remove_service", "destroy_host", "reinstall_host", "create_service"),
+    ("create_service", "remove_service", "prune_on_engine", "create_service", "follow_advice"),
+    ("deploy_stack", "lose_host", "reinstall_host", "remove_stack", "deploy_stack"),
+    (*_RESTORED, "pause", "create_service", "prune", "activate"),
+)
+#: With a database whose service is renamed, external volumes, and all kinds of removals.
+REMOVAL_WEIGHTS = {
+    "up": 4,
+    **dict.fromkeys(("down", "down_with_volumes", "remove_volume", "prune", "follow_advice"), 2),
+    **dict.fromkeys(("rename_database", "rename_database_and_keep_orphans", "rename", "roll_back", "update"), 1),
+    **dict.fromkeys(("declare_external", "declare_own", "prune_on_worker", "prune_on_engine"), 1),
+    **dict.fromkeys(("move", "back_up", "replace", "fail_over_node", "lose_host", "bring_back"), 1),
+    **dict.fromkeys(("reinstall_host", "scale_to_zero", "scale_to_one", "elect"), 0.5),
+}
+REMOVAL_CHAINS = (
+    ("rename_database_and_keep_orphans", "up", "rename_database", "roll_back"),
+    ("down_with_volumes", "up", "destroy_host", "fail_over_node"),
+    ("declare_external", "move", "declare_own", "down_with_volumes", "up"),
+    ("back_up", "replace", "down", "prune", "prune_on_engine", "down_with_volumes", "up"),
+    ("scale_to_zero", "prune", "prune_on_worker", "prune_on_engine", "scale_to_one"),
+    ("lose_host", "down_with_volumes", "bring_back", "up"),
+)
+#: With one host that fails again and again, while prunes run.
+_FAILOVER = ("back_up", "lose_host", "fail_over_node", "bring_back")
+REPEATED_WEIGHTS = {
+    **dict.fromkeys(("restore_unsent", "move_back", *_PRUNES), 2),
+    **dict.fromkeys((*_FAILOVER, "reinstall_host", "down", "up", "down_with_volumes", "elect"), 1),
+}
+REPEATED_CHAINS = (
+    (*_FAILOVER, "move_back", *_FAILOVER, "prune", "restore_unsent", "restore_unsent"),
+    (*_FAILOVER, "prune_on_engine", "move_back", *_FAILOVER, "down_with_volumes", "up"),
+    (*_FAILOVER, "restore_unsent", *_FAILOVER, "down", "prune", "up"),
+)
+#: With the trash, and with restores across a volume that was removed and made again.
+UNDO_WEIGHTS = {
+    **dict.fromkeys(("up", "undelete"), 4),
+    **dict.fromkeys(("down", "down_with_volumes", "remove_volume", "restore_to_time", "roll_back_to_backups"), 2),
+    **dict.fromkeys(("purge_volume", "remove_deleted", "remove_on_worker", "prune", "prune_on_engine"), 1),
+    **dict.fromkeys(
+        ("update", "move", "back_up", "lose_host", "fail_over_node", "bring_back", "follow_advice"), 1
+    ),
+    **dict.fromkeys(("let_trash_expire", "elect", "elect_soon", "create_service", "remove_service"), 0.5),
+}
+_REMADE = ("down", "remove_volume", "up")
+UNDO_CHAINS = (
+    ("down_with_volumes", "undelete", "undelete", "up", "destroy_host", "fail_over_node"),
+    ("down_with_volumes", "up", "move", "undelete", "undelete"),
+    ("update", *_REMADE, "roll_back_to_backups"),
+    ("back_up", "down_with_volumes", "up", "restore_to_time"),
+    (*_REMADE, "remove_deleted", "down", "purge_volume", "up"),
+    ("down", "remove_on_worker", "up", "undelete", "up"),
+    ("down", "prune", "prune_on_engine", "undelete", "let_trash_expire", "up"),
+    (*_REMADE, *_REMADE, "undelete", "undelete", "lose_host", "fail_over_node"),
+    ("create_service", "remove_service", "remove_volume", "create_service", "undelete"),
+)
 
 
 def draw(

@@ -1,5 +1,6 @@
 """What a simulated host keeps on its disk, and its answers to the leader's queries about volumes."""
 
+import hashlib
 import itertools
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
@@ -92,6 +93,8 @@ class Container:
     task: Task
     is_running: bool = False
     written: dict[str, str] = field(default_factory=dict)
+    #: When it was told to stop, if that takes time.
+    stopping_since_s: float | None = None
 
     @property
     def volumes(self) -> dict[str, str]:
@@ -146,6 +149,8 @@ class Host:
     free_bytes: int = 2**40
     #: How long it takes to answer a query about its paths.
     inspection_s: float = 0.0
+    #: How long its containers take to stop.
+    stop_s: float = 0.0
     #: The storage format that its node announces. A host of release 0.6 has no trash, and marks no copies.
     format: int = NEWEST_FORMAT
     #: For how long its trash keeps a volume, as the swarm has last told it.
@@ -294,7 +299,7 @@ class Host:
         directory = self.volumes.get(name)
         if directory is not None and not purge and self._trash_s_for(directory):
             entry = TrashEntry(
-                id=f"{next(_inodes):012x}",
+                id=hashlib.sha256(f"{self.node_id}/{name}/{self.now()}".encode()).hexdigest()[:12],
                 name=name,
                 labels=self.list_volumes(VolumeQuery(name=name))[0].labels,
                 uid=uid,

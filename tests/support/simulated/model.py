@@ -8,6 +8,14 @@ from dataclasses import dataclass, field
 
 from support.simulated.host import Container, Data, Host
 
+#: Where a simulated database keeps its data.
+DATABASE_PATH = "/var/lib/postgresql/data"
+
+
+def database_volumes(container: Container) -> set[str]:
+    """Returns the names of the volumes in which a container runs a database."""
+    return {m.source for m in container.task.spec.container_spec.mounts if m.target == DATABASE_PATH}
+
 
 def includes(data: Data, older: Data) -> bool:
     """Returns whether ``data`` has all writes of ``older``."""
@@ -45,6 +53,8 @@ class Model:
         self.expected: defaultdict[str, Expected] = defaultdict(Expected)
         #: The key of each volume name that a container has mounted.
         self.keys: dict[str, str] = {}
+        #: The names of the volumes that a deployed file has declared external.
+        self.external: set[str] = set()
         #: What commands have removed by name.
         self._removed: set[Data] = set()
         #: Backups that expired for a newer one before that was known to be destroyed.
@@ -65,6 +75,19 @@ class Model:
         """Returns new data that stands for somebody else's write to another volume of this name."""
         self._written.append(self.keys.get(name, name))
         return (len(self._written) - 1,)
+
+    def is_of_present_volume(self, data: Data) -> bool:
+        """Returns whether data began with the same write as the data that tasks may find now. The data of a
+        removed volume does not, once a task has started on the new volume.
+        """
+        expected = self.expected.get(self.key_of(data))
+        if expected is None or expected.is_given_up:
+            return True
+        return any(each[:1] == data[:1] for each in (expected.current, *expected.asked))
+
+    def is_kept_copy(self, name: str, data: Data) -> bool:
+        """Returns whether a volume has an application's data under a name that no task has mounted."""
+        return name not in self.keys and self.key_of(data) not in ("", name)
 
     def is_torn(self, first: Data, second: Data) -> bool:
         """Returns whether two volumes' data are of different moments: one has a write whose simultaneous write to
@@ -113,6 +136,11 @@ class Model:
         yield
         self._is_removing = False
 
+    def got_back(self, name: str, data: Data) -> None:
+        """Notes that a command has given a removed volume this data again, so that tasks have to find it."""
+        self.expected[self.keys.get(name, name)] = Expected(data)
+        self._removed = {each for each in self._removed if not includes(each, data)}
+
     @contextmanager
     def promoting(self) -> Iterator[None]:
         """Wraps a failover, and allows tasks to find any data that standbys have during it."""
@@ -131,6 +159,11 @@ class Model:
 
     def started(self, host: Host, container: Container) -> None:
         self._ask_for_standbys()
+        for other in host.containers.values():
+            shared = database_volumes(container) & database_volumes(other)
+            if shared and other.is_running and other is not container:
+                names = f"{container.task.service_name} and {other.task.service_name}"
+                self.violations.append(f"two databases write to {shared} on {host.name}: {names}")
         for key, name in container.volumes.items():
             self.keys[name] = key
             if self._is_right(host, container, key):

@@ -13,16 +13,22 @@ from support.simulated.model import Model
 from support.simulated.steps.base import BACKUP_EVERY_S, Impossible, Setup
 from support.simulated.steps.managers import ManagerSteps
 from support.simulated.steps.paths import PathSteps
+from support.simulated.steps.removals import RemovalSteps
+from support.simulated.steps.services import ServiceSteps
+from support.simulated.steps.undoing import UndoingSteps
 from support.simulated.world import simulated_swarm
 
 _MAX_REPAIRS, _REPAIR_S = 10, 20.0
+_DATABASE_STOP_S = 3.0
 
 
-class Walk(ManagerSteps, PathSteps):
+class Walk(ManagerSteps, PathSteps, ServiceSteps, RemovalSteps, UndoingSteps):
     """Carries out the steps of a random walk, commands and faults, on a simulated swarm."""
 
     def begin(self, seed: int) -> None:
         """Deploys the project."""
+        for host in self.world.hosts if self._setup.has_database else ():
+            host.stop_s = _DATABASE_STOP_S
         if self._rng.random() < 0.6:
             self.world.fill_manager()
         if self._rng.random() < 0.8:

@@ -247,6 +247,11 @@ class World:
         content = {"name": PROJECT, "services": services, "volumes": volumes}
         (self._folder / "compose.yaml").write_text(yaml.safe_dump(content))
 
+    def write_stack(self, services: dict[str, Any], volumes: dict[str, Any]) -> str:
+        """Writes a file for ``stack deploy``, and returns its name."""
+        (self._folder / "stack.yml").write_text(yaml.safe_dump({"services": services, "volumes": volumes}))
+        return "stack.yml"
+
     def describe_image(self, image: str, config: dict[str, Any]) -> None:
         """Makes the manager's fake engine report this configuration for an image."""
         self._rig.engine.answers[f"/images/{image}/json"] = {"Config": config}
@@ -328,14 +333,15 @@ class World:
         self.run(self.store.update(lambda tx: tx.update(full)))
 
     def host(self, name: str) -> Host:
-        return next(host for host in self.hosts if name in (host.name, host.node_id))
+        """Returns the host with this name or node ID. Of two hosts with one name, that is the later one."""
+        return next(host for host in reversed(self.hosts) if name in (host.name, host.node_id))
 
     def is_member(self, host: Host) -> bool:
         return host.node_id in self.store.view.nodes
 
-    def add_host(self, memory_bytes: int = 0) -> Host:
-        """Adds a worker to the swarm, and returns its host. Workers are named h1, h2 and so on."""
-        host = Host(f"h{len(self.hosts)}", ids.new_id(), self._observer.deleted, self.loop, memory_bytes)
+    def add_host(self, memory_bytes: int = 0, name: str = "") -> Host:
+        """Adds a worker to the swarm, and returns its host. By default, workers are named h1, h2 and so on."""
+        host = Host(name or f"h{len(self.hosts)}", ids.new_id(), self._observer.deleted, self.loop, memory_bytes)
         self.hosts.append(host)
         self._join(host)
         return host

@@ -4,7 +4,9 @@ After each step, no task has run on empty or older data unless a command has ask
 any data exists unless a command has removed it by name. A failure prints all commands with their output.
 """
 
+import os
 from pathlib import Path
+from typing import Any
 
 import pytest
 from support.simulated.admin import Admin
@@ -14,8 +16,16 @@ from support.simulated.draws import (
     OUTAGE_CHAINS,
     OUTAGE_WEIGHTS,
     PATH_CHAINS,
+    REMOVAL_CHAINS,
+    REMOVAL_WEIGHTS,
+    REPEATED_CHAINS,
+    REPEATED_WEIGHTS,
     ROLLBACK_CHAINS,
     ROLLBACK_WEIGHTS,
+    SERVICE_CHAINS,
+    SERVICE_WEIGHTS,
+    UNDO_CHAINS,
+    UNDO_WEIGHTS,
     UNSENT_CHAINS,
     UNSENT_WEIGHTS,
     WEIGHTS,
@@ -28,13 +38,23 @@ from support.simulated.world import simulated_swarm
 STEPS, OUTAGE_STEPS = 20, 12
 
 
+def seeds(quick: int, total: int) -> list[Any]:
+    """Returns ``total`` seeds, of which all but the first ``quick`` have the mark ``long``. If the variable
+    ``PYSWARM_WALK_SEEDS`` is ``FIRST:COUNT``, returns those seeds instead.
+    """
+    if given := os.environ.get("PYSWARM_WALK_SEEDS"):
+        first, count = map(int, given.split(":"))
+        return list(range(first, first + count))
+    return [*range(quick), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(quick, total))]
+
+
 def walk_through(folder: Path, seed: int) -> None:
     with walking(folder, seed) as walk:
         for step in draw(seed, STEPS):
             walk.take(*step)
 
 
-@pytest.mark.parametrize("seed", range(16))
+@pytest.mark.parametrize("seed", seeds(16, 16))
 def test_no_data_is_lost(tmp_path: Path, seed: int) -> None:
     walk_through(tmp_path, seed)
 
@@ -51,9 +71,7 @@ def test_no_data_is_lost_in_many_walks(tmp_path: Path, seed: int) -> None:
     walk_through(tmp_path, seed)
 
 
-@pytest.mark.parametrize(
-    "seed", [*range(4), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(4, 40))]
-)
+@pytest.mark.parametrize("seed", seeds(2, 40))
 def test_no_data_is_lost_while_the_clock_jumps(tmp_path: Path, seed: int) -> None:
     jumps = {4: ("set_clock_ahead", "set_clock_behind")[seed % 2], 10: "correct_clock"}
     with walking(tmp_path, seed) as walk:
@@ -65,48 +83,66 @@ def test_no_data_is_lost_while_the_clock_jumps(tmp_path: Path, seed: int) -> Non
             walk.take(*step)
 
 
-@pytest.mark.parametrize(
-    "seed", [*range(4), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(4, 64))]
-)
+@pytest.mark.parametrize("seed", seeds(3, 64))
 def test_no_data_is_lost_in_outages(tmp_path: Path, seed: int) -> None:
     with walking(tmp_path, seed, db_volumes=1 if seed % 3 == 2 else 2) as walk:
         for step in draw(seed, OUTAGE_STEPS, OUTAGE_WEIGHTS, OUTAGE_CHAINS):
             walk.take(*step)
 
 
-@pytest.mark.parametrize(
-    "seed", [*range(6), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(6, 90))]
-)
+@pytest.mark.parametrize("seed", seeds(4, 90))
 def test_no_data_is_lost_in_paths(tmp_path: Path, seed: int) -> None:
     with walking(tmp_path, seed, db_volumes=1 + seed % 2, draws_paths=True) as walk:
         for step in draw(seed, STEPS, OUTAGE_WEIGHTS if seed % 4 == 3 else WEIGHTS, PATH_CHAINS):
             walk.take(*step)
 
 
-@pytest.mark.parametrize(
-    "seed", [*range(6), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(6, 60))]
-)
+@pytest.mark.parametrize("seed", seeds(3, 60))
 def test_no_data_is_lost_in_rollbacks(tmp_path: Path, seed: int) -> None:
     with walking(tmp_path, seed, db_volumes=1 + seed % 2) as walk:
         for step in draw(seed, OUTAGE_STEPS, ROLLBACK_WEIGHTS, ROLLBACK_CHAINS):
             walk.take(*step)
 
 
-@pytest.mark.parametrize(
-    "seed", [*range(6), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(6, 72))]
-)
+@pytest.mark.parametrize("seed", seeds(4, 72))
 def test_plans_and_commands_agree_with_links_disks_and_late_answers(tmp_path: Path, seed: int) -> None:
     with walking(tmp_path, seed, db_volumes=2, draws_paths=True, draws_layouts=True) as walk:
         for step in draw(seed, OUTAGE_STEPS, LAYOUT_WEIGHTS, LAYOUT_CHAINS):
             walk.take(*step)
 
 
-@pytest.mark.parametrize(
-    "seed", [*range(2), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 32))]
-)
+@pytest.mark.parametrize("seed", seeds(2, 32))
 def test_no_data_is_lost_when_unsent_data_returns(tmp_path: Path, seed: int) -> None:
     with walking(tmp_path, seed, db_volumes=2, draws_paths=seed % 3 != 0) as walk:
         for step in draw(seed, OUTAGE_STEPS, UNSENT_WEIGHTS, UNSENT_CHAINS):
+            walk.take(*step)
+
+
+@pytest.mark.parametrize("seed", seeds(2, 60))
+def test_no_data_is_lost_outside_compose(tmp_path: Path, seed: int) -> None:
+    with walking(tmp_path, seed) as walk:
+        for step in draw(seed, OUTAGE_STEPS, SERVICE_WEIGHTS, SERVICE_CHAINS):
+            walk.take(*step)
+
+
+@pytest.mark.parametrize("seed", seeds(3, 60))
+def test_no_data_is_lost_in_removals(tmp_path: Path, seed: int) -> None:
+    with walking(tmp_path, seed, db_volumes=2 if seed % 5 > 2 else 1, has_database=True) as walk:
+        for step in draw(seed, OUTAGE_STEPS, REMOVAL_WEIGHTS, REMOVAL_CHAINS):
+            walk.take(*step)
+
+
+@pytest.mark.parametrize("seed", seeds(1, 30))
+def test_no_data_is_lost_in_repeated_failovers(tmp_path: Path, seed: int) -> None:
+    with walking(tmp_path, seed, db_volumes=1 + seed % 2) as walk:
+        for step in draw(seed, OUTAGE_STEPS, REPEATED_WEIGHTS, REPEATED_CHAINS):
+            walk.take(*step)
+
+
+@pytest.mark.parametrize("seed", seeds(3, 60))
+def test_no_data_is_lost_when_removals_are_undone(tmp_path: Path, seed: int) -> None:
+    with walking(tmp_path, seed, db_volumes=1 + seed % 2) as walk:
+        for step in draw(seed, OUTAGE_STEPS, UNDO_WEIGHTS, UNDO_CHAINS):
             walk.take(*step)
 
 

@@ -38,6 +38,8 @@ class Setup:
     draws_paths: bool = False
     #: Whether the hosts have symbolic links and disks at those paths.
     draws_layouts: bool = False
+    #: Whether ``db`` has its first volume where a known database keeps its data, and takes time to stop.
+    has_database: bool = False
 
 
 class Steps:
@@ -61,6 +63,8 @@ class Steps:
             "web": {"image": "web", "volumes": self._mounts(rng.choice([1, 1, 2]))},
             "cache": {"image": IMAGE_WITH_VOLUME, "volumes": self._mounts(rng.choice([0, 0, 1]))},
         }
+        #: The volumes that the file declares external.
+        self._external: set[str] = set()
         #: Most steps concern this volume, so that they build on each other.
         source = self._services["db"]["volumes"][0].partition(":")[0]
         self._favorite = source if is_path(source) else f"{PROJECT}_{source}"
@@ -90,6 +94,10 @@ class Steps:
 
     def _service(self) -> dict[str, Any]:
         return self._choose(list(self._services.values()))
+
+    def _database(self) -> str:
+        """Returns the present name of the service that began as ``db``."""
+        return next(name for name in self._services if name.startswith("db"))
 
     def _workers(self, *, is_up: bool) -> list[Host]:
         return [host for host in self.world.hosts[1:] if host.is_up is is_up and not host.is_destroyed]

@@ -66,6 +66,16 @@ class HostSteps(Steps):
         self.admin.run("node", "rm", *self._choose([[], ["--force"]]), host.node_id)
         self._replace_lost_hosts()
 
+    def reinstall_host(self) -> None:
+        """Removes the node of a lost host by force, and adds a host of the same name with an empty disk."""
+        lost = [host for host in self.world.hosts if not host.is_up and self.world.is_member(host)]
+        host = self._choose(lost)
+        if not host.is_destroyed:
+            self.world.run(self._lose(host, for_good=True))
+        self.world.wait(DOWN_AFTER_S + 1)
+        if self.admin.run("node", "rm", "--force", host.node_id):
+            self.log.append(f"a new {self.world.add_host(name=host.name).name} joins")
+
     def _replace_lost_hosts(self) -> None:
         if len(self._workers(is_up=True)) < 3 and len(self.world.hosts) <= _MAX_HOSTS:
             self.log.append(f"{self.world.add_host().name} joins")

@@ -18,6 +18,19 @@ class VolumeSteps(HostSteps):
         targets = [host.node_id for host in self._workers(is_up=True) if host.node_id != volume.node_id]
         self.admin.run("volume", "move", "-q", self.admin.ref(volume), self._choose(targets))
 
+    def move_back(self) -> None:
+        """Moves the favorite volume to a host that has a copy from an earlier failover, so that the next failover
+        is from the same host.
+        """
+        volume = self._choose([each for each in self.admin.volumes() if each.spec.name == self._favorite])
+        former = [
+            host
+            for host in self._workers(is_up=True)
+            if any(self.model.is_kept_copy(name, each.data) for name, each in host.volumes.items())
+        ]
+        targets = [host.node_id for host in former if host.node_id != volume.node_id]
+        self.admin.run("volume", "move", "-q", self.admin.ref(volume), self._choose(targets))
+
     def back_up(self) -> None:
         self.admin.run("volume", "backup", self.admin.ref(self._volume()))
 
