@@ -11,6 +11,7 @@ from pyswarm.common.types.operation import OperationState
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.monitoring.status.backup_failures import failure_remedy
 from pyswarm.manager.monitoring.status.wording import sentence
 from pyswarm.manager.volume_data.backups import damage, records, redundancy
 from pyswarm.manager.volume_data.backups.schedule import latest_operations
@@ -96,7 +97,7 @@ def _single_host_problems(view: View, now: datetime) -> Iterator[Problem]:
                 title=f"Backups of volume {spec.name} are on one host only",
                 since=attempt.updated_at,
                 cause=f"The {title(attempt)} has failed: {attempt.error.rstrip('.')}.",
-                remedy="Check both hosts and their free space. The copy is tried again every ten minutes.",
+                remedy=f"{failure_remedy(attempt.error)} The copy is tried again every ten minutes.",
                 commands=(command_line("pyswarm backup ls", spec.name),),
             )
 
