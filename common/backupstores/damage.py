@@ -25,7 +25,8 @@ class DamagedFile(FailedPrecondition):
     """
 
     def __init__(self, request: StoreRequest, state: str) -> None:
-        super().__init__(f"{_DAMAGED_FILE} {state}: {request.type}/{request.name[:12]}")
+        path = f"{request.type}/{request.name[:12]}".removesuffix("/")
+        super().__init__(f"{_DAMAGED_FILE} {state}: {path}")
 
 
 def tells_of_damage(error: str) -> bool:

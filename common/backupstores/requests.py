@@ -4,7 +4,7 @@ them out in the S3 bucket or directory that holds the repository.
 
 import hashlib
 import re
-from collections.abc import AsyncIterable
+from collections.abc import AsyncIterable, Awaitable, Callable
 from contextlib import suppress
 from typing import Annotated, Literal
 
@@ -44,6 +44,13 @@ class StoreRequest(msgspec.Struct, frozen=True):
     #: The range to get. A ``length`` of 0 means up to the end.
     offset: _Position = 0
     length: _Position = 0
+    #: For a ``put`` of the config, the name of the key that opens it. If the repository has no snapshot, all other
+    #: keys are removed. Release 0.6 ignores the field, and removes nothing.
+    only_key: str = ""
+
+
+#: Takes a request and its body to the store, and returns what ``execute`` returned there.
+Send = Callable[[StoreRequest, bytes], Awaitable[bytes]]
 
 
 class _File(msgspec.Struct):
@@ -126,6 +133,8 @@ def execute(
             _refuse_changes(store, root, request, body)
             # restic writes before it deletes, so a full store could otherwise never be emptied.
             store.put(key, body, use_reserve=access is RepositoryAccess.DELETE)
+            if request.type == "config" and request.only_key:
+                _remove_other_keys(store, root, request.only_key)
         case "delete":
             store.delete(key)
     return b""
@@ -157,6 +166,16 @@ def _refuse_changes(store: ObjectStore, root: str, request: StoreRequest, body: 
             config = store.get(f"{root}/config", 0, MAX_FILE_BYTES)
             if config and (request.type == "keys" or body != config):
                 raise PermissionDenied("the config and keys of an existing repository cannot be changed")
+
+
+def _remove_other_keys(store: ObjectStore, root: str, name: str) -> None:
+    """Removes all keys of a repository but the named one, if that key exists and the repository has no snapshot.
+    The store cannot tell which key is right, so a worker could otherwise make backups unreadable.
+    """
+    keys, kept = store.sizes(f"{root}/keys"), f"{root}/keys/{name}"
+    if kept in keys and not store.sizes(f"{root}/snapshots"):
+        for key in keys.keys() - {kept}:
+            store.delete(key)
 
 
 async def read_file(pieces: AsyncIterable[bytes]) -> bytes:

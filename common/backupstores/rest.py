@@ -5,22 +5,20 @@ import hmac
 import re
 import secrets
 from base64 import b64encode
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from collections.abc import AsyncIterator, Coroutine
 from contextlib import asynccontextmanager
 from typing import Any, TypeVar, get_args
 
 import msgspec
 from aiohttp import web
 
-from pyswarm.common.backupstores.requests import FileType, StoreRequest, read_file
+from pyswarm.common.backupstores.requests import FileType, Send, StoreRequest, read_file
+from pyswarm.common.backupstores.stray_keys import StrayKeyFilter
 from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.http_runner import HttpLimits, LimitedServer
 
 T = TypeVar("T")
-
-#: Takes a request and its body to the store, and returns what ``requests.execute`` returned there.
-Send = Callable[[StoreRequest, bytes], Awaitable[bytes]]
 
 #: For how long a request is retried while the store or the leader is away. Only the pauses count, as each attempt
 #: takes long on a slow link. restic's own retries would end without the reason.
@@ -69,10 +67,10 @@ async def serve_repository(send: Send, password: str, clock: Clock) -> AsyncIter
     """Serves a repository to restic on a loopback port until the block ends, and passes each request to ``send``.
 
     ``password`` is restic's password for the repository. Other users of the host can connect to the port too, so
-    the URL has a random login of its own.
+    the URL has a random login of its own. restic does not see the keys that an interrupted ``init`` has left.
     """
     login = f"restic:{secrets.token_hex(16)}"
-    handler = _Handler(send, login, clock)
+    handler = _Handler(StrayKeyFilter(send, password).send, login, clock)
     runner = web.ServerRunner(LimitedServer(handler.handle, _HTTP_LIMITS, access_log=None), shutdown_timeout=0.1)
     await runner.setup()
     try:

@@ -55,6 +55,7 @@ import of_sizes
 import of_standbys
 import of_status
 import of_store
+import of_stray_keys
 import of_support
 import of_transport_options
 import of_trash
@@ -118,6 +119,8 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_proxy_process.MUTANTS,
     *of_proxy_requests.MUTANTS,
     *of_recovery_order.MUTANTS,
+    *of_trash.MUTANTS,
+    *of_stray_keys.MUTANTS,
     *of_copy_states.MUTANTS,
     *of_local_data.MUTANTS,
     *of_domain_options.MUTANTS,

@@ -20,13 +20,14 @@ from pyswarm.common.backupstores.requests import (
     DiskRequest,
     FileType,
     RelayRequest,
+    Send,
     StoreRequest,
     authorize,
     execute,
     listed_names,
     read_file,
 )
-from pyswarm.common.backupstores.rest import Send, ServedRepository, serve_repository
+from pyswarm.common.backupstores.rest import ServedRepository, serve_repository
 from pyswarm.common.errors import NotFound, Unavailable
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
