@@ -15,6 +15,7 @@ from pyswarm.common.values.sizes import human_bytes
 from pyswarm.common.volumes.names import on_host
 from pyswarm.common.volumes.settings import has_snapshots
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.monitoring.status.backup_failures import failure_remedy
 from pyswarm.manager.monitoring.status.wording import sentence
 from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.manager.resources.volume_records.stranded import is_gone
@@ -87,12 +88,14 @@ def copy_problems(view: View, now: datetime) -> Iterator[Problem]:
         if found.problem in protection.OBSTACLES.values():
             yield _obstacle_problem(view, node, volume, found)
         elif attempt is not None and _has_failed(attempt, own):
-            yield _backup_problem(view, node, volume, "has failed", sentence(attempt.error), attempt.updated_at)
+            cause, remedy = sentence(attempt.error), f"{failure_remedy(attempt.error)} Then make a backup."
+            yield _backup_problem(view, node, volume, "has failed", cause, remedy, attempt.updated_at)
         elif (
             found.backup_every_s and volume.has_data and now > late_at and found.problem != protection.NOT_UPGRADED
         ):
             cause = "No backup was made in twice the interval of its schedule."
-            yield _backup_problem(view, node, volume, "is overdue", cause, late_at)
+            remedy = "Make a backup now. If the backup fails, its error names the cause."
+            yield _backup_problem(view, node, volume, "is overdue", cause, remedy, late_at)
         elif is_default and defaults.max_pause_s(volume) == defaults.LONG_PAUSE_S:
             yield _daily_problem(view, node, volume)
 
@@ -211,7 +214,9 @@ def _schedule_problem(
     )
 
 
-def _backup_problem(view: View, node: Node, volume: Volume, what: str, cause: str, since: datetime) -> Problem:
+def _backup_problem(
+    view: View, node: Node, volume: Volume, what: str, cause: str, remedy: str, since: datetime
+) -> Problem:
     name = volume.spec.name
     return Problem(
         id=f"backup/{volume.id}",
@@ -221,7 +226,7 @@ def _backup_problem(view: View, node: Node, volume: Volume, what: str, cause: st
         title=f"The backup of volume {name} on {node.display_name} {what}",
         since=since,
         cause=cause,
-        remedy="Check the backup store and the node's free space, then make a backup.",
+        remedy=remedy,
         commands=(command_line("pyswarm volume backup", on_host(view.nodes.ref_of(node.id), name)),),
     )
 
