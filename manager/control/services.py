@@ -103,7 +103,7 @@ class ServiceControl:
         self._mounted = mounted
         self._copies = copies
         self._queries = queries
-        self._volume_warnings = VolumeWarnings(store, clock, queries)
+        self._volume_warnings = VolumeWarnings(store, queries)
         self._changes = ServiceChanges(store, clock)
 
     @handles(calls.CREATE_SERVICE)

@@ -53,6 +53,7 @@ import of_scheduler
 import of_sidecars
 import of_sizes
 import of_standbys
+import of_start_gate
 import of_status
 import of_store
 import of_stray_keys
@@ -86,6 +87,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_orchestrator.MUTANTS,
     *of_updates.MUTANTS,
     *of_scheduler.MUTANTS,
+    *of_start_gate.MUTANTS,
     *of_sidecars.MUTANTS,
     *of_sizes.MUTANTS,
     *of_trash.MUTANTS,

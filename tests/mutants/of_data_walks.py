@@ -9,8 +9,9 @@ MUTANTS: tuple[Mutant, ...] = (
         "walk-name-not-followed",
         "a project's new service goes to the volume of that name, also after down",
         (
-            Edit("in_project", "service is not None and PROJECT_LABEL in service.spec.labels", "False"),
-            Edit("locate", "if not follows_by_name(find(task.service_id)):", "if True:"),
+            Edit("Namesakes.locate", "elif follows_by_name(service):", "elif False:"),
+            Edit("_is_awaited", "return not (", "return False and not ("),
+            Edit("StartGate.refusal", "elif owed:", "elif False:"),
         ),
         (_WALKS,),
     ),

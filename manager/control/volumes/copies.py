@@ -24,7 +24,7 @@ from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.volumes.found import adopt_anonymous, adopt_found, adopt_renamed
 from pyswarm.manager.control.volumes.paths import adopt_copy
 from pyswarm.manager.nodes.queries import Answers, QueryBroker
-from pyswarm.manager.resources.volume_records import volume_id
+from pyswarm.manager.resources.volume_records import VolumeIndex, volume_id
 from pyswarm.manager.resources.volume_records.claims import volumes_named
 from pyswarm.manager.resources.volume_records.copies import (
     moved_since_restore,
@@ -34,7 +34,7 @@ from pyswarm.manager.resources.volume_records.copies import (
 )
 from pyswarm.manager.resources.volume_records.groups import group_of
 from pyswarm.manager.resources.volume_records.links import is_acceptable
-from pyswarm.manager.resources.volume_records.mounts import follows
+from pyswarm.manager.resources.volume_records.mounts import claim_of, follows
 from pyswarm.manager.resources.volume_records.outdated import forget_copy, outdated_on
 from pyswarm.manager.resources.volume_records.presence import as_inspected, inspect_paths
 from pyswarm.manager.resources.volume_records.relocation import with_other_data
@@ -187,15 +187,18 @@ class VolumeCopies:
 
 
 def _claimed(view: View, service: Service) -> list[tuple[VolumeClaim, Volume]]:
-    """Returns each volume in which a numbered replica of the service keeps data, as a pair of the claim (the entry
-    that names the replica) and the volume. The pairs are sorted by replica number and volume name.
+    """Returns each volume in which a numbered replica of the service keeps data, or for which its task waits, as a
+    pair of the replica's claim and the volume. The pairs are sorted by replica number and volume name.
     """
-    found = []
+    found = {}
+    if waiting := [task for task in view.tasks.by_service(service.id) if task.is_wanted and not task.is_placed]:
+        index = VolumeIndex(view.volumes.values(), view.services.values())
+        found = {(task.slot, v.id): (claim_of(task), v) for task in waiting for v in index.volumes_for(task)}
     for volume in view.volumes.values():
         for claim in volume.claims:
             if claim.service_id == service.id and claim.slot:
-                found.append((claim, volume))
-    return sorted(found, key=lambda pair: (pair[0].slot, pair[1].spec.name))
+                found[claim.slot, volume.id] = (claim, volume)
+    return sorted(found.values(), key=lambda pair: (pair[0].slot, pair[1].spec.name))
 
 
 def _slot_name(service: Service, claim: VolumeClaim) -> str:

@@ -53,8 +53,8 @@ async def record_existing(
     settled yet. Where just one node may have a volume's data, records that the service keeps its data there.
     Returns warnings.
 
-    A Compose project's tasks then usually go to that node, and the tasks of other stacks prefer it. Nothing is
-    done for a global service, or one with ``--volume-placement free``. ``present`` is None for a new service.
+    The service's tasks then go to that node. Nothing is done for a global service, or one with
+    ``--volume-placement free``. ``present`` is None for a new service.
     """
     if not _may_have_existing_volumes(store.view, spec, present):
         return []
@@ -204,8 +204,8 @@ def _holders(view: View, spec: ServiceSpec, volume: VolumeSpec, listed: _Listed)
     nodes' volumes, by name and then by node ID.
 
     If the swarm has records of that name, as from ``volume adopt``, only their nodes count. Otherwise all nodes
-    count, except those that may still have the data of a removed volume of that name. Among several nodes, only
-    those that meet the service's constraints are returned.
+    count, except those that may still have the data of a removed volume of that name. Among several nodes, and if
+    another service has the volume, only the nodes that meet the service's constraints are returned.
     """
     outdated = _nodes_with_given_up_data(view, volume.name)
     infos = listed[volume.name]
@@ -214,7 +214,7 @@ def _holders(view: View, spec: ServiceSpec, volume: VolumeSpec, listed: _Listed)
         found = [node_id for node_id in listed_ids if VOLUME_LABEL not in infos[node_id].labels]
     else:
         found = [node_id for node_id in infos if node_id not in outdated and node_id in view.nodes]
-    if len(found) < 2:
+    if len(found) < 2 and not any(record.claims for record in known):
         return found
     constraints = readable(spec.task_template.placement.constraints)
     return [node_id for node_id in found if (node := view.nodes.get(node_id)) and fits(constraints, node)]

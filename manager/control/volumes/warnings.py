@@ -1,6 +1,4 @@
-"""Warns if creating or updating a service may harm its data, or leave the data behind. Docker does that
-silently.
-"""
+"""Warns if creating or updating a service may harm its data. Docker does that silently."""
 
 from collections.abc import Collection, Iterator
 
@@ -9,14 +7,11 @@ from pyswarm.common.docker.image_volumes import added_volumes, clean_path, keeps
 from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL, PROJECT_LABEL
 from pyswarm.common.docker.volume_drivers import is_off_host_disk
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import ImageQuery, Service
 from pyswarm.common.types.container import Mount
 from pyswarm.manager.access.users import callers_view
 from pyswarm.manager.consensus.state import Store, View
-from pyswarm.manager.consensus.state.loop import Slices
-from pyswarm.manager.control.volumes.left_behind import left_behind_warnings
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.mounts import outlives_task
 from pyswarm.manager.volume_data.synchronous.warnings import service_warnings
@@ -32,8 +27,7 @@ class VolumeWarnings:
     only.
     """
 
-    def __init__(self, store: Store, clock: Clock, queries: QueryBroker) -> None:
-        self._clock = clock
+    def __init__(self, store: Store, queries: QueryBroker) -> None:
         self._store = store
         self._queries = queries
 
@@ -46,11 +40,7 @@ class VolumeWarnings:
         writers = list(shared_database_warnings(service.spec, former.spec if former is not None else None))
         if service.spec.mode.is_job or (former is not None and _is_scaled(former, service)):
             return writers
-        view, left_behind = self._store.view, list[str]()
-        if former is None:
-            slices = Slices(self._clock)
-            left_behind = await left_behind_warnings(view, callers_view(view), service, self._queries, slices)
-        found = [*writers, *left_behind, *service_warnings(callers_view(self._store.view), service, former)]
+        found = [*writers, *service_warnings(callers_view(self._store.view), service, former)]
         declared = await self._image_volumes(service)
         if PROJECT_LABEL in service.spec.labels:
             return [

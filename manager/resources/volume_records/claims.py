@@ -27,13 +27,7 @@ from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.consensus.state.taskhistory import given_up
 from pyswarm.manager.resources.volume_records.copies import copies_of
 from pyswarm.manager.resources.volume_records.image_mounts import with_shadowing
-from pyswarm.manager.resources.volume_records.locations import (
-    in_project,
-    is_binding,
-    is_per_node,
-    locate,
-    needs_data,
-)
+from pyswarm.manager.resources.volume_records.locations import is_binding, is_per_node, needs_data
 from pyswarm.manager.resources.volume_records.managed import (
     for_task,
     managed_volumes,
@@ -217,16 +211,6 @@ def put_volume(tx: Transaction, volume: Volume) -> Volume:
     else:
         tx.update(replace(volume, version=present.version))
     return tx.view.volumes.find(volume.id)
-
-
-def has_data_elsewhere(view: View, task: Task, node_id: str) -> bool:
-    """Returns whether the task has to use a volume that is on another node than ``node_id``."""
-    claim, by_name = claim_of(task), in_project(task, view.services.get)
-    for spec in named_volumes(task):
-        volumes = volumes_named(view, spec.name) if by_name else view.volumes.claimed_by(claim, spec.name)
-        if any(volume.node_id != node_id for volume in locate(task, volumes, view.services.get)):
-            return True
-    return False
 
 
 def volumes_named(view: View, name: str) -> list[Volume]:

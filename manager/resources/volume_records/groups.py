@@ -12,15 +12,16 @@ Global services have no such links. Groups are not stored. So a volume that is n
 group, although the volume's record still lists the slot as a user.
 """
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from functools import cached_property, partial
 from typing import NamedTuple, Protocol, TypeVar
 
 from pyswarm.common.docker.templates import has_template
 from pyswarm.common.services.colocation import find_group
-from pyswarm.common.types import Service, Task, Volume
+from pyswarm.common.types import Service, Task, Volume, VolumeSpec
 from pyswarm.manager.resources.volume_records.image_mounts import with_image_volumes
-from pyswarm.manager.resources.volume_records.locations import follows_by_name, locate
+from pyswarm.manager.resources.volume_records.locations import Namesakes, follows_by_name
 from pyswarm.manager.resources.volume_records.mounts import follows, named_volumes
 from pyswarm.manager.resources.volume_records.proxies import proxy_links
 from pyswarm.manager.resources.volume_records.sidecars import owner_name, same_stack
@@ -157,6 +158,7 @@ class Groups:
         self._all_services = services
         self._all_volumes = volumes
         self._groups_by_slot: dict[Slot, Group] = {}
+        self._namesakes: dict[str, Namesakes] = {}
 
     def of_volume(self, volume: Volume) -> Group:
         """Returns the service replicas and volumes that have to be on one node with this volume. The volume is the
@@ -268,11 +270,19 @@ class Groups:
         """Returns the volume of this name that the next task of this service replica (slot) has to use. None if
         there is no such volume yet, or if a user has to choose among several.
         """
-        if (claimed := self._claimed.get((slot, name))) is not None:
+        namesakes = self._named(name)
+        if (claimed := namesakes.claimed.get(slot)) is not None:
             return claimed
         task = next_task(self._services[slot.service_id], slot.number)
-        found = locate(task, self._volumes_by_name.get(name, ()), self._services.get)
-        return found[0] if len(found) == 1 else None
+        spec = next((spec for spec in named_volumes(task) if spec.name == name), VolumeSpec(name=name))
+        location = namesakes.locate(task, spec, {})
+        return location.volumes[0] if location is not None and len(location.volumes) == 1 else None
+
+    def _named(self, name: str) -> Namesakes:
+        if name not in self._namesakes:
+            volumes = self._volumes_by_name.get(name, ())
+            self._namesakes[name] = Namesakes(volumes, self._services.get, self._services_by_name.get)
+        return self._namesakes[name]
 
     def _users(self, name: str, volume: Volume | None) -> set[Slot]:
         """Returns the service replicas (slots) that mount the volume and have to stay with it. If ``volume`` is
@@ -281,7 +291,7 @@ class Groups:
         users = set()
         candidates = self._slots_by_volume_name.get(name, [])
         if volume is not None:
-            candidates = [*candidates, *self._slots_named_in(volume)]
+            candidates = [*candidates, *self._slots_named_in(volume), *self._slots_in_need_of(volume)]
             for claim in volume.claims:
                 slot = Slot(claim.service_id, claim.slot)
                 if name in self._mounted_names(slot):
@@ -306,6 +316,25 @@ class Groups:
             service = self._services_by_name.get(service_name)
             if service is not None and 1 <= number <= max(slot_count(service), 1):
                 yield Slot(service.id, number)
+
+    def _slots_in_need_of(self, volume: Volume) -> Iterator[Slot]:
+        """Yields the slots that may get a volume which no service uses, because they have none of its name."""
+        namesakes = self._named(volume.spec.name)
+        if volume.node_id not in namesakes.unused:
+            return
+        for service in (*self._services_by_source[volume.spec.name], *self._services_by_source[None]):
+            supplied = namesakes.of_slots[service.spec.name]
+            if len(supplied) < service.spec.replicas:
+                yield from (slot for slot in _slots_of(service) if slot.number not in supplied)
+
+    @cached_property
+    def _services_by_source(self) -> dict[str | None, list[Service]]:
+        """The replicated services by the sources of their mounts. None stands for all templates."""
+        found: dict[str | None, list[Service]] = defaultdict(list)
+        for service in (service for service in self._services.values() if not service.spec.mode.is_global):
+            for mount in service.spec.task_template.container_spec.mounts:
+                found[None if has_template(mount.source) else mount.source].append(service)
+        return found
 
     @cached_property
     def _services(self) -> dict[str, Service]:
@@ -348,14 +377,6 @@ class Groups:
                 for name in names:
                     found.setdefault(name, []).append(slot)
         return found
-
-    @cached_property
-    def _claimed(self) -> dict[tuple[Slot, str], Volume]:
-        """The volume in which a service replica (slot) is recorded to keep its data, by the slot and the volume's
-        name.
-        """
-        volumes = ((name, volume) for name, named in self._volumes_by_name.items() for volume in named)
-        return {(Slot(c.service_id, c.slot), name): volume for name, volume in volumes for c in volume.claims}
 
     @cached_property
     def _image_volumes(self) -> dict[str, list[Volume]]:

@@ -1,37 +1,24 @@
 """Tells the scheduler on which node each task's data is. The index is kept up to date change by change."""
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
-from typing import NamedTuple, TypeVar
+from typing import TypeVar
 
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Service, Task, Volume, VolumeSpec
 from pyswarm.common.types.volume import RestoreState, TaskVolume
 from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.resources.volume_records.locations import (
+    Location,
+    Namesakes,
     follows_by_name,
     follows_data,
-    in_project,
-    locate,
     needs_data,
 )
 from pyswarm.manager.resources.volume_records.managed import as_requested, managed_volumes
 from pyswarm.manager.resources.volume_records.mounts import named_volumes, volume_id
 
 V = TypeVar("V")
-
-
-class _Summary(NamedTuple):
-    """Lookup tables over all volumes of one name, so that a service with many replicas need not search these
-    volumes for each replica.
-    """
-
-    #: The volume that a slot has claimed, by the service's id and the slot.
-    claimed: dict[tuple[str, int], Volume]
-    restored: list[Volume]
-    #: The nodes on which a removed service kept data, by its name and the slot.
-    left: dict[tuple[str, int], list[str]]
-    #: The nodes with a volume that no existing service claims.
-    unclaimed: list[str]
 
 
 class VolumeIndex:
@@ -49,15 +36,16 @@ class VolumeIndex:
         node_ref: Callable[[str], str] | None = None,
     ) -> None:
         self._services = {service.id: service for service in services}
+        self._services_by_name = {service.spec.name: service for service in self._services.values()}
         self._remedies = remedies
         #: Returns what a suggested command calls the node with an id.
         self._node_ref = node_ref
         #: The volume records, by name and node id.
         self._volumes: dict[str, dict[str, Volume]] = {}
-        #: The volumes that planned tasks will claim, by name and node id. The value says whether such a task
-        #: follows its data, so that other tasks which share the volume have to go to that node.
-        self._planned: dict[str, dict[str, bool]] = {}
-        self._summaries: dict[str, _Summary] = {}
+        #: How many planned tasks will claim a volume, by its name, the node's id and the service's name. Tasks
+        #: that do not follow their data count as 0.
+        self._planned: dict[str, dict[str, Counter[str]]] = {}
+        self._namesakes: dict[str, Namesakes] = {}
         for volume in volumes:
             self.observe_volume(None, volume)
 
@@ -66,7 +54,7 @@ class VolumeIndex:
         None).
         """
         for volume in filter(None, (old, new)):
-            self._summaries.pop(volume.spec.name, None)
+            self._namesakes.pop(volume.spec.name, None)
             _drop(self._planned, volume.spec.name, volume.node_id)
             _drop(self._volumes, volume.spec.name, volume.node_id)
         if new is not None:
@@ -74,28 +62,21 @@ class VolumeIndex:
 
     def observe_service(self, service_id: str, service: Service | None) -> None:
         """Updates the index after a service was created, changed, or removed (``service`` is None)."""
-        if (service is not None) is not (service_id in self._services):
-            self._summaries.clear()  # claims count only while their service exists
-        if service is None:
-            self._services.pop(service_id, None)
-        else:
-            self._services[service_id] = service
+        former = self._services.pop(service_id, None)
+        if former is not None:
+            self._services_by_name.pop(former.spec.name, None)
+        if service is not None:
+            self._services[service_id] = self._services_by_name[service.spec.name] = service
+        if former is None or service is None or former.spec != service.spec:
+            self._namesakes.clear()
 
-    def _summary(self, name: str) -> _Summary:
-        if name in self._summaries:
-            return self._summaries[name]
-        summary = _Summary({}, [], {}, [])
-        for volume in self._volumes.get(name, {}).values():
-            self._summaries[name] = summary
-            for claim in volume.claims:
-                summary.claimed[claim.service_id, claim.slot] = volume
-                if claim.service_id not in self._services:
-                    summary.left.setdefault((claim.service_name, claim.slot), []).append(volume.node_id)
-            if volume.restore is not RestoreState.NONE:
-                summary.restored.append(volume)
-            if not any(claim.service_id in self._services for claim in volume.claims):
-                summary.unclaimed.append(volume.node_id)
-        return summary
+    def _named(self, name: str) -> Namesakes:
+        if name in self._namesakes:
+            return self._namesakes[name]
+        namesakes = Namesakes(self._volumes.get(name, {}).values(), self._services.get, self._services_by_name.get)
+        if name in self._volumes:
+            self._namesakes[name] = namesakes
+        return namesakes
 
     def place(self, task: Task, node_id: str) -> None:
         """Notes that the task is about to be placed on the node, so that tasks which share its volumes are sent
@@ -104,9 +85,9 @@ class VolumeIndex:
         if not task.service_id:
             return
         for spec in named_volumes(task):
-            if (task.service_id, task.slot) not in self._summary(spec.name).claimed:
-                planned = self._planned.setdefault(spec.name, {})
-                planned[node_id] = planned.get(node_id, False) or self._follows(task)
+            if (task.service_id, task.slot) not in self._named(spec.name).claimed:
+                slots = self._planned.setdefault(spec.name, {}).setdefault(node_id, Counter())
+                slots[task.service_name] += self._follows(task)
 
     def unplace(self, task: Task, node_id: str) -> None:
         """Takes back the note that the task's volumes are about to be on the node, for a task that was not placed
@@ -138,19 +119,20 @@ class VolumeIndex:
         return tuple(v for v in map(as_requested, managed) if v.size_bytes and v.name not in held)
 
     def nodes_for(self, task: Task) -> frozenset[str] | None:
-        """Returns the nodes on which the task may run because of its data.
+        """Returns the nodes on which the task may run because of its data, or None if it may go to any node.
 
-        That is a set of one node, or None if the task may go to any node. The set is empty if the data is spread
-        over several nodes, is not completely restored, or is missing and the task may not start without it.
+        The set is empty if the data is spread over several nodes, is not completely restored, or is missing and
+        the task may not start without it.
         """
-        volumes = self.volumes_for(task)
-        if not volumes:
-            return None
-        held = frozenset(volume.node_id for volume in volumes)
-        is_usable = len(held) == 1 and not any(
-            v.restore.is_incomplete or self._must_wait_for(task, v) for v in volumes
-        )
-        return held if is_usable else frozenset()
+        locations = self._locations(task)
+        return self._nodes_with_all(task, locations) if locations else None
+
+    def _nodes_with_all(self, task: Task, locations: Sequence[Location]) -> frozenset[str]:
+        node_ids = []
+        for volumes, is_any in locations:
+            usable = (v for v in volumes if not (v.restore.is_incomplete or self._must_wait_for(task, v)))
+            node_ids.append(frozenset(v.node_id for v in usable if is_any or len(volumes) == 1))
+        return frozenset.intersection(*node_ids)
 
     def _must_wait_for(self, task: Task, volume: Volume) -> bool:
         """Returns whether the task has to wait for the volume, because it is missing on its node and the task may
@@ -159,52 +141,50 @@ class VolumeIndex:
         return volume.is_missing and needs_data(task, volume, self._services.get)
 
     def volumes_for(self, task: Task) -> list[Volume]:
-        """Returns the volumes that the task has to use, and that therefore decide its node. They include volumes
-        that another task is about to create, whose placement is planned but not stored yet.
+        """Returns the volumes that the task has to use, and that therefore decide its node. Of several volumes
+        that would each do, it returns one.
         """
-        if not task.spec.container_spec.mounts or not self._follows(task):
-            return []
-        return [volume for spec in named_volumes(task) for volume in self._located(task, spec)]
+        locations, found = self._locations(task), []
+        for volumes, is_any in locations:
+            if is_any:
+                node_ids = self._nodes_with_all(task, locations)
+                found.append(min(volumes, key=lambda volume: (volume.node_id not in node_ids, volume.node_id)))
+            else:
+                found += volumes
+        return found
 
     def _follows(self, task: Task) -> bool:
         return follows_data(task, self._services.get)
 
-    def _located(self, task: Task, spec: VolumeSpec) -> list[Volume]:
-        """Returns, as a list, the volume with the name in ``spec`` that the task has to use. That may be a volume
-        that another task is about to create, whose placement is planned but not stored yet. The list is empty if
-        the task may start with any volume of that name, and has several volumes if a user has to choose.
+    def _locations(self, task: Task) -> list[Location]:
+        """Returns where each of the task's volumes is that is not new. That includes a project's volume which
+        another task is about to create, whose placement is planned but not stored yet.
         """
-        summary = self._summary(spec.name)
-        if (own := summary.claimed.get((task.service_id, task.slot))) is not None:
-            return [own]
-        if not in_project(task, self._services.get):
-            return locate(task, summary.restored, self._services.get)
-        found = locate(task, self._volumes.get(spec.name, {}).values(), self._services.get)
-        if found or not follows_by_name(self._services[task.service_id]):
-            return found
-        for node_id, is_binding in self._planned.get(spec.name, {}).items():
-            if is_binding:
-                return [Volume(id=volume_id(node_id, spec.name), spec=spec, node_id=node_id)]
-        return []
+        if not task.spec.container_spec.mounts or not self._follows(task):
+            return []
+        found = []
+        for spec in named_volumes(task):
+            planned = self._planned.get(spec.name, {})
+            if (location := self._named(spec.name).locate(task, spec, planned)) is not None:
+                found.append(location)
+            elif follows_by_name(self._services.get(task.service_id)):
+                node_id = next((node_id for node_id, slots in planned.items() if slots.total()), "")
+                if node_id:
+                    found.append(Location([Volume(id=volume_id(node_id, spec.name), spec=spec, node_id=node_id)]))
+        return found
 
     def preferred(self, task: Task) -> frozenset[str]:
-        """Returns the ids of the nodes to prefer for a task that may go to any node.
-
-        These are the nodes on which a removed service of the same name kept the data of this replica number. Or
-        else they are the nodes that have a volume of a name that the task mounts, and that no existing service
-        uses. The set is empty for the tasks of global services and of services with ``--volume-placement free``.
+        """Returns the ids of the nodes to prefer for a task that follows its data, but may get new volumes. They
+        have a volume that the task's slot had under an earlier service, or else a volume that no service uses.
         """
         if not task.spec.container_spec.mounts or not self._follows(task):
             return frozenset()
-        summaries = {spec.name: self._summary(spec.name) for spec in named_volumes(task)}
-        slot = (task.service_name, task.slot)
-        left = frozenset(node_id for summary in summaries.values() for node_id in summary.left.get(slot, ()))
-        return left or frozenset(
-            node_id
-            for name, summary in summaries.items()
-            for node_id in summary.unclaimed
-            if node_id not in self._planned.get(name, ())
-        )
+        earlier, unused = [], []
+        for spec in named_volumes(task):
+            namesakes, planned = self._named(spec.name), self._planned.get(spec.name, {})
+            earlier += namesakes.of_slots[task.service_name].get(task.slot, [])
+            unused += [volume for node_id, volume in namesakes.unused.items() if node_id not in planned]
+        return frozenset(v.node_id for v in earlier or unused if not self._must_wait_for(task, v))
 
     def reason(self, task: Task, find: Callable[[str], Node | None]) -> str:
         """Returns a message that says where the data is that the task has to follow, and what is wrong with that
@@ -232,18 +212,39 @@ class VolumeIndex:
         text = f"the data of volume {volume.spec.name} (slot {task.slot_name}) is on {_host_name(volume, find)}"
         if state := why_closed(node):
             text += f", which is {state}"
+        if self._is_newcomer(task):
+            return text + self._advice(volume) + self._how_to_leave(task)
         return text + self._advice(volume) if node is None else text
+
+    def _is_newcomer(self, task: Task) -> bool:
+        """Returns whether the task's slot has claimed none of its volumes yet. No other report says what such a
+        task waits for, so its own message has the choices.
+        """
+        slot = (task.service_id, task.slot)
+        return not any(slot in self._named(spec.name).claimed for spec in named_volumes(task))
+
+    def _how_to_leave(self, task: Task) -> str:
+        """Returns the end of a message: how the task can start with new volumes while its data stays. Empty in a
+        Compose project, whose services have one volume of a name.
+        """
+        if follows_by_name(self._services.get(task.service_id)):
+            return ""
+        free, follow = (
+            quoted_command("pyswarm service update --volume-placement", placement, task.service_name)
+            for placement in ("free", "follow")
+        )
+        return f", or keep it and start empty on another node with {free} and then {follow}"
 
     def advice(self, task: Task, find: Callable[[str], Node | None]) -> str:
         """Returns the end of a message: what a user can do if the node with the task's data does not accept the
         task, such as moving the volume. ``find`` returns a node by its id.
 
-        Empty unless the task's data is usable and on one node that is still in the swarm; ``reason`` has the
-        advice for the other cases. It is also empty for a node whose agent does not report, and for a volume of
-        release 0.3 that has no ``uid`` yet.
+        Empty unless the task has used its data before, and that is usable and on one node that is still in the
+        swarm; ``reason`` has the advice for the other cases. It is also empty for a node whose agent does not
+        report, and for a volume of release 0.3 that has no ``uid`` yet.
         """
         volumes = self.volumes_for(task)
-        if not volumes or not self.nodes_for(task):
+        if not volumes or not self.nodes_for(task) or self._is_newcomer(task):
             return ""
         node = find(volumes[0].node_id) if volumes[0].uid else None
         return self._advice(volumes[0]) if node is not None and not node.status.is_away else ""

@@ -1,17 +1,23 @@
 """Decides which volume a task has to use when several nodes may have a volume of the name that it mounts. Pure.
 
-- A slot (a numbered replica of a service) keeps the volume in which it is recorded to have data.
-- In a Compose project, a name normally means one volume in the whole swarm, whichever service mounts it.
-- Elsewhere, a name means a separate volume on each node. A slot that has no volume yet is tied to one only if that
-  was restored from a backup.
-- Global services and services with ``--volume-placement free`` do not follow their data.
+1. A slot keeps the volume that it has claimed.
+2. In a Compose project, a name normally means one volume in the whole swarm, whichever service mounts it.
+3. Elsewhere, a name means a separate volume on each node. A slot without a claim gets the volume that it had under
+   an earlier service of the same name, or else a restored volume, or else a volume that no service uses.
+4. Global services and services with ``--volume-placement free`` do not follow their data.
+
+``start_gate.py`` checks each placement with rules of its own.
 """
 
-from collections.abc import Callable, Collection
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Mapping
+from functools import cached_property
+from typing import NamedTuple
 
-from pyswarm.common.docker.labels import PROJECT_LABEL
+from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
+from pyswarm.common.docker.templates import has_template
 from pyswarm.common.services.colocation import needs_several_hosts
-from pyswarm.common.types import Service, Task, Volume, VolumeClaim
+from pyswarm.common.types import Service, Task, Volume, VolumeClaim, VolumeSpec
 from pyswarm.common.types.volume import RestoreState, VolumeSettings
 from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.resources.volume_records.mounts import follows
@@ -41,12 +47,6 @@ def follows_data(task: Task, find: FindService) -> bool:
     return bool(task.slot) and (service is None or follows(service.spec.pyswarm))
 
 
-def in_project(task: Task, find: FindService) -> bool:
-    """Returns whether the task's service exists and belongs to a Compose project."""
-    service = find(task.service_id)
-    return service is not None and PROJECT_LABEL in service.spec.labels
-
-
 def is_binding(claim: VolumeClaim, find: FindService) -> bool:
     """Returns whether a claim, the entry which says that a service replica keeps data in a volume, keeps that
     replica's tasks on the volume's node. It does not if the service was removed, is global, or has
@@ -68,68 +68,132 @@ def is_per_node(volume: Volume, find: FindService) -> bool:
 
 def needs_data(task: Task, volume: Volume, find: FindService) -> bool:
     """Returns whether the task must wait, instead of starting with an empty volume, if its node has lost this
-    volume.
-
-    A volume with the option ``device`` is never needed, as its files outlast it. Any other volume is needed if it
-    has settings of pyswarm, such as a size, or comes from a restore. The remaining volumes are made again for a
-    service that is global or has ``--volume-placement free``, and outside Compose projects if they keep no
-    existing service replica on their node.
+    volume. A task that does not follow its data waits only for a volume that has settings or was restored.
     """
     if volume.spec.options.get("device"):
         return False  # the files are not the engine's, and outlast its volume
     if volume.settings != VolumeSettings() or volume.restore is not RestoreState.NONE:
         return True
-    is_claimed = any(is_binding(claim, find) for claim in volume.claims)
-    return follows_data(task, find) and (is_claimed or in_project(task, find))
+    return follows_data(task, find)
 
 
-def locate(task: Task, volumes: Collection[Volume], find: FindService) -> list[Volume]:
-    """Returns, as a list, the volume that the task has to use among ``volumes``, which all have the same name.
-
-    The list is empty if the task may start with any of them, or with a new volume. It has several volumes if a
-    user has to choose, for example because release 0.3 has left a project with more than one.
+class Location(NamedTuple):
+    """The volumes of one name that have a task's data. If there are several, a user has to choose among them,
+    unless ``is_any`` says that each of them will do.
     """
-    if not follows_data(task, find):
-        return []
-    slot = (task.service_id, task.slot)
-    if own := [v for v in volumes if any((c.service_id, c.slot) == slot for c in v.claims)]:
-        return own
-    if any(is_path(volume.spec.name) for volume in volumes):
-        return _path_for(task, volumes)
-    restored = [v for v in volumes if v.restore is not RestoreState.NONE and v.removed_node is None]
-    if not follows_by_name(find(task.service_id)):
-        return _newest(restored) or (_of_slot(task, volumes) if in_project(task, find) else [])
-    return _shared_by_name(task, volumes, restored, find)
+
+    volumes: list[Volume]
+    is_any: bool = False
 
 
-def _shared_by_name(
-    task: Task, volumes: Collection[Volume], restored: Collection[Volume], find: FindService
-) -> list[Volume]:
-    """Returns the volumes that a name may mean for a Compose project's task whose service replica (slot) has no
-    volume of that name yet. ``volumes`` are all volumes of the name, and ``restored`` are those of them that come
-    from a restore.
+class Namesakes:
+    """The records of one volume name on all nodes, with lookup tables that spare each replica a search.
 
-    The first of these that exists is returned:
-
-    1. the newest restored volume, unless existing services use only other volumes,
-    2. the volumes in which the same replica of an earlier service of the same name has kept data,
-    3. the volumes that existing services use, or else those that any service has used, or else the remaining
-       volumes.
-
-    In step 3, a volume that a service with the name of the task's service has used is preferred. After step 1, a
-    volume does not count if only global services and services with ``--volume-placement free`` have used it.
+    ``find`` returns a service by its ID, and ``find_named`` by its name. A change of the records or of a service
+    needs a new instance.
     """
-    used = [v for v in volumes if any(is_binding(claim, find) for claim in v.claims)]
-    known = [v for v in volumes if not is_per_node(v, find)]
-    return (
-        _newest([v for v in restored if v in used or not used])
-        or _of_slot(task, known)
-        or _of_service(task, used)
-        or used
-        or _of_service(task, known)
-        or [v for v in known if v.claims]
-        or known
-    )
+
+    def __init__(self, volumes: Iterable[Volume], find: FindService, find_named: FindService) -> None:
+        self._volumes, self._find, self._find_named = list(volumes), find, find_named
+        #: The volume that a slot has claimed, by the service's ID and the slot.
+        self.claimed: dict[tuple[str, int], Volume] = {}
+        #: The volumes in which slots have kept data, by the service's name and then by the slot.
+        self.of_slots: dict[str, dict[int, list[Volume]]] = defaultdict(dict)
+        for volume in self._volumes:
+            for claim in volume.claims:
+                self.claimed[claim.service_id, claim.slot] = volume
+                self.of_slots[claim.service_name].setdefault(claim.slot, []).append(volume)
+
+    @cached_property
+    def unused(self) -> dict[str, Volume]:
+        """The volumes that no replica of an existing service uses or is going to get back, by node ID."""
+        return {v.node_id: v for v in self._volumes if not any(self._is_in_use(c, v.spec.name) for c in v.claims)}
+
+    def _is_in_use(self, claim: VolumeClaim, name: str) -> bool:
+        service = self._find(claim.service_id) or self._find_named(claim.service_name)
+        if service is None or not (claim.service_id or 0 < claim.slot <= max(service.spec.replicas, 1)):
+            return False
+        mounts = service.spec.task_template.container_spec.mounts
+        return any(mount.source == name or has_template(mount.source) for mount in mounts)
+
+    @cached_property
+    def _restored(self) -> list[Volume]:
+        """The restored volumes, without those that were lost with their node after services had used them."""
+        restored = (volume for volume in self._volumes if volume.restore is not RestoreState.NONE)
+        return [volume for volume in restored if volume.removed_node is None or not volume.claims]
+
+    def locate(self, task: Task, spec: VolumeSpec, planned: Mapping[str, Mapping[str, int]]) -> Location | None:
+        """Returns where the data is that a task which follows its data needs for the mounted volume ``spec``, or
+        None if the task may get a new volume.
+
+        ``planned`` counts the slots that are about to claim a volume of this name, by node ID and service name.
+        """
+        service = self._find(task.service_id)
+        if (own := self.claimed.get((task.service_id, task.slot))) is not None:
+            volumes = [own]
+        elif is_path(spec.name):
+            volumes = _path_for(task, self._volumes)
+        elif follows_by_name(service):
+            volumes = self._of_project(task)
+        elif service is None:
+            volumes = _newest(self._restored)
+        elif not (volumes := self._of_replica(task, service)):
+            return self._left_over(service, spec, planned)
+        return Location(volumes) if volumes else None
+
+    def _of_project(self, task: Task) -> list[Volume]:
+        """Returns the volumes that the name may mean in a Compose project. There are several only if a restore or
+        release 0.3 has made them.
+        """
+        known = [v for v in self._volumes if not is_per_node(v, self._find)]
+        used = [v for v in known if any(is_binding(claim, self._find) for claim in v.claims)]
+        candidates = used or [v for v in known if v.claims] or known
+        return (
+            _newest([v for v in self._restored if v in used or not used])
+            or _of_slot(task, known)
+            or _of_service(task, candidates)
+            or candidates
+        )
+
+    def _of_replica(self, task: Task, service: Service) -> list[Volume]:
+        """Returns the volume that the slot had under an earlier service of its name, or else a restored volume."""
+        spec = service.spec
+        earlier = [v for v in self.of_slots[spec.name].get(task.slot, ()) if _is_awaited(v, service)]
+        if earlier and spec.replicas <= 1:
+            # A volume that was restored since is meant to take the earlier volume's place.
+            return _newest([v for v in self._restored if not v.claims]) or earlier
+        if earlier or needs_several_hosts(spec.replicas, spec.task_template.placement.max_replicas):
+            return earlier
+        return _newest(self._restored)
+
+    def _left_over(
+        self, service: Service, spec: VolumeSpec, planned: Mapping[str, Mapping[str, int]]
+    ) -> Location | None:
+        """Returns the unused volumes of which a new slot has to take one, or None if the service has enough other
+        slots without a volume to take them all.
+        """
+        stack, volumes = spec.labels.get(STACK_LABEL), []
+        for volume in self.unused.values():
+            is_foreign = bool(stack) and volume.spec.labels.get(STACK_LABEL, stack) != stack
+            is_free = volume.node_id not in planned and not is_per_node(volume, self._find)
+            if is_free and not is_foreign and _is_awaited(volume, service):
+                volumes.append(volume)
+        if not volumes:
+            return None
+        name, mounts = service.spec.name, service.spec.task_template.container_spec.mounts
+        supplied = len(self.of_slots[name]) + sum(slots.get(name, 0) for slots in planned.values())
+        # A name from a template may be this slot's alone.
+        is_common = any(mount.source == spec.name for mount in mounts)
+        if is_common and service.spec.replicas - supplied > len(volumes):
+            return None
+        return Location(volumes, is_any=True)
+
+
+def _is_awaited(volume: Volume, service: Service) -> bool:
+    """Returns whether a slot waits for a volume that it has not claimed, rather than merely prefers its node."""
+    if volume.uid and not volume.has_data and volume.restore is RestoreState.NONE and not volume.removed_node:
+        return False  # no container has made the volume
+    return not (service.spec.mode.is_job or volume.settings.is_cache or volume.spec.options.get("device"))
 
 
 def _path_for(task: Task, volumes: Collection[Volume]) -> list[Volume]:

@@ -1,6 +1,7 @@
 """The loop that assigns tasks to nodes. ``plan.py`` has the rules of placement."""
 
 from collections.abc import Iterator, Sequence
+from functools import cache
 
 from msgspec.structs import replace
 
@@ -17,11 +18,12 @@ from pyswarm.manager.consensus.state import MAX_CHANGES, Event, Store, StoreLoop
 from pyswarm.manager.consensus.state.loop import Slices
 from pyswarm.manager.consensus.state.taskhistory import MAX_EVENTS, PLACED, STOPPED, with_history_event
 from pyswarm.manager.resources.allocator.transports import transports_of
-from pyswarm.manager.resources.volume_records import VolumeIndex, has_data_elsewhere, keep
+from pyswarm.manager.resources.volume_records import VolumeIndex, keep
 from pyswarm.manager.resources.volume_records.copies import remedies
 from pyswarm.manager.resources.volume_records.groups import Groups
 from pyswarm.manager.resources.volume_records.outdated import outdated_paths
 from pyswarm.manager.resources.volume_records.sidecars import has_network
+from pyswarm.manager.resources.volume_records.start_gate import StartGate
 from pyswarm.manager.resources.volume_records.stopped import stopped_volumes, why_held
 from pyswarm.manager.tasks.scheduler.filters import facts_of
 from pyswarm.manager.tasks.scheduler.group_nodes import GroupNodes
@@ -202,17 +204,25 @@ class Scheduler(StoreLoop):
         """Stores a batch of scheduling decisions (a node or an error for each task), and returns False if any
         assignment to a node was outdated, and otherwise True.
 
-        Outdated assignments are taken back in the scheduler's model of the nodes, and another round of scheduling
-        is requested.
+        Assignments that were not stored are taken back in the scheduler's model of the nodes. Another round of
+        scheduling is requested for those that were outdated.
         """
+        gate_for = cache(lambda tx: StartGate(tx.view))
+
+        def carry_out(tx: Transaction, placement: TaskPlacement) -> bool:
+            return _carry_out(tx, placement, gate_for(tx))
+
         unstored = await self.store.update_each(
-            batch, _carry_out, reason="scheduler", instead=self._replace_too_large
+            batch, carry_out, reason="scheduler", instead=self._replace_too_large
         )
-        void = [p for p in unstored if p.node_id]
-        for placement in void:
+        gate, is_current = StartGate(self.store.view), True
+        for placement in (p for p in unstored if p.node_id):
             self._snapshot.unplace(placement.task, placement.node_id)
-            self._plan_soon()
-        return not void
+            # Only a change of the store opens the gate, and that change requests a round itself.
+            if not gate.refusal(placement.task, placement.node_id):
+                self._plan_soon()
+                is_current = False
+        return is_current
 
     def _replace_too_large(self, placement: TaskPlacement) -> Sequence[TaskPlacement]:
         """Takes back a task's assignment to a node that is too large for one transaction, and returns the error to
@@ -274,12 +284,12 @@ def policy_of(cluster: Cluster | None) -> Policy:
     return cluster.spec.pyswarm.policy if cluster is not None else Policy()
 
 
-def _carry_out(tx: Transaction, placement: TaskPlacement) -> bool:
+def _carry_out(tx: Transaction, placement: TaskPlacement, gate: StartGate) -> bool:
     """Writes the scheduler's decision about one task to the transaction, and returns True. The decision assigns a
     node, stores an error, or stops the task whose network namespace a sidecar cannot join.
 
     Returns False, and writes nothing, if the decision is outdated, for example because the task or the node has
-    changed.
+    changed. Also returns False if the gate before a start refuses the node, and stores the gate's message.
     """
     task = tx.view.tasks.get(placement.task.id)
     if task is None or task.version != placement.task.version:
@@ -291,15 +301,13 @@ def _carry_out(tx: Transaction, placement: TaskPlacement) -> bool:
         _stop_for(tx, owner, task, SIDECAR_UNFIT)
         return True
     if not placement.node_id:
-        status = replace(task.status, timestamp=tx.now, err=placement.err)
-        tx.update(replace(task, status=status))
+        _store_error(tx, task, placement.err)
         return True
     node = tx.view.nodes.get(placement.node_id)
     if node is not placement.node and facts_of(node) != facts_of(placement.node):
         return False
-    if has_data_elsewhere(tx.view, task, placement.node_id):
-        return False  # its claims were moved after the plan was made
-    if task.spec.container_spec.mounts and why_held(stopped_volumes(tx.view), task, placement.node_id):
+    if refusal := gate.refusal(task, placement.node_id):
+        _store_error(tx, task, refusal)
         return False
     confirmed = "scheduler confirmed task can run on preassigned node"
     message = confirmed if task.node_id else "scheduler assigned task to node"
@@ -321,6 +329,11 @@ def _carry_out(tx: Transaction, placement: TaskPlacement) -> bool:
         if (other := tx.view.tasks.get(follower.id)) is not None and other.is_wanted:
             _stop_for(tx, other, task, GROUP_ELSEWHERE)
     return True
+
+
+def _store_error(tx: Transaction, task: Task, err: str) -> None:
+    if task.status.err != err:
+        tx.update(replace(task, status=replace(task.status, timestamp=tx.now, err=err)))
 
 
 def _stop_for(tx: Transaction, task: Task, cause: Task, reason: str) -> None:

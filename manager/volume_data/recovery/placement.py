@@ -5,19 +5,17 @@ from collections.abc import Iterator, Mapping, Sequence, Set
 from msgspec.structs import replace
 
 from pyswarm.common.command_lines import in_quotes
-from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound
-from pyswarm.common.text import abridged, excerpt
+from pyswarm.common.errors import InvalidArgument, NotFound
+from pyswarm.common.text import excerpt
 from pyswarm.common.types import Node, NodeState, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.host_loss import LossObstacle
 from pyswarm.common.types.hosts import PathInfo
 from pyswarm.common.types.recovery import LostNode, PlannedRestore, RecoveryPlan
-from pyswarm.common.types.volume import RestoreState
 from pyswarm.common.volumes.names import on_host, split_ref
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.copies import recovery_command
 from pyswarm.manager.resources.volume_records.groups import Group
-from pyswarm.manager.resources.volume_records.locations import follows_by_name
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.operations.steps import running_on, title
@@ -133,8 +131,6 @@ def _restores(view: View, planner: GroupPlanner, group: Group) -> Iterator[Plann
     target = planner.target(group, volumes, only=standby_node_id, may_wait=True)
     if isinstance(target, Node):
         planner.take(group, volumes, target)
-    else:
-        _require_retryable(view, group, volumes, target)
     for volume in volumes:
         planned = _described(view, planner, volume)
         if isinstance(target, LossObstacle):
@@ -147,25 +143,4 @@ def _restores(view: View, planner: GroupPlanner, group: Group) -> Iterator[Plann
                 backup_at=backup.fresh_at,
                 node_id=target.id,
                 hostname=hostname,
-            )
-
-
-def _require_retryable(view: View, group: Group, volumes: Sequence[Volume], obstacle: LossObstacle) -> None:
-    """Raises FailedPrecondition if the ``volumes`` of a group, which no node can take now, could not be recovered
-    with the group's services after their node has been removed.
-
-    A service that does not follow its volumes by name finds a restored volume that no task has used only while the
-    volume's node is in the swarm. A second attempt would restore that volume by itself, and the service would
-    start with an empty volume.
-    """
-    if all(follows_by_name(service) for service in group.services.values()):
-        return
-    for volume in volumes:
-        is_unused_restore = volume.restore is not RestoreState.NONE and not volume.claims
-        if is_unused_restore and volume.removed_node is None:
-            names = abridged(sorted(service.spec.name for service in group.services.values()))
-            raise FailedPrecondition(
-                "nothing was recovered, because no node can take volume "
-                f"{on_host(hostname_of(view, volume), volume.spec.name)} together with {names}: "
-                f"{obstacle.cause}; {obstacle.remedy}"
             )

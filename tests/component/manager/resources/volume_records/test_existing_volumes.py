@@ -27,29 +27,36 @@ def spec(name: str, labels: dict[str, str], *constraints: str) -> ServiceSpec:
     return ServiceSpec(name=name, labels=labels, task_template=template)
 
 
-async def hosts_of(cluster: TestCluster, wanted: ServiceSpec) -> tuple[list[str], list[str]]:
-    """Creates the service. Returns where its task has to run, and where it prefers to."""
+async def hosts_of(cluster: TestCluster, wanted: ServiceSpec) -> list[str]:
+    """Creates the service. Returns where its task has to run."""
     await cluster.client(0).create_service(wanted)
     view = cluster.store.view
     service, index = view.services.find(wanted.name), VolumeIndex(view.volumes.values(), view.services.values())
     task = Task(id="t", service_id=service.id, service_name=wanted.name, slot=1, spec=wanted.task_template)
     names = {node.id: node.description.hostname for node in view.nodes.values()}
-    return [names[n] for n in index.nodes_for(task) or ()], [names[n] for n in index.preferred(task)]
+    return [names[n] for n in index.nodes_for(task) or ()]
 
 
 async def test_a_project_runs_where_the_only_volume_is_and_owns_it() -> None:
     async with running(3) as (cluster, hosts):
         hosts[1].has("shop_data")
-        assert (await hosts_of(cluster, spec("shop_db", PROJECT)))[0] == ["h2"]
+        assert await hosts_of(cluster, spec("shop_db", PROJECT)) == ["h2"]
         (volume,) = cluster.store.view.volumes.values()
         assert volume.spec.labels == STACK
 
 
-async def test_each_service_of_a_stack_prefers_that_host() -> None:
+async def test_each_service_of_a_stack_goes_to_that_host() -> None:
     async with running(3) as (cluster, hosts):
         hosts[2].has("shop_data")
         for name in ("shop_db", "shop_dump"):
-            assert await hosts_of(cluster, spec(name, STACK)) == ([], ["h3"])
+            assert await hosts_of(cluster, spec(name, STACK)) == ["h3"]
+
+
+async def test_a_service_that_may_not_run_beside_the_first_user_of_a_volume_gets_its_own() -> None:
+    async with running(2) as (cluster, hosts):
+        hosts[1].has("shop_data")
+        assert await hosts_of(cluster, spec("shop_db", STACK)) == ["h2"]
+        assert await hosts_of(cluster, spec("shop_web", STACK, "node.hostname==h1")) == []
 
 
 async def test_a_stack_is_not_led_to_a_volume_that_docker_compose_still_uses() -> None:
@@ -60,9 +67,9 @@ async def test_a_stack_is_not_led_to_a_volume_that_docker_compose_still_uses() -
             await hosts_of(cluster, spec("shop_db", STACK))
         # As after "docker compose stop", which was enough for release 0.4.
         hosts[1].has("shop_data", labels=labels, used_by=("old",))
-        assert await hosts_of(cluster, spec("shop_db", STACK)) == ([], ["h2"])
+        assert await hosts_of(cluster, spec("shop_db", STACK)) == ["h2"]
         hosts[1].has("shop_data", labels=labels, used_by=("task",), has_running_user=True)
-        assert await hosts_of(cluster, spec("shop_dump", STACK)) == ([], ["h2"])
+        assert await hosts_of(cluster, spec("shop_dump", STACK)) == ["h2"]
 
 
 @pytest.mark.parametrize("by_constraint", [True, False])
@@ -73,7 +80,7 @@ async def test_a_constraint_or_an_adoption_chooses_among_several(by_constraint: 
         if not by_constraint:
             await cluster.client(0).adopt_volume("shop_data", "h3", "")
         wanted = spec("shop_db", PROJECT, *["node.hostname==h3"] * by_constraint)
-        assert (await hosts_of(cluster, wanted))[0] == ["h3"]
+        assert await hosts_of(cluster, wanted) == ["h3"]
 
 
 async def test_an_adoption_without_a_slot_may_be_repeated() -> None:

@@ -9,18 +9,14 @@ from support.volume_hosts import running
 
 from pyswarm.common.types import (
     ContainerSpec,
-    NodeAvailability,
-    NodeSpec,
     Service,
     ServiceSpec,
-    Task,
     TaskSpec,
     UpdateConfig,
 )
 from pyswarm.common.types.container import Driver, Mount, VolumeOptions
 from pyswarm.common.types.service import Endpoint, PortConfig
 from pyswarm.manager.control.volumes.warnings import volume_warnings
-from pyswarm.manager.resources.volume_records import keep
 
 START_FIRST = UpdateConfig(order="start-first")
 
@@ -96,19 +92,3 @@ async def test_a_volume_of_the_image_is_found_on_a_node_and_named_except_when_sc
             said.clear()
             service = await client.update_service(service.id, service.version.index, spec, warn=said.append)
             assert len(said) == warnings
-
-
-async def test_a_new_service_that_cannot_reach_the_data_of_an_earlier_one_says_so() -> None:
-    async with running(2) as (cluster, (one, _)):
-        client, said, spec = cluster.client(), list[str](), spec_with(volume())
-        earlier = await client.create_service(spec)
-        task = Task(id="t", service_id=earlier.id, service_name="pg", slot=1, spec=spec.task_template)
-        await cluster.store.update(lambda tx: keep(tx, task, one.identity.node_id))
-        await client.remove_service("pg")
-        await client.create_service(spec, warn=said.append)
-        assert said == []
-        await client.remove_service("pg")
-        node = await client.get_node("h1")
-        await client.update_node("h1", node.version.index, NodeSpec(availability=NodeAvailability.DRAIN))
-        await client.create_service(spec, warn=said.append)
-        assert [text.partition(",")[0] for text in said] == ["an earlier service pg kept data in h1/data"]

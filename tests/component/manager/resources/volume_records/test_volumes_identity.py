@@ -32,7 +32,6 @@ from pyswarm.common.types.status import Severity
 from pyswarm.manager.consensus.state import StoreLoop, Transaction, entry
 from pyswarm.manager.consensus.state.loop import Slices
 from pyswarm.manager.control.services import ServiceChanges
-from pyswarm.manager.control.volumes.warnings import VolumeWarnings
 from pyswarm.manager.monitoring.status.missing_volumes import missing_volumes
 from pyswarm.manager.resources.volume_records import note_created, volume_id
 from pyswarm.manager.resources.volume_records.claims import with_history
@@ -51,8 +50,8 @@ class Swarm(Hosts):
         broker: Any = self
         return [*super().loops(), PresenceWatcher(self.store, self.clock, broker)]
 
-    async def up(self, name: str = "db", replicas: int = 1, *, project: bool = True, **more: Any) -> list[str]:
-        """Creates a service that mounts ``data``, and lets its hosts make that. Returns the warnings."""
+    async def up(self, name: str = "db", replicas: int = 1, *, project: bool = True, **more: Any) -> None:
+        """Creates a service that mounts ``data``, and lets its hosts make that."""
         spec = service_spec(name, replicas, **more)
         mounts = (Mount(type="volume", source="data", target="/data"),)
         container = replace(spec.task_template.container_spec, mounts=mounts)
@@ -60,13 +59,10 @@ class Swarm(Hosts):
         spec = replace(spec, task_template=template, labels={PROJECT_LABEL: "app"} if project else {})
         service = Service(id=f"{name}-{self.clock.monotonic()}", spec=spec)
         await self.store.update(lambda tx: tx.create(service))
-        broker: Any = self
-        warnings = await VolumeWarnings(self.store, self.clock, broker).of(service, None)
         await self.clock.advance(SETTLE_S)
         for task in self.running(service):
             self.has(task.node_id, "data")
             await self.store.update(lambda tx, task=task: note_created(tx, task))
-        return warnings
 
     async def down(self, name: str = "db") -> None:
         await ServiceChanges(self.store, self.clock).remove(name)
@@ -132,30 +128,15 @@ async def test_after_down_a_project_waits_for_the_host_with_its_data(swarm: Swar
     await used(swarm)
     uid = swarm.volume().uid
     await swarm.agents.set_availability(OLD, NodeAvailability.PAUSE)
-    assert (await swarm.up(name), swarm.hosts_of(name)) == ([], [])
+    await swarm.up(name)
+    assert swarm.hosts_of(name) == []
     view = swarm.store.view
     (task,) = swarm.tasks(view.services.find(name))
     why = why_task(task, await take_snapshot(view, view, Slices(swarm.clock)))
-    (hint,) = (each.hint for each in why.rejections if each.filter == "volumes")
-    assert hint.endswith("'pyswarm volume move h1/data NODE', or start empty with 'pyswarm volume rm h1/data'")
+    assert why.text.endswith("'pyswarm volume move h1/data NODE', or start empty with 'pyswarm volume rm h1/data'")
     await swarm.agents.set_availability(OLD, NodeAvailability.ACTIVE)
     await swarm.clock.advance(SETTLE_S)
     assert (swarm.hosts_of(name), swarm.volume().uid) == (["h1"], uid)
-
-
-async def test_outside_projects_a_new_service_starts_elsewhere_and_says_so(swarm: Swarm) -> None:
-    await used(swarm, project=False)
-    (warning,) = await swarm.up(project=False, placement=Placement(constraints=("node.hostname!=h1",)))
-    assert warning.startswith("an earlier service db kept data in h1/data, where its tasks cannot run now")
-    assert swarm.hosts_of() == ["h2"]
-
-
-async def test_outside_projects_a_new_service_makes_a_deleted_volume_again_and_says_so(swarm: Swarm) -> None:
-    await used(swarm, project=False)
-    await swarm.delete_on_host()
-    (warning,) = await swarm.up(project=False)
-    assert "h1/data, which was deleted on its host" in warning
-    assert (swarm.hosts_of(), swarm.volume().is_missing) == (["h1"], False)
 
 
 async def test_a_free_service_does_not_wait_for_a_deleted_volume(swarm: Swarm) -> None:

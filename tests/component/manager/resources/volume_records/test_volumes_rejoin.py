@@ -4,7 +4,6 @@ virtual time, and the agents' own code answers the queries."""
 from collections.abc import AsyncIterator
 from datetime import timedelta
 from pathlib import Path
-from typing import Any
 
 import msgspec
 import pytest
@@ -26,8 +25,8 @@ from pyswarm.daemon.membership.former_nodes import proofs_for, save_proof
 from pyswarm.daemon.state import Folders
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.control.services import ServiceChanges
-from pyswarm.manager.control.volumes.warnings import VolumeWarnings
 from pyswarm.manager.resources.volume_records.outdated import outdated_copies, with_own_copy
+from pyswarm.manager.resources.volume_records.start_gate import StartGate
 from pyswarm.manager.tasks.dispatcher.liveness import LEFT_MESSAGE, SILENT_MESSAGE
 from pyswarm.manager.tasks.scheduler.plan import TaskPlacement
 from pyswarm.manager.tasks.scheduler.scheduler import _carry_out
@@ -320,7 +319,7 @@ async def test_a_placement_that_was_planned_before_the_claims_moved_is_not_store
     planned = TaskPlacement(waiting, OLD, node=hosts.store.view.nodes.find(OLD))
     hosts.has("node-h2", "data")
     await hosts.adopt("data", "h2", "db")
-    assert not await hosts.store.update(lambda tx: _carry_out(tx, planned))
+    assert not await hosts.store.update(lambda tx: _carry_out(tx, planned, StartGate(tx.view)))
 
 
 @pytest.mark.parametrize("rejoins", [True, False])
@@ -333,15 +332,10 @@ async def test_a_service_that_is_created_again_finds_the_data_of_a_removed_node(
     await ServiceChanges(hosts.store, hosts.clock).remove("db")
     if rejoins:
         await hosts.join("later", proof)
-    broker: Any = hosts
     again = replace(service, id="db2")
-    warnings = await VolumeWarnings(hosts.store, hosts.clock, broker).of(again, None)
-    assert ["an earlier service db kept data in h1/data" in text for text in warnings] == [True] * (not rejoins)
     await hosts.store.update(lambda tx: tx.create(again))
     await hosts.clock.advance(SETTLE_S)
-    assert [v.node_id for v in hosts.store.view.volumes.values() if v.claims] == [
-        "node-later" if rejoins else "node-h2"
-    ]
+    assert [task.node_id for task in hosts.running(again)] == ["node-later"] * rejoins
 
 
 async def test_among_managers_of_the_last_release_a_removal_gives_the_data_up(

@@ -69,7 +69,7 @@ def test_both_services_continue_on_one_host(world: World, command: str, shared: 
 
 
 @pytest.mark.parametrize("command", COMMANDS)
-def test_contradicting_constraints_are_refused_before_anything_changes(world: World, command: str) -> None:
+def test_a_recovery_that_constraints_have_prevented_can_be_repeated(world: World, command: str) -> None:
     lost = lose_host_of_services(world, "data")
     run(world, "service update -d --constraint-add node.hostname==h2 db")
     run(world, "service update -d --constraint-add node.hostname==h3 cron")
@@ -81,7 +81,6 @@ def test_contradicting_constraints_are_refused_before_anything_changes(world: Wo
     assert not refused.is_ok
     assert "h2 does not meet the constraints of cron" in refused.output
     assert {volume.id for volume in world.store.view.volumes.values()} == volume_ids
-    assert lost.node_id in world.store.view.nodes
     assert not any(host.volumes for host in world.hosts if host.is_up)
 
     run(world, "service update -d --constraint-rm node.hostname==h3 cron")

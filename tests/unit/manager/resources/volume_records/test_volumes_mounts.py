@@ -46,7 +46,9 @@ from pyswarm.manager.resources.volume_records import (
     volume_id,
 )
 
-SERVICE = Service(id="s1", spec=ServiceSpec(name="db"))
+MOUNTS = tuple(Mount(type="volume", source=name, target=f"/{name}") for name in ("data", "logs"))
+TEMPLATE = TaskSpec(container_spec=ContainerSpec(mounts=MOUNTS))
+SERVICE = Service(id="s1", spec=ServiceSpec(name="db", task_template=TEMPLATE))
 
 
 def mount(source: str, target: str = "/data", driver: Driver | None = None, **fields: Any) -> Mount:
@@ -219,30 +221,6 @@ async def test_a_one_off_job_leaves_at_most_one_claim_in_the_name_of_its_service
         assert (claim.service_id, claim.service_name) == ("", "db")
 
 
-async def test_a_new_service_finds_the_data_of_a_removed_one_with_its_name() -> None:
-    store = await a_store("h1", "h2", "h3")
-    await placed(store, task(mount("data")), "h1")
-    await placed(store, task(mount("data"), slot=2, id="t2"), "h2")
-
-    def remove(tx: Transaction) -> None:
-        release_service(tx, SERVICE)
-        tx.delete(SERVICE)
-
-    await store.update(remove)
-    again = replace(SERVICE, id="s2")
-    recreated = task(mount("data"), slot=2, service=again)
-    assert index(store).nodes_for(recreated) is None
-    assert index(store).preferred(recreated) == {"h2"}
-    # A service with another name uses any unclaimed volume.
-    other = replace(SERVICE, id="s3", spec=ServiceSpec(name="other"))
-    assert index(store).preferred(task(mount("data"), service=other)) == {"h1", "h2"}
-    await store.update(lambda tx: tx.create(again))
-    await placed(store, recreated, "h3")
-    assert index(store).nodes_for(recreated) == {"h3"}
-    assert index(store).preferred(task(mount("data"), service=other)) == {"h1", "h2"}
-    assert store.view.volumes.get(volume_id("h2", "data")).claims == ()  # type: ignore[union-attr]
-
-
 async def test_a_volume_is_not_offered_twice_while_a_placement_is_planned() -> None:
     unclaimed = [
         Volume(id=volume_id(name, "data"), spec=VolumeSpec(name="data"), node_id=name) for name in ("h1", "h2")
@@ -261,47 +239,7 @@ async def test_a_volume_is_not_offered_twice_while_a_placement_is_planned() -> N
     assert seen.preferred(second) == frozenset()
 
 
-NAMES, NODES, SERVICES = ("data", "logs"), ("h1", "h2", "h3"), ("s1", "s2", "")
-CLAIMS = st.builds(VolumeClaim, st.sampled_from(SERVICES), st.sampled_from(("db", "other")), st.integers(0, 2))
-
-
-@settings(max_examples=200, deadline=None)
-@given(
-    steps=st.lists(
-        st.one_of(
-            st.tuples(st.sampled_from(NAMES), st.sampled_from(NODES), st.none() | st.lists(CLAIMS, max_size=3)),
-            st.tuples(st.sampled_from(SERVICES[:2]), st.booleans()),
-        ),
-        max_size=20,
-    )
-)
-def test_the_index_prefers_the_same_nodes_as_a_full_search(steps: list[tuple[Any, ...]]) -> None:
-    seen = VolumeIndex()
-    volumes: dict[str, Volume] = {}
-    services: set[str] = set()
-    for step in steps:
-        if len(step) == 2:
-            (services.add if step[1] else services.discard)(step[0])
-            seen.observe_service(step[0], replace(SERVICE, id=step[0]) if step[1] else None)
-            continue
-        name, node_id, claims = step
-        object_id = volume_id(node_id, name)
-        old = volumes.pop(object_id, None)
-        if claims is not None:
-            volumes[object_id] = Volume(object_id, spec=VolumeSpec(name), node_id=node_id, claims=tuple(claims))
-        seen.observe_volume(old, volumes.get(object_id))
-    for slot in (1, 2):
-        wanted = task(mount("data"), mount("logs", "/logs"), slot=slot)
-        claimed = [(v, [c for c in v.claims if c.service_id in services]) for v in volumes.values()]
-        remembered = {
-            v.node_id
-            for v, living in claimed
-            if any(c not in living and (c.service_name, c.slot) == ("db", slot) for c in v.claims)
-        }
-        unclaimed = {v.node_id for v, living in claimed if not living}
-        assert seen.preferred(wanted) == (remembered or unclaimed)
-
-
+NODES = ("h1", "h2", "h3")
 MOVES = st.lists(
     st.tuples(st.sampled_from(NODES), st.sampled_from(("s1", "s2")), st.integers(1, 2)), min_size=1, max_size=4
 )

@@ -1,0 +1,140 @@
+"""The gate before a start: refuses to place a task on a node that lacks the data which the task is owed. Pure.
+
+A recorded copy counts even if its host is lost or removed, or no longer has it. It is owed to a task if:
+
+1. The task's slot has used the copy, also under an earlier service of the same name.
+2. The task's Compose project has one volume of that name for all its tasks, or has kept data at that path.
+3. No service uses the copy, and the task's service has too few other slots without a volume to take all such
+   copies. Another stack's copy does not count, and neither does one that a global service has left.
+
+Services that do not follow their data are owed nothing. Outside projects, a job is owed only what it has used
+itself, and so is a task whose volume is a cache, has the option ``device``, or was never made.
+
+The gate is a second opinion, so it must not use the scheduler's search in ``locations.py``.
+"""
+
+import math
+from functools import cached_property
+
+from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
+from pyswarm.common.docker.templates import has_template
+from pyswarm.common.services.colocation import needs_several_hosts
+from pyswarm.common.types import Service, Task, Volume, VolumeClaim, VolumeSpec
+from pyswarm.common.types.volume import RestoreState
+from pyswarm.common.volumes.names import is_path
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.claims import volumes_named
+from pyswarm.manager.resources.volume_records.copies import remedies
+from pyswarm.manager.resources.volume_records.mounts import claim_of, follows, named_volumes, volume_id
+from pyswarm.manager.resources.volume_records.stopped import stopped_volumes, why_held
+from pyswarm.manager.resources.volume_records.stranded import hostname_of
+
+
+class StartGate:
+    """Checks the placements of one transaction. It remembers its searches, so another transaction needs a new
+    instance.
+    """
+
+    def __init__(self, view: View) -> None:
+        self._view = view
+        #: How many more slots may get a new volume despite rule 3, by the service's ID and the volume's name.
+        self._spare_slots: dict[tuple[str, str], float] = {}
+
+    @cached_property
+    def _stopped(self) -> list[tuple[Volume, str]]:
+        return stopped_volumes(self._view)
+
+    def refusal(self, task: Task, node_id: str) -> str:
+        """Returns why the task may not be placed on the node, with the user's choices, or an empty text if it may.
+        Call it before the placement changes any claim.
+        """
+        view, specs = self._view, named_volumes(task)
+        if specs and (reason := why_held(self._stopped, task, node_id)):
+            return reason
+        service = view.services.get(task.service_id)
+        if service is None or not task.slot or not follows(service.spec.pyswarm):
+            return ""
+        for spec in specs:
+            here = view.volumes.get(volume_id(node_id, spec.name))
+            owed = self._owed(task, service, spec, here)
+            if here is not None and here in owed:
+                if here.restore.is_incomplete or (here.is_missing and not here.spec.options.get("device")):
+                    hostname = hostname_of(view, here)
+                    return f"volume {spec.name} lacks its data on {hostname}: {remedies(view, here)}"
+            elif owed:
+                hostname = hostname_of(view, owed[0])
+                return f"the data of volume {spec.name} is on {hostname}: {remedies(view, owed[0])}"
+        return ""
+
+    def _owed(self, task: Task, service: Service, spec: VolumeSpec, here: Volume | None) -> list[Volume]:
+        """Returns the copies of which the task has to get one. ``here`` is the record on its intended node."""
+        view = self._view
+        used = view.volumes.claimed_by(claim_of(task), spec.name)
+        if own := [v for v in used if any((c.service_id, c.slot) == (service.id, task.slot) for c in v.claims)]:
+            return own
+        if here is not None and here.restore is not RestoreState.NONE:
+            return [here]  # a user has brought this data for the services that mount its name
+        project = service.spec.labels.get(PROJECT_LABEL)
+        if is_path(spec.name):
+            paths = volumes_named(view, spec.name)
+            return used or [v for v in paths if any(c.service_name.startswith(f"{project}_") for c in v.claims)]
+        max_replicas = service.spec.task_template.placement.max_replicas
+        if project is not None and not needs_several_hosts(service.spec.replicas, max_replicas):
+            return used or [v for v in volumes_named(view, spec.name) if not _is_of_its_host(view, v)]
+        if service.spec.mode.is_job:
+            return []
+        return list(filter(_is_irreplaceable, used)) or self._unused_copies(service, spec, here)
+
+    def _unused_copies(self, service: Service, spec: VolumeSpec, here: Volume | None) -> list[Volume]:
+        """Returns the copies that a new slot of the service is owed by rule 3."""
+        if here is not None and _is_unused(self._view, here, spec):
+            return [here]
+        key = (service.id, spec.name)
+        if not self._spare_slots.get(key):
+            copies = volumes_named(self._view, spec.name)
+            unused = [copy for copy in copies if _is_unused(self._view, copy, spec)]
+            supplied = {c.slot for copy in copies for c in copy.claims if c.service_name == service.spec.name}
+            # A name from a template may be this slot's alone.
+            new_slots = service.spec.replicas - len(supplied) if spec.name in _sources(service) else 1
+            if unused and new_slots <= len(unused):
+                return unused
+            self._spare_slots[key] = new_slots - len(unused) if unused else math.inf
+        self._spare_slots[key] -= 1
+        return []
+
+
+def _is_unused(view: View, copy: Volume, mounted: VolumeSpec) -> bool:
+    """Returns whether the copy counts in rule 3 for a task with this mount."""
+    if any(_is_in_use(view, claim, mounted.name) for claim in copy.claims):
+        return False
+    stack = mounted.labels.get(STACK_LABEL)
+    is_of_other_stack = bool(stack) and copy.spec.labels.get(STACK_LABEL, stack) != stack
+    return _is_irreplaceable(copy) and not is_of_other_stack and not _is_of_its_host(view, copy)
+
+
+def _is_in_use(view: View, claim: VolumeClaim, name: str) -> bool:
+    """Returns whether the claim's slot belongs to an existing service that may mount the volume ``name``."""
+    service = view.services.get(claim.service_id) or view.services.by_name(claim.service_name)
+    if service is None or not (claim.service_id or 0 < claim.slot <= max(service.spec.replicas, 1)):
+        return False
+    return any(source == name or has_template(source) for source in _sources(service))
+
+
+def _is_of_its_host(view: View, copy: Volume) -> bool:
+    """Returns whether only services with a separate volume on each host have used the copy."""
+    for claim in copy.claims:
+        service = view.services.get(claim.service_id)
+        if claim.slot and (service is None or follows(service.spec.pyswarm)):
+            return False
+    return bool(copy.claims)
+
+
+def _is_irreplaceable(copy: Volume) -> bool:
+    # A record has no uid until its node has reported whether the volume exists, and a removed node never will.
+    is_unknown = not copy.uid or copy.removed_node is not None
+    may_have_data = copy.has_data or is_unknown or copy.restore is not RestoreState.NONE
+    return may_have_data and not copy.settings.is_cache and not copy.spec.options.get("device")
+
+
+def _sources(service: Service) -> list[str]:
+    return [mount.source for mount in service.spec.task_template.container_spec.mounts]

@@ -1,0 +1,72 @@
+"""Safeguards against a start with an empty volume in place of known data."""
+
+from safeguard import Mutant, safeguard
+
+_TESTS = "component/manager/volume_data/test_start_gate.py"
+
+MUTANTS: tuple[Mutant, ...] = (
+    safeguard(
+        "gate-passes-any-node",
+        "the gate refuses a node without the data that a task is owed",
+        "StartGate.refusal",
+        "        elif owed:\n",
+        "        elif False:\n",
+        f"{_TESTS}::test_a_new_service_waits_for_the_data_that_a_removed_one_has_left",
+    ),
+    safeguard(
+        "gate-forgets-earlier-service",
+        "a slot is owed the volume that it had under an earlier service",
+        "StartGate._owed",
+        "list(filter(_is_irreplaceable, used)) or ",
+        "",
+        f"{_TESTS}::test_a_new_service_waits_for_the_data_that_a_removed_one_has_left",
+    ),
+    safeguard(
+        "gate-forgets-project",
+        "a project's new service is owed the project's volume",
+        "StartGate._owed",
+        "if not _is_of_its_host(view, v)]",
+        "if False]",
+        f"{_TESTS}::test_the_gate_alone_keeps_a_new_service_of_a_project_from_starting_empty",
+    ),
+    safeguard(
+        "gate-leaves-copy-to-nobody",
+        "an unused copy is owed to one replica",
+        "StartGate._unused_copies",
+        "        self._spare_slots[key] -= 1\n",
+        "",
+        f"{_TESTS}::test_an_unused_copy_is_owed_to_one_replica",
+    ),
+    safeguard(
+        "gate-passes-missing-volume",
+        "the gate refuses a node that has lost the task's volume",
+        "StartGate.refusal",
+        "here.is_missing and",
+        "False and",
+        f"{_TESTS}::test_a_volume_that_its_host_has_lost_is_not_made_again",
+    ),
+    safeguard(
+        "gate-asked-without-end",
+        "a refused placement is not planned again until something changes",
+        "Scheduler._commit",
+        "if not gate.refusal(placement.task, placement.node_id):",
+        "if True:",
+        f"{_TESTS}::test_a_refusal_of_the_gate_is_not_retried_until_something_changes",
+    ),
+    safeguard(
+        "unused-copy-not-sought",
+        "the scheduler sends a new replica to an unused copy, or lets it wait",
+        "Namesakes._left_over",
+        "        return Location(volumes, is_any=True)\n",
+        "        return None\n",
+        f"{_TESTS}::test_each_report_names_the_data_and_the_choices",
+    ),
+    safeguard(
+        "recovery-without-waiting-task",
+        "a recovery takes into account the task that waits for an unused volume",
+        "Groups._users",
+        ", *self._slots_in_need_of(volume)]",
+        "]",
+        f"{_TESTS}::test_a_restored_volume_of_a_removed_node_is_recovered_for_its_waiting_task",
+    ),
+)
