@@ -1,3 +1,3 @@
-"""Rules about services that several components share: labels, ports, schedules, readiness, stop reasons, and which
-services stay on one host.
+"""Rules about services that several components share: labels, ports, schedules, readiness, stop reasons, which
+services stay on one host, and which volumes a prune or the removal of a project may take.
 """

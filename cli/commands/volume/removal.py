@@ -16,9 +16,9 @@ from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import each, emit, parse_filters, warn
 from pyswarm.cli.shared.units import human_bytes
 from pyswarm.common.docker.labels import has_label
+from pyswarm.common.services.volume_removal import may_prune
 from pyswarm.common.types.volume import is_anonymous
 from pyswarm.common.volumes.names import split_ref
-from pyswarm.common.volumes.removal_rules import may_prune
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Volume

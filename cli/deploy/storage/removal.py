@@ -1,7 +1,7 @@
 """Removes a project's volumes, for ``compose down -v`` and ``compose rm -v``.
 
-The managers list the volumes with the project's label, and ``common/volumes/removal_rules.py`` says which of them
-stay. A volume that the project's files call external stays too, even if they have not been deployed yet.
+The managers list the volumes with the project's label, and ``common/services/volume_removal.py`` says which of
+them stay. A volume that the project's files call external stays too, even if they have not been deployed yet.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ from pyswarm.cli.shared.output import emit_lines, warn
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import InUse, VolumeInUse
+from pyswarm.common.services.volume_removal import kept_by_project
 from pyswarm.common.volumes.names import on_host
-from pyswarm.common.volumes.removal_rules import kept_by_project
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service, Volume

@@ -14,12 +14,12 @@ from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import note, warn
 from pyswarm.cli.shared.units import human_duration
 from pyswarm.common.command_lines import quoted_command
+from pyswarm.common.services.volume_removal import provenance_in_labels
 from pyswarm.common.text import abridged
 from pyswarm.common.types import VolumeInfo
 from pyswarm.common.types.copies import CopyState, Provenance, SetAside, SetAsideReason
 from pyswarm.common.volumes.legacy_names import mark_in_name
 from pyswarm.common.volumes.names import is_path, on_host
-from pyswarm.common.volumes.removal_rules import provenance_in_labels
 from pyswarm.common.volumes.trash_refs import trash_ref
 
 if TYPE_CHECKING:
@@ -71,7 +71,7 @@ def warn_unless_kept(volumes: Sequence[Volume]) -> None:
     lost = [v for v in volumes if _has_files_on_host(v) and not _is_cache(v) and not v["Pyswarm"].get("TrashFor")]
     if lost:
         names = abridged([shown(volume) for volume in lost])
-        reasons = "the trash is off or on another file system, or a host runs an earlier release"
+        reasons = "the trash is off, short of space or on another file system, or a host runs an earlier release"
         warn(None, [f"the deletion of {names} cannot be undone: {reasons}"])
 
 

@@ -1,4 +1,4 @@
-"""Decides which of the listed volumes are a stack's. ``common/volumes/removal_rules.py`` says which of those
+"""Decides which of the listed volumes are a stack's. ``common/services/volume_removal.py`` says which of those
 ``compose down -v`` removes.
 
 1. A volume that the swarm has created for a stack usually has the stack's label on its Docker engine.
@@ -17,10 +17,10 @@ from msgspec.structs import replace
 
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.ownership import EXTERNAL_VOLUME_LABEL, is_volume_of_compose
+from pyswarm.common.services.volume_removal import provenance_in_labels
 from pyswarm.common.types import Node, VolumeInfo
 from pyswarm.common.types.copies import Provenance
 from pyswarm.common.types.volume import ForeignUse
-from pyswarm.common.volumes.removal_rules import provenance_in_labels
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.control.asked_nodes import left_out
 from pyswarm.manager.control.volumes.filters import Filters

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound, PyswarmError, Unavailable
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.services.volume_removal import may_prune
 from pyswarm.common.types import (
     VolumeInfo,
     VolumePrune,
@@ -14,7 +15,6 @@ from pyswarm.common.types import (
 )
 from pyswarm.common.types.replication import Replication
 from pyswarm.common.volumes.names import is_path, on_host
-from pyswarm.common.volumes.removal_rules import may_prune
 from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.asked_nodes import left_out
 from pyswarm.manager.control.filters import decode_filters

@@ -7,9 +7,9 @@ import pytest
 from pyswarm.cli.deploy.storage.trash import as_info
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.ownership import EXTERNAL_VOLUME_LABEL
+from pyswarm.common.services.volume_removal import kept_by_project, may_prune
 from pyswarm.common.types import VolumeInfo
 from pyswarm.common.types.copies import CopyState, Provenance
-from pyswarm.common.volumes.removal_rules import kept_by_project, may_prune
 
 OWN = Provenance(made_for="shop")
 
