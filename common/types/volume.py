@@ -243,8 +243,10 @@ class Volume(Object, frozen=True):
     #: The project's removed volumes whose place this volume has taken, the latest first.
     predecessors: Annotated[tuple[Predecessor, ...], Since(7)] = ()
     #: The entry of a host's trash from which the volume's data has come, so that ``volume undelete`` can be
-    #: repeated. While the volume is missing, the entry that has its data.
+    #: repeated.
     trash_entry_id: Annotated[str, Since(7)] = ""
+    #: While the volume is missing: the ID of the entry in its node's trash that has its data, if there is one.
+    found_in_trash: Annotated[str, Since(7)] = ""
 
     @property
     def is_on_drbd(self) -> bool:

@@ -16,9 +16,9 @@ from pyswarm.common.docker.labels import VOLUME_LABEL
 from pyswarm.common.docker.recorded_paths import FILE_LABEL
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.text import escaped
+from pyswarm.common.text import escaped, one_line
 from pyswarm.common.types import Node, Task, TaskState, Volume, VolumeInfo, VolumeQuery
-from pyswarm.common.types.copies import CopyState
+from pyswarm.common.types.copies import CopyState, TrashEntry
 from pyswarm.common.types.hosts import PathInfo, PathState
 from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.common.volumes.names import is_path
@@ -33,7 +33,7 @@ from pyswarm.manager.resources.volume_records.marks import end_migration, migrat
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.states import state_of
 from pyswarm.manager.resources.volume_records.stranded import is_gone
-from pyswarm.proto.queries import INSPECT_PATHS, LIST_VOLUMES
+from pyswarm.proto.queries import INSPECT_PATHS, LIST_TRASH, LIST_VOLUMES
 
 INTERVAL_S = 60.0
 #: How soon a node is asked again if it did not answer, or if it lacks a volume, which a user may be putting back.
@@ -41,6 +41,7 @@ RETRY_S = 5.0
 _TIMEOUT_S = 3.0
 _MAX_FOUND = 3
 _MAX_PATH_CHARS = 4096
+_MAX_ID_CHARS = 64
 
 
 class PresenceWatcher(StoreLoop):
@@ -120,13 +121,14 @@ class PresenceWatcher(StoreLoop):
         can_record_links = self.store.can_store(features.PATHS_IN_PLACE)
         can_copy_marks = self.store.can_store(features.DATA_IDENTITY)
         infos, failed_for_paths = await self._inspect([volume for volume in volumes if is_path(volume.spec.name)])
+        trash = await self._trash_of(missing) if can_copy_marks else {}
 
         def changed(view: View, volume: Volume) -> Volume:
             if is_path(volume.spec.name):
                 return _updated_path(view, volume, infos.get(volume.id), can_record_links=can_record_links)
             if can_copy_marks and (info := listed.get(volume.node_id, {}).get(volume.spec.name)) is not None:
                 volume = with_reported_mark(view, volume, info)
-            return _updated_volume(view, volume, listed, can_mark=can_mark)
+            return _with_trash_entry(_updated_volume(view, volume, listed, can_mark=can_mark), trash)
 
         def store(tx: Transaction, volume: Volume) -> bool:
             # The answer may be older than a change of the record.
@@ -147,6 +149,11 @@ class PresenceWatcher(StoreLoop):
         if node_ids and not self._retried:
             self._retry_at_s = self.clock.monotonic() + RETRY_S
         self._retried |= node_ids
+
+    async def _trash_of(self, missing: Iterable[Volume]) -> Mapping[str, Sequence[TrashEntry]]:
+        """Returns, by node ID, the trash of those nodes of missing volumes that have one and answer."""
+        requests = dict.fromkeys(volume.node_id for volume in missing if not is_path(volume.spec.name))
+        return (await self._queries.ask_all(LIST_TRASH, requests, at_most_s=_TIMEOUT_S)).replies
 
     async def _inspect(self, volumes: Iterable[Volume]) -> tuple[dict[str, PathInfo], list[str]]:
         """Asks the nodes of these records of host paths about the state of each path, such as whether it exists.
@@ -186,6 +193,18 @@ def _updated_volume(
         if can_mark and info is not None and is_there and volume.has_data:
             volume = replace(volume, is_labelled=info.usage is None and VOLUME_LABEL in info.labels)
     return replace(volume, found_on=_found_on(view, volume, listed))
+
+
+def _with_trash_entry(volume: Volume, trash: Mapping[str, Sequence[TrashEntry]]) -> Volume:
+    """Returns a named volume's record with ``found_in_trash``. ``trash`` has what nodes have just reported."""
+    if not volume.is_missing:
+        return replace(volume, found_in_trash="")
+    if volume.node_id not in trash:
+        return volume
+    # An entry has no identity if the volume was deleted on a worker.
+    own = [e for e in trash[volume.node_id] if e.name == volume.spec.name and e.uid in ("", volume.uid)]
+    latest = max(own, key=lambda entry: entry.deleted_at, default=TrashEntry())
+    return replace(volume, found_in_trash=one_line(latest.id, _MAX_ID_CHARS))
 
 
 def by_volume_id(

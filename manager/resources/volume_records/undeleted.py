@@ -145,7 +145,7 @@ def note_undeleted(tx: Transaction, node_id: str, name: str) -> Volume | None:
     """Records that the node has undeleted the volume, and returns the volume's record if it has one."""
     volume = tx.view.volumes.get(volume_id(node_id, name))
     if volume is not None:
-        tx.update(replace(volume, is_missing=False, found_on=()))
+        tx.update(replace(volume, is_missing=False, found_on=(), found_in_trash=""))
     return tx.view.volumes.get(volume_id(node_id, name))
 
 

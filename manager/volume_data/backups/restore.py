@@ -33,6 +33,7 @@ from pyswarm.manager.volume_data.operations.handover import hand_over
 from pyswarm.manager.volume_data.operations.path_targets import making_room, note_inner_copies
 from pyswarm.manager.volume_data.operations.restorability import require_paths
 from pyswarm.manager.volume_data.operations.steps import Order, Run, WaitForChange
+from pyswarm.manager.volume_data.returned_volumes import give_to_tasks
 from pyswarm.proto import jobs as actions
 
 _SETTING_ASIDE, _RESTORING = "renaming data that was given up", "restoring"
@@ -177,6 +178,7 @@ def _restored(tx: Transaction, op: Operation, data: _Data) -> Operation:
         volume = replace(volume, uid=volume.uid or data.volume.uid, replication=data.volume.replication)
         volume = with_history(tx, volume, data.backup)
         tx.update(replace(volume, uid=volume.uid or new_id(), has_data=True, restore=RestoreState.COMPLETE))
+        give_to_tasks(tx, volume)
     else:
         outdated = with_passed_over_copies(tx, lost, op)
         note_inner_copies(tx, lost, volume.node_id)

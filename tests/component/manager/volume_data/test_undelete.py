@@ -8,6 +8,7 @@ from unittest import mock
 
 import pytest
 from msgspec.structs import replace
+from support.simulated.agents import IMAGE_PATHS
 from support.simulated.host import Directory, Host
 from support.simulated.world import PROJECT, World, simulated_swarm
 
@@ -113,7 +114,7 @@ def test_a_volume_whose_place_is_taken_is_swapped_in_once(
     swap = advice(run(world, undo, is_ok=False))
     assert len(former.trash) == 2
     for _ in range(2):
-        assert run(world, swap).split()[-2:] == [f"{new_host}/{NAME}", f"{new_host}/{WAL}"]
+        assert f"{new_host}/{NAME}\n{new_host}/{WAL}\n" in run(world, swap)
         assert [host.volumes[name].data for name in (NAME, WAL)] == [OLD, OLD]
         assert host.users(NAME)
         kept = [directory for directory in host.volumes.values() if directory.data == NEW]
@@ -182,8 +183,7 @@ def test_a_volume_that_was_deleted_on_its_host_returns_to_its_record(world: Worl
     run(world, "compose down")
     host.remove_volume(VolumeQuery(name=NAME))
     world.wait(70)
-    assert record(world).is_missing
-    run(world, f"volume undelete {NAME}")
+    run(world, f"volume undelete {NAME}@{record(world).found_in_trash}")
     assert up(world, None) is host
     assert (record(world).uid, all_data(host)) == (uid, [OLD])
 
@@ -199,6 +199,35 @@ def test_a_stopped_service_finds_its_undeleted_volume(world: World) -> None:
     run(world, "service scale -d db=1")
     assert host.users("data")
     assert all_data(host) == [OLD]
+
+
+@pytest.mark.parametrize("is_written", [True, False], ids=["written", "unwritten"])
+@pytest.mark.parametrize("verb", ["undelete", "restore"])
+def test_the_advice_for_the_volume_of_an_image_reaches_the_service_after_another_up(
+    world: World, verb: str, is_written: bool
+) -> None:
+    image = "pg:17"
+    world.describe_image(image, {"Volumes": {IMAGE_PATHS[image]: {}}})
+    world.write_project({"db": {"image": image, "pull_policy": "never"}}, {})
+
+    def mounted(writes: tuple[int, ...] = ()) -> tuple[int, ...]:
+        ((host, container),) = ((host, found) for host in world.hosts for found in host.containers.values())
+        (mount,) = container.task.spec.container_spec.mounts
+        if writes:
+            host.volumes[mount.source].data, container.written[mount.target] = writes, mount.source
+            world.wait(2)
+        return host.volumes[mount.source].data
+
+    run(world, "compose up -d")
+    mounted(OLD)
+    run(world, "compose backup")
+    command = advice(run(world, "compose down -v"), verb)
+    run(world, "compose up -d")
+    if is_written:
+        mounted(NEW)
+        command = advice(run(world, command, is_ok=False), verb)
+    run(world, command)
+    assert mounted() == OLD
 
 
 def test_volumes_of_one_name_return_to_their_hosts(world: World) -> None:
