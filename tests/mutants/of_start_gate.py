@@ -3,6 +3,7 @@
 from safeguard import Mutant, safeguard
 
 _TESTS = "component/manager/volume_data/test_start_gate.py"
+_WAITING = "component/manager/volume_data/test_waiting_tasks.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
@@ -68,5 +69,21 @@ MUTANTS: tuple[Mutant, ...] = (
         ", *self._slots_in_need_of(volume)]",
         "]",
         f"{_TESTS}::test_a_restored_volume_of_a_removed_node_is_recovered_for_its_waiting_task",
+    ),
+    safeguard(
+        "gate-forgets-stopping-database",
+        "a database waits until the database of a removed service has stopped",
+        "_former_database",
+        "if mount.source in sources:",
+        "if False:",
+        f"{_WAITING}::test_a_database_waits_until_that_of_a_removed_service_has_ended",
+    ),
+    safeguard(
+        "prune-takes-awaited-volume",
+        "a prune spares the volume that a service has yet to get",
+        "_names_before_placement",
+        "if task.is_wanted and not task.is_placed:",
+        "if False:",
+        f"{_WAITING}::test_a_prune_spares_the_volume_that_a_service_has_yet_to_get",
     ),
 )

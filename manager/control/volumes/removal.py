@@ -34,6 +34,7 @@ from pyswarm.manager.nodes.queries.broker import NodeUnreachable
 from pyswarm.manager.resources.volume_records import give_up_volume, release_volume, volume_id
 from pyswarm.manager.resources.volume_records.copies import copies_of
 from pyswarm.manager.resources.volume_records.losses import removal_notes
+from pyswarm.manager.resources.volume_records.mounts import named_volumes, stand_in
 from pyswarm.manager.resources.volume_records.stranded import stranded_volumes
 from pyswarm.manager.resources.volume_records.successors import successor_uid
 from pyswarm.manager.volume_data.backups.last_backups import keep_last_backups
@@ -195,15 +196,30 @@ def _needed_names(view: View, node_id: str) -> list[str]:
     """Returns the names under which the node has, or may get at any moment, data that a service or an operation
     needs.
     """
-    own = (volume for volume in view.volumes.values() if volume.node_id == node_id)
+    own = [volume for volume in view.volumes.values() if volume.node_id == node_id]
     claimed = (volume for volume in own if any(claim.service_id in view.services for claim in volume.claims))
+    unplaced = _names_before_placement(view)
+    unclaimed = (volume for volume in own if volume.spec.name in unplaced)
     # A host that has joined again may have the only copy of the data that a slot waits for, or will.
     lost = (*stranded_volumes(view), *(v for v in view.volumes.values() if v.is_missing))
     awaited = (v for v in lost if v.claims)
     # Volumes of operations are matched by name, as the copy on the target of a move has no record yet.
     locked = {locked_id for op in unfinished(view) for locked_id in op.spec.volumes}
     busy = (v for v in view.volumes.values() if volume_id(node_id, v.spec.name) in locked)
-    return [volume.spec.name for volume in (*claimed, *awaited, *busy)]
+    return [volume.spec.name for volume in (*claimed, *unclaimed, *awaited, *busy)]
+
+
+def _names_before_placement(view: View) -> set[str]:
+    """Returns the names of the volumes that services mount whose tasks wait for a node, or that have no tasks. A
+    task claims its volumes only when it is placed.
+    """
+    names: set[str] = set()
+    for service in view.services.values():
+        tasks = view.tasks.by_service(service.id) or [stand_in(service.spec, 1)]
+        for task in tasks:
+            if task.is_wanted and not task.is_placed:
+                names.update(spec.name for spec in named_volumes(task))
+    return names
 
 
 def _is_cache(volume: VolumeInfo) -> bool:

@@ -10,12 +10,15 @@ A recorded copy counts even if its host is lost or removed, or no longer has it.
 Services that do not follow their data are owed nothing. Outside projects, a job is owed only what it has used
 itself, and so is a task whose volume is a cache, has the option ``device``, or was never made.
 
+A database also waits until the database of a removed service has stopped on its volume.
+
 The gate is a second opinion, so it must not use the scheduler's search in ``locations.py``.
 """
 
 import math
 from functools import cached_property
 
+from pyswarm.common.docker.databases import database_mounts
 from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
 from pyswarm.common.docker.templates import has_template
 from pyswarm.common.services.colocation import needs_several_hosts
@@ -50,6 +53,8 @@ class StartGate:
         """
         view, specs = self._view, named_volumes(task)
         if specs and (reason := why_held(self._stopped, task, node_id)):
+            return reason
+        if specs and (reason := _former_database(view, task, node_id)):
             return reason
         service = view.services.get(task.service_id)
         if service is None or not task.slot or not follows(service.spec.pyswarm):
@@ -110,6 +115,21 @@ def _is_unused(view: View, copy: Volume, mounted: VolumeSpec) -> bool:
     stack = mounted.labels.get(STACK_LABEL)
     is_of_other_stack = bool(stack) and copy.spec.labels.get(STACK_LABEL, stack) != stack
     return _is_irreplaceable(copy) and not is_of_other_stack and not _is_of_its_host(view, copy)
+
+
+def _former_database(view: View, task: Task, node_id: str) -> str:
+    """Returns a message if the database of a removed service may still write to the task's data on the node, or
+    else an empty text. The removal of a service does not wait for its tasks, which a lost host stops only when it
+    returns.
+    """
+    sources = {mount.source for mount, _ in database_mounts(task.spec.container_spec) if mount.source}
+    for other in view.tasks.by_node(node_id) if sources else ():
+        if other.service_id in view.services or not other.is_placed or other.status.state.ended:
+            continue
+        for mount, database in database_mounts(other.spec.container_spec):
+            if mount.source in sources:
+                return f"{database} of the removed service {other.service_name} has yet to stop on {mount.source}"
+    return ""
 
 
 def _is_in_use(view: View, claim: VolumeClaim, name: str) -> bool:
