@@ -15,6 +15,7 @@ from pyswarm.common.types import Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.sync_status import Condition
 from pyswarm.common.volumes.names import is_path, on_host
+from pyswarm.common.volumes.trash_refs import trash_ref
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.groups import group_of, left_behind
 from pyswarm.manager.resources.volume_records.states import set_aside_of
@@ -191,6 +192,11 @@ def recoveries(view: View, volume: Volume) -> list[tuple[str, str]]:
         return [(what, later_epoch_command(view, volume))]
     found_on = [node_id for node_id in volume.found_on if volume.is_missing and not is_gone(view, node_id)]
     ways = []
+    if volume.is_missing and volume.found_in_trash and not is_gone(view, volume.node_id):
+        undelete = "pyswarm volume undelete --replace" if volume.node_id in found_on else "pyswarm volume undelete"
+        ways.append(
+            ("bring it back from the trash", command_line(undelete, trash_ref(name, volume.found_in_trash)))
+        )
     for node_id in found_on:
         if node_id != volume.node_id:
             candidate = replace(volume, node_id=node_id, removed_node=None)

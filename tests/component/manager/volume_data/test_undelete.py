@@ -183,7 +183,7 @@ def test_a_volume_that_was_deleted_on_its_host_returns_to_its_record(world: Worl
     run(world, "compose down")
     host.remove_volume(VolumeQuery(name=NAME))
     world.wait(70)
-    run(world, f"volume undelete {NAME}@{record(world).found_in_trash}")
+    run(world, advice(run(world, "volume ls")))
     assert up(world, None) is host
     assert (record(world).uid, all_data(host)) == (uid, [OLD])
 
