@@ -60,6 +60,7 @@ import of_stray_keys
 import of_support
 import of_transport_options
 import of_trash
+import of_undelete
 import of_updates
 import of_users
 import of_wireguard
@@ -121,6 +122,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_proxy_process.MUTANTS,
     *of_proxy_requests.MUTANTS,
     *of_recovery_order.MUTANTS,
+    *of_undelete.MUTANTS,
     *of_trash.MUTANTS,
     *of_stray_keys.MUTANTS,
     *of_copy_states.MUTANTS,
