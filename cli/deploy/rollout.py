@@ -18,6 +18,7 @@ from pyswarm.cli.deploy.history.notes import describe
 from pyswarm.cli.deploy.history.record import Recorder
 from pyswarm.cli.deploy.move_in.guard import require_no_other
 from pyswarm.cli.deploy.planning.databases import databases_among
+from pyswarm.cli.deploy.planning.images import keep_images
 from pyswarm.cli.deploy.planning.plan import Choices, Planner, ProjectPlan
 from pyswarm.cli.deploy.planning.unapplied import nothing_to_do
 from pyswarm.cli.deploy.project_data.capture import back_up_before
@@ -64,6 +65,7 @@ def deploy_project(
     renames = planner.guard_data(plan)
     if renames or planner.moves != moves:
         if renames:
+            keep_images(client, project.name, plan.before.services.values())
             apply_renames(client, renames, plan.before)
             moves, planner = planner.moves, Planner(client, project, translation, choices)
             planner.moves = moves

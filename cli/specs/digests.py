@@ -17,13 +17,14 @@ ANSWER_LIMIT_S = 5.0
 class ImageResolver:
     """Asks registries, through the daemon, for the digests of images during one command.
 
-    ``put`` asks once for each image. A registry that did not answer is not asked again.
+    ``put`` and ``find`` ask once for each image. A registry that did not answer is not asked again.
     """
 
     def __init__(self, client: Client) -> None:
         self._client = Client(client.host, ANSWER_LIMIT_S)
         self._answers: dict[str, Any] = {}
         self._silent: set[str] = set()
+        self._reported: set[str] = set()
 
     def put(self, template: dict[str, Any], image: str, auth: str, *, ask: bool) -> list[str]:
         """Sets the image in a service's ``TaskTemplate``, in place, and returns a list of warnings.
@@ -37,11 +38,10 @@ class ImageResolver:
         container["Image"] = image
         if not ask:
             return []
-        is_first = image not in self._answers
-        if is_first:
-            self._answers[image] = self._look_up(image, auth)
-        found = self._answers[image]
+        found = self.find(image, auth)
         if found is None:
+            is_first = image not in self._reported
+            self._reported.add(image)
             is_known = present.startswith(f"{image}@")
             if is_known:
                 container["Image"] = present
@@ -52,6 +52,12 @@ class ImageResolver:
             platforms = [_platform(platform) for platform in found["Platforms"]]
             template["Placement"] = {**(template.get("Placement") or {}), "Platforms": platforms}
         return []
+
+    def find(self, image: str, auth: str) -> Any:
+        """Returns the registry's answer with the image's digest and platforms, or None if the lookup fails."""
+        if image not in self._answers:
+            self._answers[image] = self._look_up(image, auth)
+        return self._answers[image]
 
     def has(self, image: str) -> bool:
         """Returns whether the image can be found in its registry without the user's credentials. Returns False

@@ -21,6 +21,7 @@ _HUB = re.compile(r"(?:(?:index\.)?docker\.io/)?(?:library/(?=[^/]+$))?")
 _TAGGED = re.compile(r"[@:][^/]*$")
 _SOURCE_TAG = re.compile(r"(.+:[^:/]+)-source-[0-9a-f]{16}")
 _FROM_SWARM_TAG = re.compile(r".+:from-swarm-[0-9a-f]{12}")
+_MOVED_IN_SUFFIX = re.compile(r"-moved-in-[0-9a-f]{12}$")
 
 
 def is_image_reference(text: str) -> bool:
@@ -40,6 +41,13 @@ def with_tag(image: str) -> str:
         return image
     short = _HUB.sub("", image, count=1)
     return short if _TAGGED.search(short) else f"{short}:latest"
+
+
+def without_moved_in_suffix(image: str) -> str:
+    """Returns the original name for a tag that ``compose up --move-in`` has made, and any other name unchanged.
+    The move makes such a tag if neither a digest nor the original name is sure to mean one image on all hosts.
+    """
+    return _MOVED_IN_SUFFIX.sub("", image)
 
 
 def name_in_store(image: str) -> str:

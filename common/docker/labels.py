@@ -41,6 +41,8 @@ EXPOSE_LABEL = "pyswarm.compose.expose"
 HAS_SIDECARS_LABEL = "pyswarm.compose.has-sidecars"
 #: On a service that runs a registry's image in place of the image that its project builds.
 PULLED_LABEL = "pyswarm.compose.pulled"
+#: On the config with the digests of a project's image tags that no service holds.
+IMAGE_RECORD_LABEL = "pyswarm.compose.images"
 #: On the services of ``compose run``, with the key of the service that they are made from. The copies of secrets
 #: and configs that such a run makes have this label too.
 ONE_OFF_LABEL = "pyswarm.compose.oneoff"

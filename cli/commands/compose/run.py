@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.stack_objects import swarm_if_admin
+from pyswarm.cli.api.stack_objects import listed, swarm_if_admin
 from pyswarm.cli.commands.compose.process_options import process_options, variables, wants_tty
 from pyswarm.cli.commands.compose.project import current_project
 from pyswarm.cli.composefile.convert.names import service_name
@@ -21,6 +21,7 @@ from pyswarm.cli.parsing.base import command, pass_client, refused
 from pyswarm.cli.parsing.typed_command import typed_up
 from pyswarm.cli.shared.errors import CliError, DaemonError, RemoteExit, UsageError
 from pyswarm.cli.shared.output import emit
+from pyswarm.common.docker.image import with_tag
 
 if TYPE_CHECKING:
     from pyswarm.cli.deploy.one_off.job import OneOffJob
@@ -118,6 +119,7 @@ def _create(
     """
     from pyswarm.cli.composefile.cluster.translate import translate
     from pyswarm.cli.deploy.applying.generated_secrets import generate_secrets
+    from pyswarm.cli.deploy.builds.pulling import is_pulled
     from pyswarm.cli.deploy.move_in.record import moved_project
     from pyswarm.cli.deploy.one_off.copies import with_copies
     from pyswarm.cli.deploy.one_off.job import finish_spec, with_job
@@ -126,6 +128,9 @@ def _create(
     from pyswarm.cli.deploy.storage.data_guard.facts import DataChoice
     from pyswarm.cli.deploy.waiting.watch import wait_until_up
 
+    # A build would give the job another image than the registry's image that the project runs in its place.
+    runs_pulled = is_pulled(listed(client, "services", project.name), with_tag(project.image_of(job.service)))
+    no_build = options["no_build"] or (runs_pulled and not options["build"])
     project, name = with_job(moved_project(client, project), job), service_name(project.name, job.key)
     translation = translate(project)
     finish_spec(translation, name, project.model["services"][job.key], is_attached=is_attached)
@@ -135,8 +140,8 @@ def _create(
         client,
         project,
         translation,
-        Choices(keep_existing=True, may_pull_builds=options["no_build"], data=DataChoice(command=typed_up())),
-        build_mode(build=options["build"], no_build=options["no_build"]),
+        Choices(keep_existing=True, may_pull_builds=no_build, data=DataChoice(command=typed_up())),
+        build_mode(build=options["build"], no_build=no_build),
         quiet_build=options["quiet_build"],
     )
     if dependencies := sorted(spec["Name"] for spec in translation.stack.services if spec["Name"] != name):

@@ -14,6 +14,7 @@ from pyswarm.cli.api.stack_objects import check_stack_name_not_empty, listed, re
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.output import fail_with
 from pyswarm.cli.tasks.states import has_ended
+from pyswarm.common.docker.labels import IMAGE_RECORD_LABEL
 from pyswarm.common.text import escaped
 
 if TYPE_CHECKING:
@@ -37,15 +38,19 @@ def rm(client: Client, stacks: tuple[str, ...], detach: bool | None) -> None:
     fail_with([error for stack in stacks for error in remove_stack(client, stack, wait=detach is False)])
 
 
-def remove_stack(client: Client, stack: str, *, wait: bool, keep_used: bool = False) -> list[str]:
+def remove_stack(
+    client: Client, stack: str, *, wait: bool, keep_used: bool = False, keep_images: bool = False
+) -> list[str]:
     """Removes a stack's services, secrets, configs and networks, but not its volumes, and returns the error
     messages.
 
     With ``wait``, a removal without errors is followed by a wait until the stack's tasks on ready nodes have
     ended. With ``keep_used``, a network, secret or config that others still use stays, with a warning instead of
-    an error.
+    an error. With ``keep_images``, the config that records a Compose project's images stays.
     """
     found = {kind: listed(client, kind, stack) for kind in ("services", "secrets", "configs", "networks")}
+    if keep_images:
+        found["configs"] = [c for c in found["configs"] if IMAGE_RECORD_LABEL not in c["Spec"]["Labels"]]
     if not any(found.values()):
         click.echo(escaped(f"Nothing found in stack: {stack}"), err=True)
     elif failed := _remove(client, stack, found, keep_used):

@@ -1,6 +1,7 @@
 """Decides when a service runs a registry's image in place of the image that its project builds. Pure.
 
-1. A command that may build always deploys the project's own build.
+1. A command that may build always deploys the project's own build. While services run the registry's image,
+   ``run`` builds only with ``--build``.
 2. With ``--no-build``, ``--pull always`` or a ``pull_policy`` that looks for newer images takes the registry's
    image, if a service names the image with ``image``. All services with that image follow.
 3. A later command with ``--no-build`` stays with the registry's image, because a build that a host still has may
@@ -61,6 +62,11 @@ def runs_registry_image(project: Project, deployed: Mapping[str, Service], image
         if present.startswith(f"{image}@"):
             has_digest = True
     return has_digest
+
+
+def is_pulled(deployed: Iterable[Service], image: str) -> bool:
+    """Returns whether a deployed service runs the registry's version of an ``image`` that the project builds."""
+    return image in _marked_images(deployed)
 
 
 def marked_if_pulled(request: ServiceRequest) -> ServiceRequest:

@@ -4,7 +4,6 @@ after ``compose down``. ``tags.py`` decides which tags change.
 
 from __future__ import annotations
 
-import re
 import time
 from collections.abc import Collection, Sequence
 from contextlib import suppress
@@ -22,7 +21,7 @@ from pyswarm.cli.shared.output import emit_lines, note, truncated_id, warn
 from pyswarm.cli.shared.units import parse_time
 from pyswarm.common.command_lines import command_line, in_quotes
 from pyswarm.common.docker.foreign import foreign_container
-from pyswarm.common.docker.image import repository_of, with_tag
+from pyswarm.common.docker.image import repository_of, with_tag, without_moved_in_suffix
 from pyswarm.common.docker.labels import ONE_OFF_LABEL
 from pyswarm.common.ids import new_id
 from pyswarm.common.text import abridged
@@ -30,9 +29,6 @@ from pyswarm.common.text import abridged
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Task
 
-#: Matches the suffix of the tag that ``compose up --move-in`` gives an image if neither a digest nor the name in
-#: the Compose file is sure to mean that image on all hosts.
-_MOVED_IN_SUFFIX = re.compile(r"-moved-in-[0-9a-f]{12}$")
 _POLL_S = 0.2
 
 
@@ -147,7 +143,7 @@ def _last_image(
     services = (service for service in snapshot.services.values() if service["ID"] == task["ServiceID"])
     if "@" in next(services)["Spec"]["Labels"].get(IMAGE_LABEL, ""):
         return None
-    tag = _MOVED_IN_SUFFIX.sub("", with_tag(name))
+    tag = without_moved_in_suffix(with_tag(name))
     pinned = f"{repository_of(name)}@{digest}" if digest else ""
     found = [image for image in images if pinned in image.digests]
     if not found and not snapshot.is_lost(task):

@@ -24,11 +24,12 @@ from pyswarm.cli.deploy.planning.databases import (
     require_one_writer,
     starting_specs,
 )
+from pyswarm.cli.deploy.planning.images import ProjectImages, WantedService
 from pyswarm.cli.deploy.planning.protection import left_unprotected
 from pyswarm.cli.deploy.planning.spec_diff import Difference, differences
 from pyswarm.cli.deploy.planning.unapplied import changed_networks
 from pyswarm.cli.deploy.stack.deployment import DeploymentSteps, StackDeployer, StackFile, allowed_by_policy
-from pyswarm.cli.deploy.stack.service_request import ServiceRequest, image_of, service_request, with_pulled_image
+from pyswarm.cli.deploy.stack.service_request import ServiceRequest, image_of
 from pyswarm.cli.deploy.stack.takeover import Takeover
 from pyswarm.cli.deploy.storage.data_guard.facts import DataChoice
 from pyswarm.cli.deploy.storage.data_guard.gather import project_facts
@@ -58,7 +59,6 @@ from pyswarm.cli.deploy.storage.settings import VolumeChange, before_conversions
 from pyswarm.cli.deploy.traefik.routes import connect_others, with_routes
 from pyswarm.cli.deploy.waiting.health import halted, is_complete_job
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.cli.specs.digests import ImageResolver
 from pyswarm.cli.specs.mode import mode_of
 from pyswarm.cli.specs.registry_auth import registry_auth
 from pyswarm.cli.specs.schedule import has_schedule, is_scheduled
@@ -69,7 +69,6 @@ from pyswarm.common.docker.labels import DOMAIN_SECRET_LABELS, HAS_SIDECARS_LABE
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Network, Service
-    from pyswarm.cli.api.types.specs import ServiceSpec
 
 Spec = dict[str, Any]
 
@@ -201,7 +200,9 @@ class Planner:
         specs = {spec["Name"]: spec for spec in self._stack.services}
         self._volumes, notices = check_image_data(client, [specs[n] for n in specs if n not in skipped], present)
         self._notices += notices
-        self._requests = dict(self._service_requests(specs, translation.resolve_image))
+        self._images = ProjectImages(client, project, present)
+        self._requests = self._service_requests(specs, translation.resolve_image)
+        self._notices += self._images.notices
         #: By service, what has become of the data at paths that its image no longer uses.
         self.moves = self._earlier_moves(present)
         self._defined = {
@@ -327,6 +328,7 @@ class Planner:
         # The new label restarts the tasks anyway, and so the adoption needs no restart of its own.
         update_volumes(self._client, [change for change in plan.volumes if change.is_adoption])
         connect_others(self._client, self._stack)
+        self._images.record()
         # This comes last because it reads whole directories, and a project that moves in is down until here.
         store_first_states(self._client, self._live_copies)
 
@@ -400,13 +402,11 @@ class Planner:
                     )
         return steps._replace(present_files=[file for file in updated if file.key not in contents.same])
 
-    def _service_requests(
-        self, specs: dict[str, Spec], policies: dict[str, str]
-    ) -> Iterator[tuple[str, ServiceRequest]]:
-        """Yields the name and the request of each service that may be deployed, with its image resolved.
-        ``policies`` says for each service when to ask the registry.
+    def _service_requests(self, specs: dict[str, Spec], policies: dict[str, str]) -> dict[str, ServiceRequest]:
+        """Returns the request of each service that may be deployed, by name, with its image resolved. ``policies``
+        says for each service when to ask the registry.
         """
-        project, choices, resolver = self._project, self._choices, ImageResolver(self._client)
+        project, choices = self._project, self._choices
         built = set()
         for key, service in project.model["services"].items():
             if "build" in service and (name := service_name(project.name, key)) in specs:
@@ -416,19 +416,16 @@ class Planner:
             pulled = policies_without_build(project, self._deployment.services.values(), choices.resolve_image)
         absent = choices.left_out - self._deployment.services.keys()
         joined = owners(self._deployment.services)
+        # A service that stays as it is still pulls, for the next ``up``.
+        kept = set(self._deployment.services if choices.keep_existing else ())
+        wanted = []
         for name, spec in specs.items():
-            deployed = self._deployment.services.get(name)
-            present = None if deployed is None else with_pulled_image(deployed)
-            if name in choices.left_out or (present is not None and choices.keep_existing):
+            if name in choices.left_out:
                 continue
             image = with_tag(image_of(spec))
             policy = pulled.get(image, "never") if image in built else choices.resolve_image or policies[name]
-            if image in built and image not in pulled:
-                # Without its labels, the digest from a time when the image was pulled is not kept.
-                present = present and {**present, "Labels": {}}
-            elif present is not None and not _runs_image(present, image_of(spec)):
-                # After ``service update --image``, the labels still name the image of the Compose files.
-                present = {**present, "Labels": {}}
+            if name in kept and policy != "always":
+                continue
             auth = registry_auth(image_of(spec)) if choices.with_registry_auth else ""
             # The swarm keeps pyswarm's own options if an update lacks their key, but here the file decides.
             spec = {"Pyswarm": {}, **spec, "TaskTemplate": {"Pyswarm": {}, **spec["TaskTemplate"]}}
@@ -438,8 +435,11 @@ class Planner:
             if dependencies := spec["Pyswarm"].get("DependsOn"):
                 awaited = [dependency for dependency in dependencies if dependency["Service"] not in absent]
                 spec["Pyswarm"] = {**spec["Pyswarm"], "DependsOn": awaited}
-            request = service_request(spec, present, resolver, policy, auth)._replace(takes_new_build=True)
-            yield name, marked_if_pulled(request) if image in built else request
+            wanted.append(WantedService(spec, policy, auth, is_built=image in built))
+        requests = self._images.requests(wanted)
+        for name in (service.spec["Name"] for service in wanted if service.is_built):
+            requests[name] = marked_if_pulled(requests[name])
+        return {name: request for name, request in requests.items() if name not in kept}
 
     def _change(
         self,
@@ -521,16 +521,6 @@ class Planner:
             yield line
         if self._files and not is_compared:
             yield "secrets and configs count as changed, as a manager of an earlier release cannot compare them"
-
-
-def _runs_image(present: ServiceSpec, image: str) -> bool:
-    """Returns whether a service's ``present`` spec has the ``image`` of the Compose files. If ``image`` names no
-    digest, the spec may have any digest.
-    """
-    deployed = image_of(dict(present))
-    if "@" not in image:
-        deployed = deployed.partition("@")[0]
-    return with_tag(deployed) == with_tag(image)
 
 
 def _needed_files(files: list[StackFile], specs: list[Spec], left_out: Collection[str]) -> list[StackFile]:

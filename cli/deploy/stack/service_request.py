@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from pyswarm.cli.specs.digests import ImageResolver
 
 if TYPE_CHECKING:
-    from pyswarm.cli.api.types.objects import Service
     from pyswarm.cli.api.types.specs import ServiceSpec
 
 
@@ -41,16 +40,6 @@ def service_request(
     if resolve_image == "always" or present is None or not _was_deployed_from(image, present):
         unresolved = images.put(spec["TaskTemplate"], image, auth, ask=resolve_image != "never")
     return ServiceRequest(spec, auth, resolve_image != "changed", unresolved)
-
-
-def with_pulled_image(service: Service) -> ServiceSpec:
-    """Returns a copy of the service's spec, with the image digest that ``compose pull`` has found since the
-    service was deployed, if any.
-    """
-    spec = deepcopy(service["Spec"])
-    if pulled := service.get("Pyswarm", {}).get("PulledImage"):
-        spec["TaskTemplate"]["ContainerSpec"]["Image"] = pulled
-    return spec
 
 
 def image_of(spec: dict[str, Any]) -> str:

@@ -9,7 +9,6 @@ from pyswarm.cli.api.stack_objects import listed
 from pyswarm.cli.commands.compose.project import current_project
 from pyswarm.cli.commands.compose.targets import services_argument
 from pyswarm.cli.composefile.convert.names import service_name
-from pyswarm.cli.deploy.applying.stopping import request
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import fail_with, note, warn
@@ -41,37 +40,37 @@ def pull(
     host then downloads what its tasks need. An image that the project builds is skipped, unless its service
     runs the registry's image already. 'up --no-build' then deploys the newest version."""
     from pyswarm.cli.deploy.builds.pulling import runs_registry_image
+    from pyswarm.cli.deploy.current.image_record import load_images
     from pyswarm.cli.deploy.move_in.record import moved_project
-    from pyswarm.cli.deploy.stack.service_request import image_of
+    from pyswarm.cli.deploy.planning.images import TagImage, held_images, record_pulls
 
     project = moved_project(client, current_project(services))
     deployed = {service["Spec"]["Name"]: service for service in listed(client, "services", project.name)}
-    present_images = {name: image_of(dict(service["Spec"])) for name, service in deployed.items()}
+    known_tags = {image.tag for image in held_images(deployed.values()).values()}.union(
+        load_images(client, project.name)
+    )
     built = {with_tag(project.image_of(key)) for key, given in project.all_services.items() if "build" in given}
     images = {
         key: with_tag(project.image_of(key))
         for key in (services if services and not include_deps else project.model["services"])
     }
-    deployed_keys = set()
     skip_reasons = {}
     for key, image in images.items():
         given = project.model["services"][key]
-        if present_images.get(service_name(project.name, key), "").partition("@")[0] == image:
-            deployed_keys.add(key)
         if image in built and (ignore_buildable or not runs_registry_image(project, deployed, image)):
             has_advice = "image" in given and not ignore_buildable
             advice = "; 'up --no-build --pull always' takes the registry's" if has_advice else ""
             skip_reasons[key] = f"Image can be built{advice}"
         else:
             rule = policy or given.get("pull_policy", "")
-            skip_reasons[key] = _skip_reason(image, rule, is_deployed=key in deployed_keys)
-    # All services of a built image follow its pull, whatever their own pull policy is.
-    pulled_builds = built & {image for key, image in images.items() if not skip_reasons[key]}
+            skip_reasons[key] = _skip_reason(image, rule, is_known=image in known_tags)
+    # All services of a tag follow its pull, whatever their own pull policy is.
+    pulled_tags = {image for key, image in images.items() if not skip_reasons[key]}
     say = (lambda _line: None) if quiet else note
     found: dict[str, str] = {}
     errors: dict[str, str] = {}
     for key, image in images.items():
-        if skip_reasons[key] and image not in pulled_builds:
+        if image not in pulled_tags:
             say(f" Image {image} Skipped {skip_reasons[key]}")
             continue
         if image not in found and image not in errors:
@@ -84,21 +83,18 @@ def pull(
             else:
                 found[image] = f"{image}@{answer['Descriptor']['digest']}"
                 say(f" Image {image} Pulled " + ("for 'up --no-build'" if image in built else ""))
-        # For any other service, "up" asks the registry by itself.
-        if key not in deployed_keys or image not in found:
-            continue
-        name = service_name(project.name, key)
-        if found[image] != deployed[name].get("Pyswarm", {}).get("PulledImage", present_images[name]):
-            request(client, deployed[name], "pull", image=found[image])
+    if found:
+        named = [service_name(project.name, key) for key in images if not skip_reasons[key]]
+        record_pulls(client, project, (TagImage(tag, name) for tag, name in found.items()), named)
     if ignore_pull_failures:
         warn(None, list(errors.values()))
     else:
         fail_with([f"Error: {error}" for error in errors.values()])
 
 
-def _skip_reason(image: str, rule: str, *, is_deployed: bool) -> str:
+def _skip_reason(image: str, rule: str, *, is_known: bool) -> str:
     """Returns why an image is not pulled, as the words that follow "Skipped" in the output; empty if the image is
-    pulled. ``rule`` is the pull policy.
+    pulled. ``rule`` is the pull policy, and ``is_known`` says that the project has an image for the tag.
     """
     if rule == "build":
         return "Image can be built"
@@ -107,5 +103,5 @@ def _skip_reason(image: str, rule: str, *, is_deployed: bool) -> str:
     if rule == "never":
         return "Pull policy is never"
     # As with Compose, "latest" always counts as missing.
-    is_present = rule in ("missing", "if_not_present") and is_deployed and not image.endswith(":latest")
+    is_present = rule in ("missing", "if_not_present") and is_known and not image.endswith(":latest")
     return "Image is already present" if is_present else ""

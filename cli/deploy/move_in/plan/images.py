@@ -70,9 +70,7 @@ def with_pins(translation: Translation, pins: Mapping[str, Pin]) -> Translation:
     """Returns the ``translation`` (a project's swarm specs) with the image of each service in ``pins`` replaced by
     the image that its old container of Docker Compose runs.
 
-    ``pins`` are by the services' names in the swarm. Later deployments treat a pinned digest like a digest that an
-    earlier ``up`` has resolved. A newly made tag stays only until the next ``up``, which returns to the image name
-    in the Compose files.
+    ``pins`` are by the services' names in the swarm. ``planning/images.py`` says how long a service keeps its pin.
     """
 
     def pinned(spec: dict[str, Any]) -> dict[str, Any]:

@@ -1,0 +1,252 @@
+"""Decides which image a tag stands for in a project. As on one host with Docker Compose, a project has one image
+for each tag.
+
+1. Only a pull changes that image: ``compose pull``, ``--pull always``, or a ``pull_policy`` that looks for newer
+   images. All services with the tag follow, those that the command does not deploy at their next ``up``.
+2. Otherwise a service keeps its image, even if a rollback or an earlier release has left the services of a tag on
+   different images. The job of ``run`` takes the image of its service, and a new service that of the others.
+3. While no service holds a tag's digest, as after ``down``, the project's record holds it (``image_record.py``).
+4. The registry is asked for a tag that the project does not know, or whose recorded digest it no longer serves.
+5. The tag that ``--move-in`` has made for an image stays until a pull. If no registry has the original tag, the
+   service returns to that tag instead, and so takes the images that are built or loaded under it.
+
+The leader chooses the image for a name without a digest. ``builds/pulling.py`` says when a registry's image
+replaces an image that the project builds.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from copy import deepcopy
+from http import HTTPStatus
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.stack_objects import listed
+from pyswarm.cli.composefile.convert.names import service_name
+from pyswarm.cli.composefile.convert.stack import IMAGE_LABEL
+from pyswarm.cli.composefile.project.model import Project
+from pyswarm.cli.deploy.current.image_record import change_images, load_images
+from pyswarm.cli.deploy.stack.service_request import ServiceRequest, image_of
+from pyswarm.cli.shared.errors import DaemonError
+from pyswarm.cli.shared.output import warn
+from pyswarm.cli.shared.units import parse_time
+from pyswarm.cli.specs.digests import ImageResolver
+from pyswarm.common.docker.image import with_tag, without_moved_in_suffix
+from pyswarm.common.docker.labels import ONE_OFF_LABEL
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.objects import Service
+
+Spec = dict[str, Any]
+#: The values of ``--resolve-image``. Services that ask the registry come first, so that the others follow.
+_POLICY_ORDER = ("always", "changed", "never")
+
+
+class TagImage(NamedTuple):
+    """The image that a ``tag`` of the Compose files stands for. ``name`` is the tag with a digest, the tag that
+    ``--move-in`` has made, or the tag itself for an image from no registry.
+    """
+
+    tag: str
+    name: str
+    platforms: list[Any] | None = None
+
+    @property
+    def has_digest(self) -> bool:
+        """Whether the image is from a registry."""
+        return "@" in self.name
+
+    @property
+    def is_moved_in(self) -> bool:
+        """Whether the name is a tag that ``--move-in`` has made."""
+        return not self.has_digest and self.name != self.tag
+
+
+class WantedService(NamedTuple):
+    """A service that a command deploys. ``policy`` is a value of ``--resolve-image``, and ``auth`` is the user's
+    registry credentials. ``is_built`` says that the project builds the service's image.
+    """
+
+    spec: Spec
+    policy: str
+    auth: str
+    is_built: bool
+
+
+class ProjectImages:
+    """Chooses the images for the services of one deployment. All methods raise CliError."""
+
+    def __init__(self, client: Client, project: Project, deployed: Mapping[str, Service]) -> None:
+        """``deployed`` has the project's services by their names in the swarm."""
+        self._client, self._project, self._deployed = client, project, deployed
+        self._resolver = ImageResolver(client)
+        self._recorded = load_images(client, project.name)
+        self._held = held_images(deployed.values())
+        #: By tag, the images that this command has pulled, and those that ``--move-in`` keeps.
+        self._pulled: dict[str, TagImage] = {}
+        self._pins: dict[str, TagImage] = {}
+        self.notices: list[str] = []
+
+    def requests(self, wanted: list[WantedService]) -> dict[str, ServiceRequest]:
+        """Returns the request for each service by name, with its image chosen."""
+        for service in wanted:
+            # Only ``--move-in`` gives a spec another image than its label names.
+            if (pin := _image_in(service.spec)) is not None and pin.name != pin.tag:
+                self._pins[pin.tag] = pin
+        ordered = sorted(wanted, key=lambda service: _POLICY_ORDER.index(service.policy))
+        requests = {service.spec["Name"]: self._request(service) for service in ordered}
+        return {service.spec["Name"]: requests[service.spec["Name"]] for service in wanted}
+
+    def record(self) -> None:
+        """Passes the images that this command has pulled on to the services that it has not deployed, and brings
+        the project's record up to date. Call it after the deployment.
+        """
+        if self._pulled or self._recorded:
+            # A digest from before a move must not replace the images that Docker Compose has run since.
+            forgotten = [TagImage(tag, tag) for tag in self._pins]
+            record_pulls(self._client, self._project, [*self._pulled.values(), *forgotten])
+
+    def _request(self, service: WantedService) -> ServiceRequest:
+        spec, tag = deepcopy(service.spec), with_tag(image_of(service.spec))
+        template = spec["TaskTemplate"]
+        if (deployed := self._deployed.get(spec["Name"])) is not None:
+            template["ForceUpdate"] = deployed["Spec"]["TaskTemplate"].get("ForceUpdate", 0)
+        if (known := self._known_image(service, tag)) is not None:
+            template["ContainerSpec"]["Image"] = known.name
+            if known.platforms:
+                template["Placement"] = {**(template.get("Placement") or {}), "Platforms": known.platforms}
+        unresolved = []
+        if known is None or service.policy == "always":
+            unresolved = self._resolver.put(template, tag, service.auth, ask=service.policy != "never")
+            found = TagImage(tag, image_of(spec), _platforms(spec))
+            if found.name != tag and all(found.name != held.name for held in self._held.values()):
+                self._pulled.setdefault(tag, found)
+        elif known.is_moved_in:
+            spec["Labels"][IMAGE_LABEL] = known.name
+        return ServiceRequest(spec, service.auth, takes_new_build=True, unresolved=unresolved)
+
+    def _known_image(self, service: WantedService, tag: str) -> TagImage | None:
+        """Returns the image that the service gets without a pull, or None if the project has none for its tag."""
+        if service.is_built and service.policy == "never":
+            return None
+        if "@" in tag or tag != without_moved_in_suffix(tag):
+            return self._same_image(service.spec["Name"], tag)
+        if new := self._pins.get(tag) or self._pulled.get(tag):
+            return new
+        held = self._held_image(service.spec, tag)
+        if held is not None and not held.is_moved_in:
+            return held
+        if service.is_built:
+            return None
+        if tag in self._recorded:
+            return self._recorded_image(service, tag)
+        if held is not None and service.policy == "changed" and self._resolver.find(tag, service.auth) is not None:
+            return held
+        return None
+
+    def _same_image(self, name: str, image: str) -> TagImage | None:
+        """Returns ``image``, which means one exact image, with its platforms if the service ``name`` runs it."""
+        deployed = self._deployed.get(name)
+        if deployed is None or with_tag(image_of(dict(deployed["Spec"]))) != image:
+            return None
+        return TagImage(image, image, _platforms(dict(deployed["Spec"])))
+
+    def _held_image(self, spec: Spec, tag: str) -> TagImage | None:
+        """Returns the image that the service holds for the tag, or else the image that other services hold."""
+        key = spec["Labels"].get(ONE_OFF_LABEL)
+        own = self._held.get(spec["Name"] if key is None else service_name(self._project.name, key))
+        return own if own is not None and own.tag == tag else _by_tag(self._held).get(tag)
+
+    def _recorded_image(self, service: WantedService, tag: str) -> TagImage | None:
+        """Returns the recorded image of the tag. Returns None if the registry has the tag but no longer that
+        image, which the hosts may have deleted too.
+        """
+        name = self._recorded[tag]
+        template: Spec = {"ContainerSpec": {"Image": name}}
+        asks = service.policy == "changed"
+        self._resolver.put(template, name, service.auth, ask=asks)
+        if asks and self._resolver.find(name, service.auth) is None:
+            newest = self._resolver.find(tag, service.auth)
+            if newest is not None and f"{tag}@{newest['Descriptor']['digest']}" != name:
+                notice = "gets the image that the registry has under this tag now"
+                self.notices.append(f"{service.spec['Name']}: {notice}")
+                return None
+        return TagImage(tag, name, _platforms({"TaskTemplate": template}))
+
+
+def held_images(services: Iterable[Service]) -> dict[str, TagImage]:
+    """Returns the image that each service runs or has pulled, by name, in the order of their last changes.
+    The jobs of ``run`` are left out, and so are services that do not follow a tag of the Compose files.
+    """
+    held = {}
+    for service in sorted(services, key=lambda service: parse_time(service["UpdatedAt"])):
+        image = _image_in(dict(service["Spec"]))
+        if image is not None and ONE_OFF_LABEL not in service["Spec"]["Labels"]:
+            pulled = service.get("Pyswarm", {}).get("PulledImage")
+            held[service["Spec"]["Name"]] = image._replace(name=pulled or image.name)
+    return held
+
+
+def record_pulls(
+    client: Client, project: Project, pulled: Iterable[TagImage], named: Collection[str] = ()
+) -> None:
+    """Makes the ``pulled`` images those of their tags for the project's next commands. The record keeps only the
+    tags of the Compose files that no service holds, or whose services cannot hold a digest.
+
+    If the user may not change a service, that is an error for the services ``named``, and else a warning.
+    """
+    images = {image.tag: image for image in pulled}
+    services = {service["Spec"]["Name"]: service for service in listed(client, "services", project.name)}
+    built = {with_tag(project.image_of(key)) for key, given in project.all_services.items() if "build" in given}
+    held = held_images(services.values())
+    for name, old in held.items():
+        new = images.get(old.tag, old)
+        # A pulled digest outlasts new builds of the service's image, and would later replace them.
+        runs_build = old.tag in built and not old.has_digest
+        if new.name != old.name and new.has_digest and not old.is_moved_in and not runs_build:
+            try:
+                client.post(f"/pyswarm/services/{services[name]['ID']}/pull", image=new.name)
+            except DaemonError as exc:
+                if exc.status != HTTPStatus.FORBIDDEN or name in named:
+                    raise
+                warn(None, [f"{name} keeps its image, and does not follow the pull of {old.tag}: {exc}"])
+    needed = {with_tag(project.image_of(key)) for key in project.all_services} - built - _by_tag(held).keys()
+    needed |= {image.tag for image in held.values() if image.is_moved_in} - built
+
+    def change(recorded: dict[str, str]) -> dict[str, str]:
+        names = recorded | {tag: image.name for tag, image in images.items()}
+        return {tag: name for tag, name in names.items() if tag in needed and "@" in name}
+
+    change_images(client, project.name, change)
+
+
+def keep_images(client: Client, project: str, services: Iterable[Service]) -> None:
+    """Adds the digests that ``services`` hold to the project's record. Call it before they are removed."""
+    kept = {tag: image.name for tag, image in _by_tag(held_images(services)).items() if image.has_digest}
+    try:
+        if kept:
+            change_images(client, project, lambda recorded: recorded | kept)
+    except DaemonError as exc:
+        # The removal must go on, as it may be what makes room in a store that is full.
+        warn(None, [f"the next 'up' may get newer images than those that {project} has now: {exc}"])
+
+
+def _by_tag(held: Mapping[str, TagImage]) -> dict[str, TagImage]:
+    """Returns one image for each tag. Where services differ, a digest wins, and then the last service."""
+    return {image.tag: image for image in sorted(held.values(), key=lambda image: image.has_digest)}
+
+
+def _image_in(spec: Spec) -> TagImage | None:
+    """Returns the image of a service's spec. Returns None if the Compose files give a digest, or if
+    ``service update --image`` has chosen another tag than theirs.
+    """
+    written, image = with_tag(spec["Labels"].get(IMAGE_LABEL, "")), image_of(spec)
+    if with_tag(image.partition("@")[0]) != written:
+        return None
+    return TagImage(without_moved_in_suffix(written), image if "@" in image else written, _platforms(spec))
+
+
+def _platforms(spec: Spec) -> list[Any] | None:
+    platforms: list[Any] | None = (spec["TaskTemplate"].get("Placement") or {}).get("Platforms")
+    return platforms

@@ -1,0 +1,180 @@
+"""On a simulated swarm: a project has one image for each tag, which only a pull changes."""
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+import pytest
+from support.simulated.world import World, simulated_swarm
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.commands.compose import selection
+from pyswarm.cli.deploy.move_in.plan.images import Pin, with_pins
+from pyswarm.cli.shared.errors import DaemonError
+
+TAG = "app:latest"
+MOVED_IN = f"{TAG}-moved-in-0123456789ab"
+SERVICE = {"image": "app"}
+
+
+def release(number: int) -> str:
+    return f"{TAG}@sha256:{str(number) * 64}"
+
+
+class Project:
+    """The project ``app``, and the ``releases`` in its registry, of which the last has the tag."""
+
+    def __init__(self, world: World) -> None:
+        self.world, self.releases = world, [1]
+
+    def write(self, **services: dict[str, Any]) -> None:
+        self.world.write_project(services, {})
+
+    def type(self, *commands: str) -> str:
+        for command in commands:
+            outcome = self.world.pyswarm(*command.split())
+            assert outcome.is_ok, outcome.output
+            self.world.wait(30)
+        return outcome.output
+
+    def images(self) -> dict[str, str]:
+        """Returns the image of each service. The job of ``run`` is called ``run``."""
+        specs = (service.spec for service in self.world.store.view.services.values())
+        return {"run" if "-run-" in spec.name else spec.name.removeprefix("app_"): spec.image for spec in specs}
+
+    def configs(self) -> list[str]:
+        return [config.spec.name for config in self.world.store.view.configs.values()]
+
+    def move_in(self, **images: str) -> None:
+        """Deploys the services with the images that a move would have found in their old containers."""
+        selection_of = selection.selection_of
+        pins = {f"app_{key}": Pin("", image, is_new="@" not in image) for key, image in images.items()}
+
+        def pinned(*args: Any) -> selection.Selection:
+            selected = selection_of(*args)
+            return selected._replace(translation=with_pins(selected.translation, pins))
+
+        with mock.patch.object(selection, "selection_of", pinned):
+            self.type("compose up -d")
+
+
+@pytest.fixture
+def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Project]:
+    request = Client.request
+
+    def with_registry(client: Client, method: str, path: str, *args: Any, **kwargs: Any) -> Any:
+        if not path.startswith("/distribution/"):
+            return request(client, method, path, *args, **kwargs)
+        for image in map(release, reversed(made.releases)):
+            if path.split("/")[2] in (TAG, image):
+                platform = {"architecture": "amd64", "os": "linux"}
+                return {"Descriptor": {"digest": image.partition("@")[2]}, "Platforms": [platform]}
+        raise DaemonError(404, "manifest unknown")
+
+    monkeypatch.setattr(Client, "request", with_registry)
+    monkeypatch.setattr("pyswarm.cli.deploy.rollout.build_images", lambda *_args, **_options: [])
+    with simulated_swarm(tmp_path, 1, mock.Mock()) as world:
+        made = Project(world)
+        made.write(web=SERVICE, worker=SERVICE)
+        yield made
+
+
+def test_run_a_new_service_and_a_changed_service_get_the_image_that_runs(project: Project) -> None:
+    project.type("compose up -d")
+    project.releases.append(2)
+    project.write(web={"image": "docker.io/library/app:latest", "command": "x"}, worker=SERVICE, new=SERVICE)
+    project.type("compose up -d", "compose run -d web")
+    assert project.images() == dict.fromkeys(("web", "worker", "new", "run"), release(1))
+    placements = {service.spec.task_template.placement for service in project.world.store.view.services.values()}
+    assert len(placements) == 1, "all have the image's platforms"
+    assert not project.configs()
+
+
+@pytest.mark.parametrize("pull", ["pull web", "up -d --pull always web", "up -d --pull always --no-recreate"])
+def test_a_pull_for_one_service_reaches_the_others_at_their_next_up(project: Project, pull: str) -> None:
+    project.type("compose up -d")
+    project.releases.append(2)
+    project.type(f"compose {pull}")
+    project.releases.append(3)
+    project.type("compose run -d worker")
+    assert (project.images()["worker"], project.images()["run"]) == (release(1), release(2))
+    project.type("compose up -d")
+    assert set(project.images().values()) == {release(2)}
+
+
+def test_all_services_follow_the_pull_policy_of_one(project: Project) -> None:
+    project.write(web={**SERVICE, "pull_policy": "never"}, worker={**SERVICE, "pull_policy": "always"})
+    project.type("compose up -d")
+    project.releases.append(2)
+    assert project.type("compose diff").count("~ service") == 2
+    assert not any(service.pulled_image for service in project.world.store.view.services.values())
+    project.type("compose up -d")
+    assert project.images() == {"web": release(2), "worker": release(2)}
+
+
+def test_services_that_differ_already_keep_their_images_until_the_tag_moves(project: Project) -> None:
+    project.write(web=SERVICE, worker={**SERVICE, "pull_policy": "always"})
+    project.type("compose up -d")
+    project.releases.append(2)
+    project.type(f"service update -d --image {release(2)} app_worker")
+    assert "is up to date" in project.type("compose up -d")
+    project.type("compose run -d web")
+    assert project.images() == {"web": release(1), "worker": release(2), "run": release(1)}
+
+
+def test_the_image_of_a_run_stays_for_later_commands(project: Project) -> None:
+    project.type("compose run -d web")
+    project.releases.append(2)
+    project.type("compose up -d")
+    assert set(project.images().values()) == {release(1)}
+    assert not project.configs()
+
+
+def test_a_recorded_image_that_the_registry_has_deleted_is_replaced_with_a_notice(project: Project) -> None:
+    project.type("compose pull")
+    project.releases[:] = [2]
+    assert "gets the image that the registry has" in project.type("compose up -d")
+    assert set(project.images().values()) == {release(2)}
+
+
+def test_a_recorded_image_stays_while_the_registry_is_down(project: Project) -> None:
+    project.type("compose pull")
+    project.releases.clear()
+    project.type("compose up -d")
+    assert set(project.images().values()) == {release(1)}
+
+
+@pytest.mark.parametrize("pin", [release(1), MOVED_IN])
+@pytest.mark.parametrize("pull", ["pull", "up -d --pull always"])
+def test_the_image_of_a_move_stays_until_a_pull(project: Project, pin: str, pull: str) -> None:
+    project.releases.append(2)
+    project.type("compose pull")
+    project.move_in(web=pin)
+    assert "is up to date" in project.type("compose up -d")
+    project.type("compose run -d web")
+    assert project.images() == {"web": pin, "worker": pin, "run": pin}
+    project.type(f"compose {pull}", "compose up -d")
+    assert project.images() == {"web": release(2), "worker": release(2), "run": pin}
+    assert not project.configs()
+
+
+def test_a_move_leaves_each_service_on_its_own_image(project: Project) -> None:
+    project.releases.append(2)
+    project.move_in(web=release(2), worker=release(1))
+    assert "is up to date" in project.type("compose up -d")
+
+
+def test_a_moved_image_from_no_registry_returns_to_its_tag(project: Project) -> None:
+    project.releases.clear()
+    project.move_in(web=MOVED_IN, worker=MOVED_IN)
+    project.type("compose up -d")
+    assert set(project.images().values()) == {TAG}
+
+
+def test_run_does_not_build_while_the_service_runs_the_registrys_image(project: Project) -> None:
+    project.write(web={**SERVICE, "build": "."})
+    project.type("compose up -d --no-build --pull always")
+    project.releases.append(2)
+    project.type("compose run -d web")
+    assert project.images() == {"web": release(1), "run": release(1)}
