@@ -43,6 +43,7 @@ def down(client: Client, services: tuple[str, ...], timeout: int | None, volumes
     """
     from pyswarm.cli.deploy.current.ownership import is_foreign
     from pyswarm.cli.deploy.move_in.record import load_move
+    from pyswarm.cli.deploy.planning.images import keep_images
 
     if services and volumes:
         raise UsageError("--volumes is for the whole project; remove single volumes with 'pyswarm volume rm'")
@@ -57,6 +58,7 @@ def down(client: Client, services: tuple[str, ...], timeout: int | None, volumes
     if services:
         chosen = list(deployed_services(client, name, services).values())
         _leave_images(client, name, chosen)
+        keep_images(client, name, chosen)
         stop_before_removal(client, name, [service["Spec"]["Name"] for service in chosen], timeout)
         fail_with(remove_services(client, chosen))
         wait_for_tasks(client, name, None, {service["ID"] for service in chosen})
@@ -69,7 +71,7 @@ def down(client: Client, services: tuple[str, ...], timeout: int | None, volumes
         return
     if not volumes:
         _leave_images(client, name, list(present.values()))
-        remove_project(client, name, timeout)
+        remove_project(client, name, timeout, keeps_images=True)
         return
     external = external_volumes(_project_if_readable(), present.values())
     remove_project(client, name, timeout)
@@ -133,9 +135,14 @@ def _undo_move(client: Client, name: str, move: MoveInRecord, timeout_s: int | N
     return True
 
 
-def remove_project(client: Client, name: str, timeout_s: int | None = None) -> None:
+def remove_project(client: Client, name: str, timeout_s: int | None = None, *, keeps_images: bool = False) -> None:
     """Stops a project's services in the reverse order of their dependencies, and removes its services, networks,
-    secrets and configs. Its volumes stay, and so does what others still use.
+    secrets and configs. Its volumes stay, and so does what others still use. With ``keeps_images``, the next
+    ``up`` deploys the same images again.
     """
+    from pyswarm.cli.deploy.planning.images import keep_images
+
+    if keeps_images:
+        keep_images(client, name, listed(client, "services", name))
     stop_before_removal(client, name, None, timeout_s)
-    fail_with(remove_stack(client, name, wait=True, keep_used=True))
+    fail_with(remove_stack(client, name, wait=True, keep_used=True, keep_images=keeps_images))

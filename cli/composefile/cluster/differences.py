@@ -32,6 +32,16 @@ class Difference(NamedTuple):
         return text.format(**fields)
 
 
+def _without_notice(_service: Config) -> bool:
+    """Returns False. It is for a difference that depends on the user's commands, and not on the files."""
+    return False
+
+
+def _may_be_built_or_pulled(service: Config) -> bool:
+    is_only_built = service.get("pull_policy") in ("build", "never")
+    return "build" in service and "/" in service.get("image", "") and not is_only_built
+
+
 #: All declared differences, by the names that the code and the comparisons use for them.
 DIFFERENCES: dict[str, Difference] = {
     # Starting and restarting
@@ -39,6 +49,12 @@ DIFFERENCES: dict[str, Difference] = {
         "Neither `restart` nor `deploy.restart_policy` is set",
         "restarts on failure, as restart is not set",
         'restart: "no" runs it once',
+    ),
+    "new-container": Difference(
+        "`start` or `restart` (no notice)",
+        "gets a new container, with the same image",
+        "keep files that must stay in a volume",
+        affects=_without_notice,
     ),
     "awaited-job": Difference(
         "Another service waits with `service_completed_successfully`",
@@ -64,6 +80,30 @@ DIFFERENCES: dict[str, Difference] = {
     "pull-interval": Difference(
         "`pull_policy` with an interval, such as `daily`",
         "pull_policy: {policy} looks for a newer image at every up, and never in between",
+    ),
+    "forgotten-image": Difference(
+        "`up` after `down`, if the registry has deleted the image that last ran. Without a notice, also a tag "
+        "that is new to the project, or that it has forgotten by `down -v` or by a change of the files",
+        "gets the image that the registry has under this tag now, even if a host has an earlier one",
+        "a digest in image keeps one version",
+    ),
+    "engine-tag": Difference(
+        "`docker pull` on a host (no notice)",
+        "keeps its image, as the tags on one host do not decide for an image from a registry",
+        "use compose pull",
+        affects=_without_notice,
+    ),
+    "changed-sources": Difference(
+        "`up` or `run` after a change in a build's context or Dockerfile (no notice)",
+        "is built again, even without --build",
+        "--no-build keeps the last build",
+        affects=_without_notice,
+    ),
+    "built-image": Difference(
+        "`build` with an `image` that names a registry or an account",
+        "runs its build, which neither compose pull nor a pull policy replaces with the registry's image",
+        "up --no-build --pull always takes the registry's",
+        affects=_may_be_built_or_pulled,
     ),
     "platform": Difference(
         "`platform` names an architecture", "runs only on {architecture} hosts, as platform is not emulated"

@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import listed
+from pyswarm.cli.composefile.cluster.differences import DIFFERENCES
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.convert.stack import IMAGE_LABEL
 from pyswarm.cli.composefile.project.model import Project
@@ -169,7 +170,7 @@ class ProjectImages:
         if asks and self._resolver.find(name, service.auth) is None:
             newest = self._resolver.find(tag, service.auth)
             if newest is not None and f"{tag}@{newest['Descriptor']['digest']}" != name:
-                notice = "gets the image that the registry has under this tag now"
+                notice = DIFFERENCES["forgotten-image"].notice()
                 self.notices.append(f"{service.spec['Name']}: {notice}")
                 return None
         return TagImage(tag, name, _platforms({"TaskTemplate": template}))

@@ -38,6 +38,8 @@ if TYPE_CHECKING:
 @pass_client
 def rm(client: Client, services: tuple[str, ...], force: bool, stop: bool, volumes: bool) -> None:
     """Remove services that were stopped or have exited. Named volumes stay."""
+    from pyswarm.cli.deploy.planning.images import keep_images
+
     found = targets(client, services)
     anonymous = {
         name: tuple(_anonymous_volume_prefixes(found, found.snapshot.services[name]))
@@ -59,7 +61,9 @@ def rm(client: Client, services: tuple[str, ...], force: bool, stop: bool, volum
         emit_lines([question])
     elif not _is_confirmed(client, question):
         return
-    fail_with(remove_services(client, [snapshot.services[name] for name in names]))
+    removed = [snapshot.services[name] for name in names]
+    keep_images(client, found.project, removed)
+    fail_with(remove_services(client, removed))
     if prefixes := tuple(prefix for name in names for prefix in anonymous.get(name, ())):
         fail_with(remove_volumes(client, found.project, prefixes=prefixes))
 

@@ -39,7 +39,7 @@ def wait(client: Client, services: tuple[str, ...], down_project: bool) -> None:
     if not exits.codes:
         raise CliError(f'no containers for project "{found.project}"')
     if down_project:
-        remove_project(client, found.project)
+        remove_project(client, found.project, keeps_images=True)
     if failed := list(filter(None, exits.codes.values())):
         raise RemoteExit(failed[-1])
 

@@ -10,6 +10,7 @@ from support.simulated.world import World, simulated_swarm
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.compose import selection
+from pyswarm.cli.composefile.cluster.differences import DIFFERENCES
 from pyswarm.cli.deploy.move_in.plan.images import Pin, with_pins
 from pyswarm.cli.shared.errors import DaemonError
 
@@ -131,10 +132,34 @@ def test_the_image_of_a_run_stays_for_later_commands(project: Project) -> None:
     assert not project.configs()
 
 
+@pytest.mark.parametrize("removal", ["down", "down web worker", "rm -fs"])
+def test_the_image_outlasts_the_services(project: Project, removal: str) -> None:
+    project.type("compose up -d")
+    project.releases.append(2)
+    project.type(f"compose {removal}", "compose down", "compose up -d")
+    assert project.images() == {"web": release(1), "worker": release(1)}
+    assert not project.configs()
+
+
+@pytest.mark.parametrize("commands", [("pull", "down"), ("down", "pull")])
+def test_a_pull_counts_before_and_after_down(project: Project, commands: tuple[str, str]) -> None:
+    project.type("compose up -d")
+    project.releases.append(2)
+    project.type(*(f"compose {command}" for command in commands))
+    project.releases.append(3)
+    project.type("compose up -d")
+    assert project.images() == {"web": release(2), "worker": release(2)}
+
+
+def test_down_with_volumes_leaves_no_record(project: Project) -> None:
+    project.type("compose up -d", "compose down", "compose down -v")
+    assert not project.configs()
+
+
 def test_a_recorded_image_that_the_registry_has_deleted_is_replaced_with_a_notice(project: Project) -> None:
     project.type("compose pull")
     project.releases[:] = [2]
-    assert "gets the image that the registry has" in project.type("compose up -d")
+    assert DIFFERENCES["forgotten-image"].notice() in project.type("compose up -d")
     assert set(project.images().values()) == {release(2)}
 
 
