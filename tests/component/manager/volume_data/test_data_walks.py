@@ -118,7 +118,7 @@ def test_no_data_is_lost_when_unsent_data_returns(tmp_path: Path, seed: int) -> 
             walk.take(*step)
 
 
-@pytest.mark.parametrize("seed", seeds(2, 60))
+@pytest.mark.parametrize("seed", seeds(3, 60))
 def test_no_data_is_lost_outside_compose(tmp_path: Path, seed: int) -> None:
     with walking(tmp_path, seed) as walk:
         for step in draw(seed, OUTAGE_STEPS, SERVICE_WEIGHTS, SERVICE_CHAINS):
