@@ -78,6 +78,9 @@ SERVICES_BY_VIP = Index[Service, AddressKey]("virtual IP", virtual_addresses)
 MANAGERS = Index[Node, bool]("managers", lambda node: (True,) if node.manager_status is not None else ())
 FILE_VERSIONS = Index[Secret | Config, str]("version", lambda file: (file_of(file.id),))
 VOLUMES_BY_NODE = Index[Volume, str]("node", lambda volume: (volume.node_id,))
+VOLUMES_BY_REMOVED_HOST = Index[Volume, str](
+    "removed-host", lambda volume: (volume.removed_node.hostname.casefold(),) if volume.removed_node else ()
+)
 VOLUMES_BY_CLAIM = Index[Volume, ClaimKey](
     "claim", lambda volume: [_claim_key(claim, volume.spec.name) for claim in volume.claims]
 )
@@ -196,6 +199,8 @@ class NodeTable(Table[Node]):
     """The table of nodes, with a lookup of the managers and the names by which messages refer to nodes."""
 
     indexes = (BY_NAME, MANAGERS)
+    #: The volumes of the same view, which sets this attribute. Only their records know the names of removed nodes.
+    volumes: "VolumeTable"
 
     def managers(self) -> list[Node]:
         """Returns the nodes whose ``manager_status`` is set, which are the managers, without scanning the
@@ -209,21 +214,27 @@ class NodeTable(Table[Node]):
         return node_id if node is None else node.display_name
 
     def ref_of(self, node_id: str) -> str:
-        """Returns the name by which a suggested command should refer to the node, or its ID if the name is shared
-        or the node was removed.
+        """Returns the name by which a suggested command should refer to the node, or its ID if the node was
+        removed, or shares its name with another node or with a removed node that still has data.
         """
         node = self.get(node_id)
-        return node_id if node is None else node_ref(node, self.named(name_of(node)))
+        if node is None or self.volumes.removed_node_ids(name_of(node)):
+            return node_id
+        return node_ref(node, self.named(name_of(node)))
 
 
 class VolumeTable(Table[Volume]):
     """The table of volumes, with lookups by node, and by the services' replicas (slots) that keep data in them."""
 
-    indexes = (BY_NAME, VOLUMES_BY_NODE, VOLUMES_BY_CLAIM)
+    indexes = (BY_NAME, VOLUMES_BY_NODE, VOLUMES_BY_REMOVED_HOST, VOLUMES_BY_CLAIM)
 
     def by_node(self, node_id: str) -> list[Volume]:
         """Returns the records of a node's volumes and paths."""
         return self.look_up(VOLUMES_BY_NODE, node_id)
+
+    def removed_node_ids(self, hostname: str) -> list[str]:
+        """Returns the sorted IDs of the removed nodes of this name, ignoring case, that still have records."""
+        return sorted({volume.node_id for volume in self.look_up(VOLUMES_BY_REMOVED_HOST, hostname.casefold())})
 
     def claimed_by(self, claim: VolumeClaim, name: str) -> list[Volume]:
         """Returns the volumes called ``name`` in which one replica of a service keeps its data. ``claim`` names

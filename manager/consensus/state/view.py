@@ -87,6 +87,7 @@ class LiveView(View):
         self.secrets: LiveFileTable[Secret] = LiveFileTable("secret")
         self.configs: LiveFileTable[Config] = LiveFileTable("config")
         self.volumes: LiveVolumeTable = LiveVolumeTable("volume")
+        self.nodes.volumes = self.volumes
         self.clusters: LiveTable[Cluster] = LiveTable("cluster")
         self.operations: LiveTable[Operation] = LiveTable("operation")
         self.backups: LiveTable[Backup] = LiveTable("backup")
@@ -142,6 +143,7 @@ class StagedView(View):
         self.secrets: StagedFileTable[Secret] = StagedFileTable(live.secrets, LiveFileTable)
         self.configs: StagedFileTable[Config] = StagedFileTable(live.configs, LiveFileTable)
         self.volumes: StagedVolumeTable = StagedVolumeTable(live.volumes, LiveVolumeTable)
+        self.nodes.volumes = self.volumes
         self.clusters: StagedTable[Cluster] = StagedTable(live.clusters, LiveTable)
         self.operations: StagedTable[Operation] = StagedTable(live.operations, LiveTable)
         self.backups: StagedTable[Backup] = StagedTable(live.backups, LiveTable)

@@ -67,8 +67,8 @@ def _later_host_advice(view: View, volume: Volume, backup: Backup) -> str:
     """
     ref, hostname = volume_ref(view, volume), backup.spec.hostname
     readable = newest_copy(view, volume)
-    if any(not node.status.is_away for node in view.nodes.named(hostname)):
-        adopt = quoted_command("pyswarm volume adopt", on_host(hostname, volume.spec.name))
+    if later := next((node for node in view.nodes.named(hostname) if not node.status.is_away), None):
+        adopt = quoted_command("pyswarm volume adopt", on_host(view.nodes.ref_of(later.id), volume.spec.name))
         ways = [f"continue with that data by {adopt}"]
     elif readable is not None and readable.backup is not None and readable.backup.spec.hostname == hostname:
         restore = quoted_command("pyswarm volume restore --replace", readable.backup.original_id, ref)

@@ -330,7 +330,7 @@ def _swapped(tx: Transaction, op: Operation, data: _Data, former: FormerData) ->
     locked = (*op.spec.volumes, volume_id(standby_node_id, name)) if standby_node_id else op.spec.volumes
     kept_ref = ""
     if former is not FormerData.MISSING:
-        kept_ref = on_host(tx.view.nodes.display_name(data.node_id), data.swap.kept)
+        kept_ref = on_host(tx.view.nodes.ref_of(data.node_id), data.swap.kept)
     return advanced(
         op,
         CLEARING if standby_node_id else STARTING,

@@ -247,7 +247,7 @@ def _volumes_to_promote(view: View, group: Group, volume: Volume) -> Sequence[Vo
 def _remedy(view: View, volume: Volume) -> str:
     if is_gone(view, volume.node_id) and (copy := newest_copy(view, volume)) and copy.backup:
         return f"{quoted_command('pyswarm node failover', volume.node_id)} restores its backup beside the standby"
-    ref = on_host(hostname_of(view, volume), volume.spec.name)
+    ref = volume_ref(view, volume)
     return f"give it one, or give it up with {quoted_command('pyswarm volume rm --force', ref)}"
 
 

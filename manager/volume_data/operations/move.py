@@ -418,7 +418,8 @@ def _remove_source(view: View, op: Operation, move: VolumeMove) -> Run:
         return Run(cleanup(view, op) if is_staged else (), lambda _tx, _results: done, lambda _reason: done)
 
     def kept(reason: str) -> Operation:
-        removal = quoted_command("pyswarm volume rm", *(on_host(source, name) for name in names))
+        host = view.nodes.ref_of(move.source_id)
+        removal = quoted_command("pyswarm volume rm", *(on_host(host, name) for name in names))
         return replace(done, warnings=(*op.warnings, f"the old copy stays ({reason}); remove it with {removal}"))
 
     if is_gone(view, move.source_id) or is_gone(view, move.target_id):

@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from pyswarm.cli.composefile.cluster.mounts.storage import Directory, ProjectStorage, ServiceGroup
 from pyswarm.cli.composefile.convert.names import service_name
+from pyswarm.cli.shared.node_refs import node_ref
 from pyswarm.common.docker.recorded_paths import PathUse
 from pyswarm.common.types.hosts import PathDetails, PathState
 
@@ -142,6 +143,12 @@ class PlacementFacts(NamedTuple):
     def name_of(self, key: str) -> str:
         """Returns the name in the swarm of the service that has this key in the Compose file."""
         return service_name(self.project, key)
+
+    def ref_of(self, node_id: str) -> str:
+        """Returns the hostname or ID by which a suggested command refers to a node."""
+        members = {host.id: host.name for host in self.hosts}
+        copies = (copy for named in self.copies.values() for copy in named)
+        return node_ref(node_id, members, {c.node_id: c.hostname for c in copies if c.node_id not in members})
 
     def all_names(self, group: ServiceGroup) -> list[str]:
         """Returns the swarm names of all services in ``group`` (services that must share a host), including those

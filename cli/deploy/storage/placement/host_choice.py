@@ -168,7 +168,7 @@ def _without_outdated_copies(
         current = [host for host in hosts if not _has_outdated_copy(facts, host, path)]
         if not current:
             successors = [host for host in facts.hosts if host.details(path).record and host not in hosts]
-            advice = move_advice(path, successors[0], hosts[0]) if successors else "see 'pyswarm status'"
+            advice = move_advice(facts, path, successors[0], hosts[0]) if successors else "see 'pyswarm status'"
             raise refusal(
                 group,
                 f"{path} is outdated on {hostnames(hosts)}, and no other host meets the constraints: {advice}",
@@ -205,10 +205,11 @@ def _with_volumes(facts: PlacementFacts, group: ServiceGroup, hosts: list[Placem
         having = [host for host in hosts if host.id in node_ids]
         if not having:
             hostname = best_copies[0].hostname
+            ref = on_host(facts.ref_of(best_copies[0].node_id), volume)
             raise refusal(
                 group,
                 f"volume {volume} is on {hostname}, but constraints or other data allow only {hostnames(hosts)}: "
-                f"move it with {quoted_command('pyswarm volume move', on_host(hostname, volume), hosts[0].name)}",
+                f"move it with {quoted_command('pyswarm volume move', ref, facts.ref_of(hosts[0].id))}",
             )
         hosts = having
     return hosts

@@ -3,7 +3,7 @@ Pure.
 """
 
 from pyswarm.cli.composefile.cluster.mounts.storage import ServiceGroup
-from pyswarm.cli.deploy.storage.placement.facts import PlacementHost
+from pyswarm.cli.deploy.storage.placement.facts import PlacementFacts, PlacementHost
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.volumes.names import on_host
@@ -18,12 +18,12 @@ def refusal(group: ServiceGroup, text: str) -> CliError:
     return CliError(f"{', '.join(group.services)}: {text}")
 
 
-def move_advice(path: str, source: PlacementHost, target: PlacementHost) -> str:
+def move_advice(facts: PlacementFacts, path: str, source: PlacementHost, target: PlacementHost) -> str:
     """Returns the advice to run ``pyswarm volume move`` to bring a host path, or the tracked directory that
     contains it, from ``source`` to ``target``.
     """
-    ref = on_host(source.name, source.details(path).record or path)
-    return f"move it with {quoted_command('pyswarm volume move', ref, target.name)}"
+    ref = on_host(facts.ref_of(source.id), source.details(path).record or path)
+    return f"move it with {quoted_command('pyswarm volume move', ref, facts.ref_of(target.id))}"
 
 
 def left_out_notice(path: str, why: str) -> str:

@@ -50,11 +50,12 @@ def _refuse_records_of_removed_hosts(facts: PlacementFacts, group: ServiceGroup)
             # After ``compose down`` a record has no users. It is then the group's, unless the group has a host.
             is_of_group = not names.isdisjoint(copy.users) if copy.users else not has_host
             if is_of_group and copy.node_id not in node_ids:
+                ref = facts.ref_of(copy.node_id)
                 raise refusal(
                     group,
                     f"{record} is on {copy.hostname}, which has left the swarm: run "
-                    f"{quoted_command('pyswarm node failover', copy.hostname)}, or give the data up with "
-                    f"{quoted_command('pyswarm volume rm --force', on_host(copy.hostname, record))}",
+                    f"{quoted_command('pyswarm node failover', ref)}, or give the data up with "
+                    f"{quoted_command('pyswarm volume rm --force', on_host(ref, record))}",
                 )
 
 
@@ -79,7 +80,7 @@ def _server_of_move_in(
     for path in group.paths:
         rivals = _other_hosts_with_record(facts, group, path, server)
         if rivals:
-            ref = on_host(rivals[0].name, rivals[0].details(path).record)
+            ref = on_host(facts.ref_of(rivals[0].id), rivals[0].details(path).record)
             raise refusal(
                 group,
                 f"the swarm keeps {path} on {rivals[0].name}: if that on {server.name} is the right data, give "
@@ -116,7 +117,7 @@ def _host_with_records(
     for path, hosts_of_path in hosts_by_path.items():
         common = [host for host in hosts if host in hosts_of_path]
         if not common:
-            advice = move_advice(path, hosts_of_path[0], hosts[0])
+            advice = move_advice(facts, path, hosts_of_path[0], hosts[0])
             raise refusal(
                 group, f"{path} is on {hosts_of_path[0].name}, but {first_path} is on {hosts[0].name}: {advice}"
             )
@@ -147,7 +148,7 @@ def _host_with_users_copy(
     if all(facts.wanted[name].claims_data for name in facts.wanted_names(group)):
         copied_to = [host for host in candidates if _has_users_copy(host, recorded_on, paths)]
     if not copied_to:
-        advice = move_advice(paths[0], recorded_on, candidates[0])
+        advice = move_advice(facts, paths[0], recorded_on, candidates[0])
         if facts.deployed_path_use(paths[0]) is not None:
             advice += " while the deployed service allows both"
         raise refusal(
