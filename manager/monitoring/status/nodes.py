@@ -14,6 +14,7 @@ from pyswarm.common.types.host_loss import HostLossPlan
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.common.types.usage import NodeUsage
 from pyswarm.common.values.sizes import human_bytes
+from pyswarm.common.volumes.reserve import BESIDE_RESERVE
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.consensus.state.clock_skew import MAX_SKEW_S, usual_offset_s
 from pyswarm.manager.monitoring.status.wording import MAX_NAMED, sentence
@@ -264,7 +265,7 @@ def _lack_of_space(node: Node, usage: NodeUsage | None) -> str:
             return f"It has {left} inodes left ('df -i'). Without inodes, tasks cannot create files or start."
     space = node.description.volume_space
     has_none = space is not None and space.sizes and not space.free_bytes
-    return "It has no space for new volumes or backups." if has_none else ""
+    return f"It has no space for new volumes or backups {BESIDE_RESERVE}." if has_none else ""
 
 
 def _problem(

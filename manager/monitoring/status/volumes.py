@@ -13,6 +13,7 @@ from pyswarm.common.types.status import Problem, Severity
 from pyswarm.common.types.volume import Obstacle, Protection, VolumeUsage
 from pyswarm.common.values.sizes import human_bytes
 from pyswarm.common.volumes.names import on_host
+from pyswarm.common.volumes.reserve import BESIDE_RESERVE
 from pyswarm.common.volumes.settings import has_snapshots
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.backup_failures import failure_remedy
@@ -159,7 +160,9 @@ def _obstacle_problem(view: View, node: Node, volume: Volume, found: Protection)
     ref = on_host(view.nodes.ref_of(node.id), volume.spec.name)
     pause = [] if has_snapshots(volume.settings) else [option("--backup-max-pause", "5m")]
     if volume.unprotected is Obstacle.NO_ROOM:
-        remedy = "Free some disk space, add a node, or add a store with 'pyswarm backup store add'."
+        remedy = (
+            f"Free some disk space {BESIDE_RESERVE}, add a node, or add a store with 'pyswarm backup store add'."
+        )
         commands = (command_line("pyswarm node ls"),)
     elif volume.unprotected is Obstacle.BUSY and not volume.settings.size_bytes:
         remedy, commands = _SIZE_REMEDY, (_size_command(ref, volume),)
@@ -240,10 +243,10 @@ def _standby_problem(view: View, node: Node, volume: Volume, now: datetime) -> P
     cause = state.error or ("the standby's node is down" if is_lost else "the changes are still being sent")
     title, risk = (
         f"The standby of volume {name} is out of date",
-        "A failover would lose all writes since the standby was last updated.",
+        "A failover to the standby would lose all writes since its last update.",
     )
     if state.copied_at is None:
-        title, risk = f"Volume {name} has no standby", "A failover is not possible."
+        title, risk = f"Volume {name} has no standby", "Only a backup could replace the volume."
     return Problem(
         id=f"volume/{volume.id}/standby",
         severity=Severity.WARNING,

@@ -11,6 +11,7 @@ from pyswarm.common.types import Service, ServiceSpec, Volume
 from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.common.values.sizes import human_bytes
 from pyswarm.common.volumes.names import is_path
+from pyswarm.common.volumes.reserve import BESIDE_RESERVE
 from pyswarm.common.volumes.settings import BTRFS, check_size, has_snapshots, own_options, with_options
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.managed import can_be_managed, changed_options, volumes_of_slot
@@ -102,5 +103,6 @@ def _check_change(view: View, service: Service, former: ServiceSpec, volume: Vol
         if space is not None and (more := settings.size_bytes - present.size_bytes) > space.free_bytes:
             raise InvalidArgument(
                 f"volume {name} needs {human_bytes(more)} on {hostname_of(view, volume)}, which has "
-                f"{human_bytes(space.free_bytes)} free for volumes: choose a smaller size, or free some space"
+                f"{human_bytes(space.free_bytes)} free for volumes {BESIDE_RESERVE}: "
+                "choose a smaller size, or free some space"
             )

@@ -34,6 +34,7 @@ from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.common.types.sync_status import Condition
 from pyswarm.common.types.volume import Obstacle, RestoreState
 from pyswarm.common.volumes.names import is_path, on_host
+from pyswarm.common.volumes.reserve import BESIDE_RESERVE
 from pyswarm.common.volumes.settings import FILE_SYSTEM_PACKAGES
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.copies import (
@@ -534,7 +535,7 @@ class GroupPlanner:
             )
         if new.total() > space.free_bytes:
             return LossObstacle(
-                cause=f"{hostname} has too little disk space for its volumes",
+                cause=f"{hostname} has too little disk space for its volumes {BESIDE_RESERVE}",
                 remedy="free some space, or add a host with 'pyswarm node add'",
             )
         return None

@@ -8,6 +8,7 @@ from pyswarm.common.drbd.support import why_no_synchronous_volumes
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Volume
 from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.common.values.sizes import human_bytes
+from pyswarm.common.volumes.reserve import BESIDE_RESERVE
 from pyswarm.common.volumes.settings import FILE_SYSTEM_PACKAGES
 
 
@@ -41,4 +42,6 @@ def why_no_room(node: Node, new: Sequence[VolumeSettings], promised_bytes: int =
         if settings.file_system not in space.file_systems:
             return f"it needs the package {FILE_SYSTEM_PACKAGES[settings.file_system]}"
     needed, free = sum(settings.size_bytes for settings in new), max(space.free_bytes - promised_bytes, 0)
-    return f"it has {human_bytes(free)} free, and needs {human_bytes(needed)}" if new and needed > free else ""
+    if new and needed > free:
+        return f"it has {human_bytes(free)} free {BESIDE_RESERVE}, and needs {human_bytes(needed)}"
+    return ""

@@ -89,7 +89,7 @@ def test_an_update_is_refused_with_what_to_do(user: User) -> None:
     user.describe(small, volume_space=VolumeSpace(free_bytes=2**20, file_systems=("btrfs",)))
     _without_drbd(user, other)
     output = user.refused(f"{UPDATE} sync")
-    assert f"{small.name}: it has 1MiB free, and needs 1GiB" in output
+    assert f"{small.name}: it has 1MiB free beside the reserve that volume-min-free sets, and needs 1GiB" in output
     assert "apt-get install" in output
     _without_drbd(user, user.primary)
     assert f"on {user.primary.name}: its kernel has no module drbd" in user.refused(f"{UPDATE} sync")
