@@ -6,6 +6,7 @@ A restore writes as root, and a container may have planted a link. So:
   recorded the path.
 - A link that lies in another such path and leads out of it is not accepted then, as a task may have made it.
 - Only ``volume adopt``, which is for admins, accepts another target.
+- The new target of a path that containers only read raises no warning. It is not accepted either.
 - A path that has moved or failed over has no link, as its new node would have refused one.
 """
 
@@ -13,6 +14,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.docker.file_limits import MAX_PATH_BYTES
 from pyswarm.common.docker.host_paths import why_left_out
+from pyswarm.common.docker.recorded_paths import is_within, source_of
 from pyswarm.common.types import Volume
 from pyswarm.common.types.hosts import PathInfo
 from pyswarm.manager.consensus.state import View
@@ -41,6 +43,22 @@ def is_acceptable(info: PathInfo) -> bool:
     is not too long, and is a place that the swarm may keep like a volume, unlike a system directory or a socket.
     """
     return not info.left_out and len(info.real_path) <= MAX_PATH_BYTES and not why_left_out(info.real_path)
+
+
+def is_only_read(view: View, record: Volume) -> bool:
+    """Returns whether services use the host path, and mount it, the paths in it and those above it only for
+    reading. Returns False if a user of the path is not in ``view``, because its mounts are then unknown.
+    """
+    path = record.spec.name
+    for claim in record.claims:
+        service = view.services.get(claim.service_id)
+        if service is None:
+            return False
+        for mount in service.spec.task_template.container_spec.mounts:
+            source = source_of(mount)
+            if source and not mount.read_only and (is_within(source, path) or is_within(path, source)):
+                return False
+    return bool(record.claims)
 
 
 def has_changed_link(record: Volume, info: PathInfo) -> bool:

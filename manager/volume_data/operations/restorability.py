@@ -31,11 +31,12 @@ from pyswarm.common.types.replacement import KEPT_DIRECTORY
 from pyswarm.common.types.volume import Obstacle
 from pyswarm.common.values.sizes import human_bytes
 from pyswarm.common.volumes.names import is_path, on_host
+from pyswarm.common.volumes.reserve import BESIDE_RESERVE
 from pyswarm.manager.access.users import callers_view
 from pyswarm.manager.access.users.volumes import path_for_caller
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.resources.volume_records.copies import copies_of
-from pyswarm.manager.resources.volume_records.links import has_changed_link
+from pyswarm.manager.resources.volume_records.copies import copies_of, volume_ref
+from pyswarm.manager.resources.volume_records.links import has_changed_link, is_only_read
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.outdated import outdated_on
 from pyswarm.manager.resources.volume_records.paths import paths_on
@@ -56,6 +57,8 @@ class RestoreRefusal(NamedTuple):
     remedy: str
     #: The node has not answered, so it may turn out to be able.
     is_unknown: bool = False
+    #: A symbolic link leads the path to a target that no admin has accepted.
+    has_new_target: bool = False
 
     def error(self) -> FailedPrecondition:
         """Returns the error of a command that is refused for this reason."""
@@ -87,14 +90,16 @@ def why_not_restorable(
             f"{silent} has not answered, so it is unknown whether {ref} can be written", "try again", True
         )
     if record is not None:
-        refusal = _why_not_in_place(record, info, hostname) or _why_others_are_replaced(view, record, reports)
+        refusal = _why_not_in_place(view, record, info) or _why_others_are_replaced(view, record, reports)
     else:
         may_have_data = bool(outdated_on(view, node.id, path)) or (replaces and info.mount_point != path)
         refusal = _why_not_elsewhere(ref, info, may_have_data=may_have_data)
     if refusal is None and size_bytes > info.free_bytes:
         other_way = "restore to another path" if record is not None else "add a node"
         return RestoreRefusal(
-            f"{ref} has no room for {human_bytes(size_bytes)}", f"free some space there, or {other_way}"
+            f"{ref} has no room for {human_bytes(size_bytes)}, as its disk has {human_bytes(info.free_bytes)} "
+            f"free {BESIDE_RESERVE}",
+            f"free some space there, lower that setting, or {other_way}",
         )
     return refusal
 
@@ -111,19 +116,20 @@ def _why_not_elsewhere(ref: str, info: PathInfo, *, may_have_data: bool) -> Rest
     return None
 
 
-def _why_not_in_place(record: Volume, info: PathInfo, hostname: str) -> RestoreRefusal | None:
+def _why_not_in_place(view: View, record: Volume, info: PathInfo) -> RestoreRefusal | None:
     """Returns why a backup cannot replace the data of a host path that the swarm tracks (``record``), judged by
     its node's report ``info``, or None if it can.
     """
-    path = record.spec.name
+    path, hostname = record.spec.name, hostname_of(view, record)
     ref = on_host(hostname, path)
-    adopt = quoted_command("pyswarm volume adopt", ref)
+    adopt = quoted_command("pyswarm volume adopt", volume_ref(view, record))
     if not info.left_out and has_changed_link(record, info):
         target = one_line(info.real_path, _MAX_REASON_CHARS)
         before = "had no such link" if record.real_path == path else f"led to {record.real_path}"
         return RestoreRefusal(
             f"a symbolic link now leads {ref} to {target}, although it {before} when it was recorded",
             f"undo that, or have an admin accept the new target with {adopt}",
+            has_new_target=True,
         )
     if reason := info.real_path_refusal if info.real_path else info.refusal:
         remedy = "change that, or restore to another path"
@@ -149,13 +155,13 @@ def _why_others_are_replaced(view: View, record: Volume, reports: PathReports) -
         return (volume.real_path if report is None else report.real_path) or volume.spec.name
 
     hostname = hostname_of(view, record)
-    for path, other in sorted(paths_on(view, record.node_id).items()):
+    for _, other in sorted(paths_on(view, record.node_id).items()):
         if other.id != record.id and other.claims and is_within(location_of(other), location_of(record)):
             ref, inner = on_host(hostname, record.spec.name), path_for_caller(view, other)
             cause = f"{ref} contains {inner} by way of a symbolic link"
             if other.id not in callers_view(view).volumes:
                 return RestoreRefusal(cause, "restore to another path, or ask an admin")
-            forget = quoted_command("pyswarm volume rm", on_host(hostname, path))
+            forget = quoted_command("pyswarm volume rm", volume_ref(view, other))
             return RestoreRefusal(cause, f"restore to another path, or run {forget} if no service needs that path")
     return None
 
@@ -164,6 +170,9 @@ def why_backups_are_not_restorable(view: View, record: Volume, reports: PathRepo
     """Returns why the newest backup of a host path that the swarm tracks (``record``) could not be restored in
     place, or None if it could or its node was removed. A path without a backup is judged only if it is going to
     get backups.
+
+    A new target of a path that containers only read is not reported, because upkeep on the host makes such
+    changes, as when it renews a certificate. A restore still needs an admin to accept that target.
     """
     node = view.nodes.get(record.node_id)
     newest = next((copy.backup for copy in copies_of(view, record) if copy.backup is not None), None)
@@ -171,7 +180,10 @@ def why_backups_are_not_restorable(view: View, record: Volume, reports: PathRepo
         return None
     # A running backup or restore has temporary files on the disk.
     size_bytes = room_for(newest) if steps.running_on(view, record.id) is None else 0
-    return why_not_restorable(view, node, record.spec.name, reports, size_bytes=size_bytes, replaces=True)
+    refusal = why_not_restorable(view, node, record.spec.name, reports, size_bytes=size_bytes, replaces=True)
+    if refusal is not None and refusal.has_new_target and not record.is_missing and is_only_read(view, record):
+        return None
+    return refusal
 
 
 def _gets_backups(view: View, record: Volume) -> bool:
