@@ -116,4 +116,9 @@ def _wait(client: Client, plan: Any, operation: Any) -> None:
     if ended["State"] == "failed":
         errors.append(f"Error: the failover of {plan['Hostname']} is incomplete: {ended['Error']}")
     fail_with(errors)
-    emit(f"The services of {escaped(plan['Hostname'])} run on other nodes.")
+    if ended.get("Result"):
+        emit(f"The services of {escaped(plan['Hostname'])} run on other nodes.")
+    elif _loses_data(plan):
+        emit(f"The data of {escaped(plan['Hostname'])} is on other nodes.")
+    else:
+        emit("There was nothing to fail over.")

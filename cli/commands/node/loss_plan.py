@@ -54,8 +54,12 @@ def _unused_volumes(group: Any) -> str:
         return (
             f"Volume {names}, which no service mounts, cannot be moved: {problem['Cause']}; {problem['Remedy']}."
         )
-    source = group["Volumes"][0]["Source"]
-    how = "without its data, as it is a cache" if source == "cache" else f"from a {source}"
+    sources = sorted({volume["Source"] for volume in group["Volumes"]} - {"cache"})
+    how = "without its data, as it is a cache"
+    if sources:
+        how = "from " + " and ".join(f"a {source}" for source in sources)
     if any(volume.get("IsMixed") for volume in group["Volumes"]):
         how += " that is not from the same moment as the volumes that it was used with"
+    if any(volume["Source"] != "cache" and not volume.get("IsCurrent") for volume in group["Volumes"]):
+        how += ", and loses the writes since then"
     return f"Volume {names}, which no service mounts, moves to {group['Hostname']} {how}."

@@ -14,7 +14,8 @@ from pyswarm.manager.monitoring.status.wording import sentence
 from pyswarm.manager.resources.volume_records.claims import binds
 from pyswarm.manager.resources.volume_records.copies import recoveries, removal_command
 from pyswarm.manager.resources.volume_records.states import set_aside_of
-from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
+from pyswarm.manager.resources.volume_records.stopped import tasks_using
+from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone, is_needed
 
 
 def missing_volumes(view: View) -> Iterator[tuple[Volume, Problem]]:
@@ -57,9 +58,12 @@ def _reworded_for_path(view: View, volume: Volume, problem: Problem) -> Problem:
     return replace(
         problem,
         title=f"{path} is missing on {hostname}",
-        cause=f"{cause} Its tasks wait, rather than start without their data.",
+        cause=f"{cause} {_effect_on_tasks(view, volume)}",
         remedy=" Or ".join(
-            [f"{first}, and its tasks start.", *(f"{what} with {in_quotes(command)}." for what, command in ways)]
+            [
+                f"{first}, and its tasks can start.",
+                *(f"{what} with {in_quotes(command)}." for what, command in ways),
+            ]
         ),
         commands=(),
     )
@@ -87,10 +91,19 @@ def _problem(view: View, volume: Volume) -> Problem:
         kind="volume",
         name=on_host(hostname, name),
         title=f"Volume {name} is {'missing' if volume.is_missing else 'outdated'} on {hostname}",
-        cause=f"{_cause(view, volume)} Tasks that kept data in it wait, rather than start without their data.",
+        cause=f"{_cause(view, volume)} {_effect_on_tasks(view, volume)}",
         remedy=remedy,
         commands=(command,),
     )
+
+
+def _effect_on_tasks(view: View, volume: Volume) -> str:
+    """Returns a sentence that says whether tasks wait for a missing or outdated volume."""
+    if not is_needed(view, volume):
+        return "No task waits for it now."
+    if any(task.is_serving for task in tasks_using(view, volume)):
+        return "Its running tasks go on, but new tasks would wait, rather than start without their data."
+    return "Its tasks wait, rather than start without their data."
 
 
 def _cause(view: View, volume: Volume) -> str:

@@ -1,12 +1,21 @@
 """Helpers for the texts of the problems in the status. Pure."""
 
+import re
+
 #: The most nodes, services or other objects that a sentence names.
 MAX_NAMED = 5
+#: The ordinary words with which the swarm's own phrases begin. Any other first word may be the name of a host, a
+#: service or a program.
+_FIRST_WORD = re.compile(
+    r"(a|add|all|an|another|any|ask|bring|change|check|continue|free|give|have|if|it|its|make|no|none|nothing|only"
+    r"|open|remove|restore|run|see|set|some|the|there|these|this|try|undo|upgrade|use|wait) "
+)
 
 
 def sentence(text: str) -> str:
-    """Returns the text with a capital first letter and one final full stop, or an empty string for an empty text.
-
-    Do not use it for a text that begins with a name, whose spelling must stay.
+    """Returns the text with one final full stop, or an empty string for an empty text. The first letter becomes a
+    capital only in an ordinary word, so that names keep their spelling.
     """
-    return f"{text[:1].upper()}{text[1:].rstrip('.')}." if text else ""
+    if _FIRST_WORD.match(text):
+        text = text[0].upper() + text[1:]
+    return f"{text.rstrip('.')}." if text else ""

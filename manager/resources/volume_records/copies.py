@@ -204,6 +204,8 @@ def recoveries(view: View, volume: Volume) -> list[tuple[str, str]]:
             ways.append((what, _adopt_command(view, candidate)))
     if (copy := newest_copy(view, volume)) is not None:
         what = f"continue from {'its standby' if copy.backup is None else 'its newest backup'}"
+        if copy.at != CURRENT:
+            what += f" (which loses the writes since {copy.at:%Y-%m-%d %H:%M} UTC)"
         if copy.backup is None and (other := _member_without_copy(view, volume)) is not None:
             # The failover is refused until that other volume is given up.
             removal = removal_command(view, other)

@@ -112,7 +112,7 @@ def _data_phrase(volumes: Sequence[VolumePlan]) -> str:
     text = ""
     if copied := [volume for volume in volumes if not volume.is_cache]:
         sources = " and ".join(f"a {source}" for source in sorted({volume.source for volume in copied}))
-        losses = abridged([_lost_writes(volume) for volume in copied if not volume.is_current], _MAX_NAMED)
+        losses = abridged([_lost_writes([volume]) for volume in _losing(copied)], _MAX_NAMED)
         text += f" from {sources}, and loses {f'up to {losses}' if losses else 'no writes'}"
     if caches := _cache_names(volumes):
         text += f"{';' if copied else ', and'} starts with an empty {caches}"
@@ -140,15 +140,15 @@ def _mixed_copy_phrases(groups: Iterable[GroupPlan]) -> list[str]:
         return []
     text = f"the copies of {mixed} are from different moments, so a database may fail to start from them"
     others = [
-        replace(volume, loss_s=volume.consistent_loss_s, is_in_doubt=False)
+        replace(volume, loss_s=volume.consistent_loss_s, is_in_doubt=False, is_current=False)
         for volume in volumes
         if volume.consistent_loss_s is not None
     ]
-    if (oldest := max(others, key=lambda volume: volume.loss_s, default=None)) is None:
+    if not (losing := _losing(others)):
         return [text]
     return [
         text,
-        f"with --consistent a failover uses copies of one moment, and loses up to {_lost_writes(oldest)}",
+        f"with --consistent a failover uses copies of one moment, and loses up to {_lost_writes(losing)}",
     ]
 
 
@@ -175,16 +175,28 @@ def _explained(problem: LossObstacle) -> str:
     return "; ".join(filter(None, (problem.cause, problem.remedy)))
 
 
-def _lost_writes(volume: VolumePlan) -> str:
-    """Returns a phrase for how much of a volume's writes a failover loses, as a span of time. The time is rounded
-    up, because it is promised as an upper bound.
+def _losing(volumes: Iterable[VolumePlan]) -> list[VolumePlan]:
+    """Returns those of the volumes that lose writes in a failover, the one with the longest span of writes first.
+    Caches and volumes whose standby has every write are left out.
     """
-    unit, unit_s = next((unit, unit_s) for unit, unit_s, limit in _TIME_UNITS if volume.loss_s < limit * unit_s)
-    number = max(math.ceil(volume.loss_s / unit_s), 1)
+    older = (volume for volume in volumes if not (volume.is_current or volume.is_cache))
+    return sorted(older, key=lambda volume: -volume.loss_s)
+
+
+def _lost_writes(losing: Sequence[VolumePlan]) -> str:
+    """Returns a phrase for the writes that a failover loses, which names or counts all the ``losing`` volumes. It
+    gives the longest span of time, rounded up, because that is promised as an upper bound.
+    """
+    loss_s = max(volume.loss_s for volume in losing)
+    unit, unit_s = next((unit, unit_s) for unit, unit_s, limit in _TIME_UNITS if loss_s < limit * unit_s)
+    number = max(math.ceil(loss_s / unit_s), 1)
     if number > 1:
         unit += "s"
-    doubt = " (more if its standby's disk had failed)" if volume.is_in_doubt else ""
-    return f"{number} {unit} of writes to {volume.name}{doubt}"
+    names = abridged(list(dict.fromkeys(volume.name for volume in losing)), _MAX_NAMED)
+    doubt = ""
+    if any(volume.is_in_doubt for volume in losing):
+        doubt = f" (more if {'its' if len(losing) == 1 else 'a'} standby's disk had failed)"
+    return f"{number} {unit} of writes to {names}{doubt}"
 
 
 def _if_cut_off(volume: VolumePlan) -> str:
@@ -206,13 +218,12 @@ def oldest_copy(groups: Iterable[GroupPlan]) -> VolumePlan | None:
     """Returns the plan of the volume that would lose the longest span of writes in a failover, among the groups of
     volumes that can continue. Returns None if all these volumes have standbys with every write, or are caches.
     """
-    older = (volume for volume in _continuing_volumes(groups) if not (volume.is_current or volume.is_cache))
-    return max(older, key=lambda volume: volume.loss_s, default=None)
+    return next(iter(_losing(_continuing_volumes(groups))), None)
 
 
 def _lost_writes_phrase(plans: Sequence[HostLossPlan]) -> str:
-    oldest = oldest_copy(group for plan in plans for group in plan.groups)
-    return f", and with it up to {_lost_writes(oldest)}" if oldest is not None else ""
+    losing = _losing(_continuing_volumes(group for plan in plans for group in plan.groups))
+    return f", and with it up to {_lost_writes(losing)}" if losing else ""
 
 
 def _at_stake(plans: Sequence[HostLossPlan]) -> str:
@@ -243,7 +254,7 @@ def _host_summary(view: View, plan: HostLossPlan) -> str:
     if plan.is_down:
         advice = advice_for(view, plan)
         rest = advice.sentence if advice is not None else "No service waits for it"
-        return f"{plan.hostname} is down. {rest}."
+        return f"{plan.hostname} {'is down' if plan.node_id in view.nodes else 'was removed'}. {rest}."
     if plan.is_survivable:
         cost = _lost_writes_phrase([plan]) + _shortfall(plan)
         return f"Can lose {plan.hostname}{cost}.{_mixed_copy_sentence([plan])}"
@@ -311,12 +322,16 @@ def advice_for(view: View, plan: HostLossPlan) -> Advice | None:
 
 
 def _caveats(plan: HostLossPlan) -> list[str]:
-    """Returns phrases for what a failover does not solve or makes worse: services that cannot continue, domains
-    that point only to the host, backups or standbys from different moments, and newer ones that are out of reach.
+    """Returns phrases for what a failover does not solve or makes worse: services and volumes that cannot
+    continue, domains that point only to the host, backups or standbys from different moments, and newer ones that
+    are out of reach.
     """
     caveats = []
     if plan.blocked:
         caveats.append(f"{abridged([service.name for service in plan.blocked], _MAX_NAMED)} cannot continue")
+    unused = [group for group in plan.groups if group.problem is not None and not group.service_ids]
+    if names := [volume.name for group in unused for volume in group.volumes]:
+        caveats.append(f"volume {abridged(names, _MAX_NAMED)} stays behind")
     if plan.domains:
         caveats.append(f"the DNS record of {abridged(plan.domains, _MAX_NAMED)} must point to another host")
     return caveats + _mixed_copy_phrases(plan.groups) + _newer_copy_phrases(plan.groups)
@@ -333,8 +348,8 @@ def _failover_phrase(plan: HostLossPlan, movable: Sequence[GroupPlan]) -> str:
         text += f" with an empty {caches}"
     kinds = sorted({volume.source for volume in volumes if not volume.is_cache})
     if sources := " and ".join(f"{kind}s" for kind in kinds):
-        oldest = oldest_copy(movable)
-        lost = f"up to {_lost_writes(oldest)}{_if_cut_off(oldest)}" if oldest is not None else "no writes"
+        losing = _losing(volumes)
+        lost = f"up to {_lost_writes(losing)}{_if_cut_off(losing[0])}" if losing else "no writes"
         text += f"{', and with the other data' if caches else ''} from {sources}. That loses {lost}"
     return text
 

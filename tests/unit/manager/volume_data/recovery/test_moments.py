@@ -103,10 +103,10 @@ def test_a_newer_standby_is_discarded_only_on_request(
 def test_the_plan_shows_both_alternatives() -> None:
     view = swarm(scheduled("data", standby="h2"), *backup_set(600), is_down=False)
     assert plan_of(view).services[0].text == (
-        "continues on h2 from a backup and a standby, and loses up to 3 seconds of writes to data, "
-        "10 minutes of writes to wal; "
+        "continues on h2 from a backup and a standby, and loses up to 10 minutes of writes to wal, "
+        "3 seconds of writes to data; "
         f"{MIXED}; with --consistent a failover uses copies of one moment, "
-        "and loses up to 10 minutes of writes to data"
+        "and loses up to 10 minutes of writes to data, wal"
     )
     assert plan_of(view).token != plan_of(view, is_consistent=True).token
 
