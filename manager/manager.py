@@ -350,6 +350,7 @@ class Manager:
             missing_images=lambda: parts.image_loop.missing,
             refused_hosts=parts.dispatcher.conflicts.refused,
             recent_requests=lambda service_id: parts.usage.ledger.recent_requests(service_id),
+            progress_of=parts.operations.progress,
         )
         self._owner.spawn(status.run(), "status")
         self._owner.spawn(status.losses.run(), "host-losses")

@@ -15,11 +15,14 @@ from typing import Any
 import click
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.rights import rights_of
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import DaemonError, NoDaemon, ReportedError
 from pyswarm.cli.shared.output import emit, emit_lines, template_of
 from pyswarm.cli.shared.units import ago, parse_time
-from pyswarm.common.command_lines import QUOTED_COMMAND, command_line, option
+from pyswarm.cli.tasks.progress.operation import described_step
+from pyswarm.common.command_lines import QUOTED_COMMAND, command_line, in_quotes, option
+from pyswarm.common.command_rights import ADMIN, Rights
 from pyswarm.common.text import abridged, escaped
 
 WIDTH = 80
@@ -42,11 +45,12 @@ def status(client: Client, form: str | None, watch: bool) -> None:
     """Show what is broken in the swarm, since when, why, and what to do. Also works without a quorum. The exit
     code is 1 if there is an error; warnings do not count."""
     found = _fetch(client)
+    rights = rights_of(client)
     if watch:
         client.close()
         with closing(Client(client.host, _WATCH_TIMEOUT_S)) as watcher:
-            _watch(watcher, found, form)
-    _show(found, form)
+            _watch(watcher, found, form, rights)
+    _show(found, form, rights)
     if not found["Healthy"]:
         raise ReportedError
 
@@ -68,14 +72,14 @@ def _fetch(client: Client) -> Any:
     return found
 
 
-def _show(found: Any, form: str | None) -> None:
+def _show(found: Any, form: str | None, rights: Rights) -> None:
     if form:
         emit(template_of(form).render(found))
     else:
-        emit_lines(status_lines(found))
+        emit_lines(status_lines(found, rights))
 
 
-def _watch(client: Client, found: Any, form: str | None) -> None:
+def _watch(client: Client, found: Any, form: str | None, rights: Rights) -> None:
     """Fetches and shows the status about every second, until it is interrupted. A terminal is redrawn, unless
     ``form`` gives a format. Otherwise the status is printed whenever it has changed. Watching goes on through a
     restart of the daemon.
@@ -90,9 +94,9 @@ def _watch(client: Client, found: Any, form: str | None) -> None:
             if isinstance(found, str):
                 click.echo(f"No status: {found}", err=True)
             elif redraws:
-                emit_lines(fitted(status_lines(found), *shutil.get_terminal_size()))
+                emit_lines(fitted(status_lines(found, rights), *shutil.get_terminal_size()))
             else:
-                _show(found, form)
+                _show(found, form, rights)
             click.echo(nl=False)  # flushes
         shown = state
         time.sleep(_WATCH_INTERVAL_S)
@@ -114,10 +118,10 @@ def fitted(lines: list[str], columns: int, rows: int) -> list[str]:
     return lines
 
 
-def status_lines(found: Any) -> list[str]:
+def status_lines(found: Any, rights: Rights = ADMIN) -> list[str]:
     """Returns the output of ``pyswarm status`` as lines: whether the swarm is healthy, the numbers of nodes,
-    managers, services and tasks, a paragraph for each problem and each hint, and what the loss of a host would
-    cost.
+    managers, services and tasks, a paragraph for each running operation, problem and hint, and what the loss
+    of a host would cost.
     """
     problems, summary = found["Problems"], found["Summary"]
     errors = sum(problem["Severity"] == "error" for problem in problems)
@@ -133,6 +137,8 @@ def status_lines(found: Any) -> list[str]:
     ]
     if found["Stale"]:
         lines.append("This is what one manager last knew; it may be stale.")
+    for operation in found.get("Operations", ()):
+        lines += ["", *_operation_lines(operation, parse_time(found["Time"]))]
     for problem in problems:
         lines += ["", *_problem_lines(problem, parse_time(found["Time"]))]
     if found["Omitted"]:
@@ -142,10 +148,28 @@ def status_lines(found: Any) -> list[str]:
     lines += _open_port_lines(found.get("OpenPorts", ()))
     if names := found.get("RebootRequired"):
         lines += ["", *_wrapped("NOTICE", f"Updates on {abridged(names)} need a reboot")]
-        lines.append(escaped(f"  $ {command_line('pyswarm node reboot', *names)}"))
+        lines += _command_lines(command_line("pyswarm node reboot", *names), rights)
     if found.get("CanRebalance"):
-        lines += ["", *_wrapped("NOTICE", "Some hosts run more tasks than others"), "  $ pyswarm swarm rebalance"]
+        lines += ["", *_wrapped("NOTICE", "Some hosts run more tasks than others")]
+        lines += _command_lines(command_line("pyswarm swarm rebalance"), rights)
     return [*lines, "", escaped(found["HostLoss"])] if found.get("HostLoss") else lines
+
+
+def _command_lines(line: str, rights: Rights) -> list[str]:
+    """Returns the lines that offer a notice's command to the user, or leave it to an admin."""
+    if rights.may_run(line):
+        return [escaped(f"  $ {line}")]
+    return _wrapped("  Remedy:", f"An admin has to run {in_quotes(line)}.")
+
+
+def _operation_lines(operation: Any, now: datetime) -> list[str]:
+    return [
+        *_wrapped("NOTICE", operation["Title"]),
+        *_wrapped("  Since:", ago(operation["Since"], now)),
+        *_wrapped("  Project:", abridged(operation["Projects"])),
+        *_wrapped("  Step:", described_step(operation["Step"], operation["Progress"])),
+        *_wrapped("  Stopped:", abridged(operation["Stopped"])),
+    ]
 
 
 def _notice_lines(unprotected: Sequence[Any]) -> list[str]:

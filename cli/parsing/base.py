@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import click
 
 from pyswarm.cli.parsing.completion import complete_names
-from pyswarm.cli.shared.errors import DaemonError, NoDaemon, UsageError, not_supported
+from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon, UsageError, not_supported
 from pyswarm.common.errors import Leaderless
 
 if TYPE_CHECKING:
@@ -204,13 +204,19 @@ def pass_client(function: Callable[..., Any]) -> Callable[..., Any]:
         name = f"{ctx.parent.command.name if ctx.parent else ''} {ctx.command.name}"
         endpoint = chosen_endpoint(ctx.find_root().params)
         with closing(DaemonHost(endpoint, any_manager=name not in _FOR_ONE_HOST)) as host:
+            client = Client(host)
             try:
-                return function(Client(host), *args, **kwargs)
+                return function(client, *args, **kwargs)
             except NoDaemon as exc:
                 if name not in _FOR_ONE_HOST or endpoint.context == DEFAULT_CONTEXT or not endpoint.is_remote:
                     raise
                 remedy = f"'{name}' is for one host: to run it on another, name that with 'pyswarm -H URL'"
                 raise NoDaemon(f"{str(exc).rstrip('.')}. {remedy}") from exc
+            except CliError as exc:
+                from pyswarm.cli.api.rights import reword_error
+
+                reword_error(client, exc)
+                raise
 
     return update_wrapper(run, function)
 

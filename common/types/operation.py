@@ -79,7 +79,7 @@ class Operation(Object, frozen=True):
     error: str = ""
 
 
-class OperationProgress(Object, frozen=True):
+class OperationProgress(Object, frozen=True, omit_defaults=False):
     """The progress in bytes of the present step of a long operation on volumes, such as a backup or a move. Only
     the leader knows it.
     """

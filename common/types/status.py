@@ -5,6 +5,7 @@ from enum import StrEnum
 from typing import Literal
 
 from pyswarm.common.types.base import Object
+from pyswarm.common.types.operation import OperationProgress
 
 
 class Severity(StrEnum):
@@ -68,6 +69,21 @@ class OpenPort(Object, frozen=True, kw_only=True):
     remedy: str
 
 
+class RunningOperation(Object, frozen=True, kw_only=True, omit_defaults=False):
+    """A restore, failover or move that is running. ``status`` lists it, but not as a problem."""
+
+    id: str
+    kind: str
+    title: str
+    since: datetime
+    #: The projects and stacks whose data it works on.
+    projects: tuple[str, ...]
+    step: str
+    progress: OperationProgress
+    #: The names of the services whose tasks it keeps stopped.
+    stopped: tuple[str, ...]
+
+
 class NodeCount(Object, frozen=True):
     """How many of the swarm's nodes are ready."""
 
@@ -127,3 +143,4 @@ class SwarmStatus(Object, frozen=True):
     open_ports: tuple[OpenPort, ...] = ()
     #: The names of the ready nodes whose hosts ask for a reboot, and are not being rebooted already.
     reboot_required: tuple[str, ...] = ()
+    operations: tuple[RunningOperation, ...] = ()

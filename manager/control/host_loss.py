@@ -1,7 +1,10 @@
 """Says what becomes of each service if a host is lost."""
 
-from pyswarm.common.errors import NotFound
-from pyswarm.manager.access.users import callers_view
+from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.security.origin import ORIGIN
+from pyswarm.common.text import abridged
+from pyswarm.manager.access.users import callers_view, require_caller
+from pyswarm.manager.access.users.advice import advice_for_user
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.control.handler_table import HandlerContext, handles
@@ -37,17 +40,21 @@ class HostLossControl:
         else:
             await self._losses.refresh_paths()
             plans = list(await self._losses.recent())
-        return list_reply([with_texts(view, visible_part(plan, view)) for plan in plans])
+        caller = require_caller(self._store.view, ORIGIN.get())
+        return list_reply(advice_for_user(caller, with_texts(view, visible_part(plan, view))) for plan in plans)
 
 
 def find_node_id(view: View, ref: str) -> str:
     """Returns the ID of the node that ``ref`` names. That may be a removed node, if the swarm still has records of
-    volumes on it. Raises NotFound if no node matches.
+    volumes on it. Raises NotFound if no node matches, and InvalidArgument if several nodes have that name.
     """
-    try:
+    if ref in view.nodes or view.volumes.by_node(ref):
+        return ref
+    removed_ids = view.volumes.removed_node_ids(ref)
+    if not removed_ids:
         return view.nodes.find(ref).id
-    except NotFound:
-        for volume in view.volumes.values():
-            if volume.removed_node is not None and ref in (volume.node_id, volume.removed_node.hostname):
-                return volume.node_id
-        raise
+    meanings = [f"{node_id} (removed, but it has data)" for node_id in removed_ids]
+    meanings += [f"{node.id} (in the swarm)" for node in view.nodes.named(ref)]
+    if len(meanings) > 1:
+        raise InvalidArgument(f"node {ref} is ambiguous: name one of {abridged(meanings)}")
+    return removed_ids[0]

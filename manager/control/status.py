@@ -9,6 +9,7 @@ from pyswarm.common.errors import NotLeader, PermissionDenied, PyswarmError
 from pyswarm.common.nodes import host_report
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.manager.access.users import require_caller
+from pyswarm.manager.access.users.advice import advice_for_user
 from pyswarm.manager.consensus.leading.forward import NO_LEADER, LeaderCalls
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store
@@ -60,7 +61,7 @@ class StatusControl:
 
         async def on_leader() -> pb.ObjectReply:
             await self._raft.read_barrier()
-            return object_reply(await self._status.current(caller))
+            return object_reply(advice_for_user(caller, await self._status.current(caller)))
 
         ask = partial(self._leader.call, calls.GET_STATUS, request, on_leader, timeout_s=_LEADER_TIMEOUT_S)
         if context.forwarded_by:
@@ -78,4 +79,4 @@ class StatusControl:
             cause = str(exc)
         if not self._status.has_leader():
             cause = self._leader.no_leader().removesuffix(f". {NO_LEADER}").removeprefix("no leader: ")
-        return object_reply(await self._status.stale(caller, cause))
+        return object_reply(advice_for_user(caller, await self._status.stale(caller, cause)))

@@ -5,8 +5,10 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types import EPOCH, Service, ServiceDiagnosis, Task, TaskDiagnosis, timestamp
-from pyswarm.manager.access.users import callers_view
+from pyswarm.manager.access.users import callers_view, require_caller
+from pyswarm.manager.access.users.advice import advice_for_user
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.consensus.state.loop import Slices
@@ -97,7 +99,7 @@ class WhyControl:
             copies=tuple(await self._copies.of(service, asked[0].slot if slot else None)),
             domains=() if slot else await self._domains.diagnose(service),
         )
-        return object_reply(diagnosis)
+        return object_reply(advice_for_user(require_caller(self._store.view, ORIGIN.get()), diagnosis))
 
     async def _advice_on_lost_hosts(self, view: View, service: Service) -> list[str]:
         """Returns, for each host that is down, the advice that ``pyswarm status`` gives for this service. The

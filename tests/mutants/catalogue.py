@@ -3,6 +3,7 @@ with a way to take it out and the tests that must notice. The order is that in w
 them.
 """
 
+import of_advice
 import of_agents
 import of_backup_stores
 import of_backups
@@ -125,6 +126,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_undelete.MUTANTS,
     *of_trash.MUTANTS,
     *of_stray_keys.MUTANTS,
+    *of_advice.MUTANTS,
     *of_copy_states.MUTANTS,
     *of_local_data.MUTANTS,
     *of_domain_options.MUTANTS,

@@ -5,7 +5,7 @@ import { Icon } from "./components/icon.js";
 import { Card, Empty, Page } from "./components/page.js";
 import { Ago } from "./components/parts.js";
 import { followEvents, may, refresh, session, status, useApi } from "./lib/api.js";
-import { capitalized } from "./lib/format.js";
+import { capitalized, sentenceCase } from "./lib/format.js";
 import { href, match, route } from "./lib/router.js";
 import { html, render, useEffect, useErrorBoundary, useLayoutEffect, useRef, useState } from "./lib/ui.js";
 import { VIEWS } from "./views/index.js";
@@ -55,7 +55,7 @@ function Banner() {
     return data?.Stale && html`
       <p class="banner warning" role="alert"><strong>This manager reaches no leader.</strong> This is what it last knew, and nothing can be changed through it.</p>`;
   }
-  const [title, remedy] = LOST[error.code] ?? [data ? "Connection lost, trying again." : "Cannot read the swarm's state.", capitalized(error.message)];
+  const [title, remedy] = LOST[error.code] ?? [data ? "Connection lost, trying again." : "Cannot read the swarm's state.", sentenceCase(error.message)];
   return html`
     <p class="banner error">
       <span role="alert"><strong>${title}</strong> ${remedy}</span>

@@ -69,8 +69,14 @@ def described(operation: Any) -> str:
     """
     if operation["State"] not in _UNFINISHED:
         return str(operation["Error"] or operation["Result"])
-    progress = operation["Progress"]
-    parts = [operation["Step"] if operation["State"] == "running" else "aborting"]
+    return described_step(
+        operation["Step"] if operation["State"] == "running" else "aborting", operation["Progress"]
+    )
+
+
+def described_step(step: str, progress: Any) -> str:
+    """Returns an operation's step with what it waits for, or with its bytes and rate."""
+    parts = [step]
     if progress["WaitsFor"]:
         parts.append(f"waiting for {progress['WaitsFor']}")
     elif progress["DoneBytes"]:

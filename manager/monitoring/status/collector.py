@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from pyswarm.common.errors import NotLeader
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import TaskDiagnosis, User, timestamp
+from pyswarm.common.types.operation import OperationProgress
 from pyswarm.common.types.status import Severity, SwarmStatus
 from pyswarm.common.types.usage import NodeUsage
 from pyswarm.manager.access.users import view_for
@@ -24,6 +25,7 @@ from pyswarm.manager.monitoring.status.host_losses import HostLosses
 from pyswarm.manager.monitoring.status.log_tails import LogTails, ReadLogs
 from pyswarm.manager.monitoring.status.nodes import NoLeader
 from pyswarm.manager.monitoring.status.observer import NodeObserver
+from pyswarm.manager.monitoring.status.operations import running_operations
 from pyswarm.manager.monitoring.status.promotions import pending_promotions
 from pyswarm.manager.monitoring.status.report import MAX_PROBLEMS, StatusFacts, swarm_status
 from pyswarm.manager.monitoring.status.services import ServiceHealth, examine
@@ -32,6 +34,7 @@ from pyswarm.manager.tasks.dispatcher.conflicts import RefusedHost
 from pyswarm.manager.tasks.rebalance.moves import would_help
 from pyswarm.manager.tasks.scheduler.scheduler import take_snapshot
 from pyswarm.manager.tasks.scheduler.why import why_task
+from pyswarm.manager.volume_data.operations.progress import ProgressOf
 from pyswarm.manager.volume_data.recovery.loss_wording import visible_part
 
 #: The time between two rounds in which the leader computes the status unasked, to note when problems began.
@@ -79,6 +82,7 @@ class StatusCollector:
         missing_images: Callable[[], frozenset[str]] = frozenset,
         refused_hosts: Callable[[], Mapping[str, Sequence[RefusedHost]]] = dict,
         recent_requests: RecentRequests = lambda _service_id: {},
+        progress_of: ProgressOf = lambda _operation_id: OperationProgress(),
     ) -> None:
         finder = FactFinder(store, queries, is_reachable, resolve, stored_images)
         self.losses = HostLosses(store, raft, clock, finder)
@@ -92,6 +96,7 @@ class StatusCollector:
         self._clock_offsets_s = clock_offsets_s
         self._is_reachable = is_reachable
         self._refused_hosts = refused_hosts
+        self._progress_of = progress_of
         self._observer = NodeObserver(store, queries, clock)
         self._tails = LogTails(read_logs)
         self._lock = asyncio.Lock()
@@ -221,7 +226,8 @@ class StatusCollector:
         )
         # A user who is limited to stacks is not told about the load of others.
         can_rebalance = no_leader is None and view is self._store.view and await would_help(view, slices)
-        return replace(swarm_status(view, facts), can_rebalance=can_rebalance)
+        operations = running_operations(view, self._progress_of)
+        return replace(swarm_status(view, facts), can_rebalance=can_rebalance, operations=operations)
 
     async def _explain_placements(
         self, view: View, services: list[ServiceHealth], slices: Slices

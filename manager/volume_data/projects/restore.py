@@ -168,6 +168,11 @@ def running_for(view: View, project: str) -> Operation | None:
     return steps.running_on(view, f"project {project}")
 
 
+def stopped_service_ids(op: Operation) -> tuple[str, ...]:
+    """Returns the IDs of the services that a running restore has stopped, and has not started again."""
+    return steps.data_of(op, _State).stopped_ids
+
+
 def next_step(view: View, op: Operation) -> Run | WaitForChange:
     """Returns the next step of a project's restore, or what it waits for. Each step only changes the swarm's
     stored objects, as a separate operation for each volume gives nodes their jobs.

@@ -1,7 +1,7 @@
 // The button for a change to the swarm, and the dialog that shows the equivalent command and asks for confirmation.
 
 import { may, refresh, status, useSession } from "../lib/api.js";
-import { capitalized } from "../lib/format.js";
+import { sentenceCase } from "../lib/format.js";
 import { html, store, useEffect, useId, useLayoutEffect, useRef, useState } from "../lib/ui.js";
 import { Command } from "./parts.js";
 
@@ -58,7 +58,7 @@ function Confirmation({ label, title, command, danger, run, done, basis, childre
       dialog.current?.close();
     } catch (error) {
       if (dialog.current) setAttempt({ error });
-      else text = capitalized(error.message);
+      else text = sentenceCase(error.message);
     }
     if (text) toast.set({ text });
     refresh();
@@ -72,7 +72,7 @@ function Confirmation({ label, title, command, danger, run, done, basis, childre
         <div>${children}</div>
         <div><p class="label">Equivalent command</p><${Command} text=${command} /></div>
         ${isOutdated && html`<p class="notice warning" role="alert">This has changed since you opened the dialog. Cancel, and look at it again.</p>`}
-        ${attempt.error && html`<p class="notice error" role="alert">${capitalized(attempt.error.message)}</p>`}
+        ${attempt.error && html`<p class="notice error" role="alert">${sentenceCase(attempt.error.message)}</p>`}
         <div class="toolbar">
           <button type="button" autofocus onClick=${() => dialog.current.close()}>Cancel</button>
           <button type="submit" class=${danger ? "danger" : "primary"} disabled=${attempt.isRunning || isOutdated}>${label}</button>

@@ -1,7 +1,7 @@
 // The targets of notifications. Their URLs are secrets, so the swarm gives the page only each URL's scheme.
 
 import { may, useApi, useSession } from "../lib/api.js";
-import { capitalized } from "../lib/format.js";
+import { sentenceCase } from "../lib/format.js";
 import { html } from "../lib/ui.js";
 import { Card, Empty, Loaded } from "./page.js";
 import { Ago, Badge } from "./parts.js";
@@ -14,7 +14,7 @@ function state({ FailingSince, Error }) {
   if (!FailingSince) return html`<${Badge} tone="ok">ok<//>`;
   return html`
     <${Badge} tone="warning">failing<//> <span class="muted">began <${Ago} time=${FailingSince} /></span>
-    <p class="long">${capitalized(Error)}</p>`;
+    <p class="long">${sentenceCase(Error)}</p>`;
 }
 
 const COLUMNS = [

@@ -1,7 +1,7 @@
 // The components with which views are laid out.
 
 import { status } from "../lib/api.js";
-import { capitalized } from "../lib/format.js";
+import { sentenceCase } from "../lib/format.js";
 import { html, useEffect } from "../lib/ui.js";
 import { Command } from "./parts.js";
 
@@ -52,7 +52,7 @@ export function Loaded({ result: { data, error }, what = "This view", children }
   if (error?.code === "leaderless") return html`<p class="notice">${what} needs a leader, and returns with it.</p>`;
   // The frame reports a lost connection or a locked swarm, once for the whole page.
   const isReported = ["unreachable", "stopped", "token", "locked"].includes(error?.code);
-  const notice = error && !isReported && html`<p class="notice error" role="alert">${capitalized(error.message)}</p>`;
+  const notice = error && !isReported && html`<p class="notice error" role="alert">${sentenceCase(error.message)}</p>`;
   if (data === undefined) return notice || html`<p class="loading" role="status">${error ? "Waiting for the swarm…" : "Loading…"}</p>`;
   return html`${notice}${children(data)}`;
 }

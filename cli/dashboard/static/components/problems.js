@@ -1,7 +1,7 @@
 // Shows the problems that `pyswarm status` reports.
 
 import { status } from "../lib/api.js";
-import { capitalized, count } from "../lib/format.js";
+import { count } from "../lib/format.js";
 import { href } from "../lib/router.js";
 import { html } from "../lib/ui.js";
 import { Icon } from "./icon.js";
@@ -31,13 +31,13 @@ function Problem({ problem, isUnfolded }) {
     <details class="card problem ${Severity}" open=${isUnfolded}>
       <summary>
         <${Icon} name=${Severity} />
-        <h2><span class="unseen">${Severity}: </span>${capitalized(Title)}</h2>
+        <h2><span class="unseen">${Severity}: </span>${Title}</h2>
         ${Since && html`<span class="muted">began <${Ago} time=${Since} /></span>`}
       </summary>
       <div class="problem-body">
         <div class="why">
           <h3 class="label">Why</h3>
-          <p>${capitalized(Cause)}</p>
+          <p>${Cause}</p>
           <${Quote} label="Detail" text=${Detail} />
           <${Quote} label="Last lines of the task's log" text=${Log.join("\n")} />
           ${Affected.length > 0 && html`
@@ -49,7 +49,7 @@ function Problem({ problem, isUnfolded }) {
         </div>
         <div class="remedy">
           <h3 class="label">What to do</h3>
-          <p>${capitalized(Remedy)}</p>
+          <p>${Remedy}</p>
           ${LastResort && html`<h3 class="label">Last resort</h3><p>${LastResort}</p>`}
           ${Commands.map((text) => html`<${Command} key=${text} text=${text} />`)}
           ${to && !isOpen && html`<p><a href=${to}>${label}</a></p>`}

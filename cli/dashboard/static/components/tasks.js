@@ -1,7 +1,7 @@
 // The table of a service's or a node's tasks.
 
 import { may, useApi, useSession } from "../lib/api.js";
-import { capitalized, taskError, taskName } from "../lib/format.js";
+import { sentenceCase, taskError, taskName } from "../lib/format.js";
 import { href } from "../lib/router.js";
 import { html } from "../lib/ui.js";
 import { Card, Empty, Loaded } from "./page.js";
@@ -32,7 +32,7 @@ export function Tasks({ filter, id }) {
   const user = useSession();
   const state = ({ Status, DesiredState, Pyswarm }) => html`
     <${TaskState} state=${Status.State} desired=${DesiredState} />
-    ${(Status.Err || Pyswarm.WaitingFor) && html`<p class="task-note">${capitalized(taskError(Status.Err || Pyswarm.WaitingFor))}</p>`}`;
+    ${(Status.Err || Pyswarm.WaitingFor) && html`<p class="task-note">${sentenceCase(taskError(Status.Err || Pyswarm.WaitingFor))}</p>`}`;
   const columns = [
     { title: "Name", sort: (task) => task.Pyswarm.Name, cell: (task) => html`<a href=${href(`/services/${task.ServiceID}`)} class="long">${taskName(task.Pyswarm.Name)}</a>` },
     { title: "Node", sort: hostname, cell: (task) => task.NodeID && html`<a href=${href(`/nodes/${task.NodeID}`)}>${hostname(task)}</a>` },

@@ -1,7 +1,7 @@
 // The DNS zones in which the swarm keeps the records of its domains.
 
 import { useApi } from "../lib/api.js";
-import { capitalized } from "../lib/format.js";
+import { sentenceCase } from "../lib/format.js";
 import { html } from "../lib/ui.js";
 import { Card, Empty, Loaded } from "./page.js";
 import { Ago, Badge } from "./parts.js";
@@ -19,7 +19,7 @@ function badge(zone) {
 
 function state(zone) {
   const problems = [zone.Error, ...zone.Warnings].filter(Boolean);
-  return html`${badge(zone)}${problems.map((text) => html`<p class="long">${capitalized(text)}</p>`)}`;
+  return html`${badge(zone)}${problems.map((text) => html`<p class="long">${sentenceCase(text)}</p>`)}`;
 }
 
 function publishedHosts(zone) {

@@ -40,6 +40,11 @@ export const dateTime = (time) => (time ? new Date(time).toLocaleString([], { da
 
 export const capitalized = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 
+/** The ordinary words with which messages begin. Any other first word may be a name, whose spelling must stay. */
+const FIRST_WORD = /^(a|add|all|an|another|any|cannot|check|give|have|invalid|it|its|no|none|nothing|only|open|remove|the|there|this|upgrade|user|waiting) /;
+
+export const sentenceCase = (text) => (FIRST_WORD.test(text) ? capitalized(text) : text);
+
 /** Returns a task's name without the node's ID, which the tasks of a global service have in place of a slot. */
 export const taskName = (name) => name.replace(/\.[0-9a-z]{25}$/, "");
 

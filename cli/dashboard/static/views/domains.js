@@ -6,7 +6,7 @@ import { Ago, Badge, Command } from "../components/parts.js";
 import { compare, Table } from "../components/table.js";
 import { Zones } from "../components/zones.js";
 import { post, useApi } from "../lib/api.js";
-import { capitalized, command } from "../lib/format.js";
+import { command, sentenceCase } from "../lib/format.js";
 import { href } from "../lib/router.js";
 import { html, useStylesheet } from "../lib/ui.js";
 
@@ -17,9 +17,9 @@ const ISSUERS = { swarm: "the swarm's own CA", acme: "ACME", secret: "from a sec
 
 const Problem = ({ problem: { Text, Detail, Hint, Due } }) => html`
   <div class="domain-problem">
-    <p>${capitalized(Text)}</p>
+    <p>${sentenceCase(Text)}</p>
     ${Detail && html`<pre>${Detail}</pre>`}
-    ${(Hint || Due) && html`<p class="muted">${Hint && `${capitalized(Hint).replace(/\.$/, "")}. `}${Due && html`Next attempt <${Ago} time=${Due} />.`}</p>`}
+    ${(Hint || Due) && html`<p class="muted">${Hint && `${sentenceCase(Hint).replace(/\.$/, "")}. `}${Due && html`Next attempt <${Ago} time=${Due} />.`}</p>`}
   </div>`;
 
 const Renew = ({ domain: { Name, Issuer } }) => html`

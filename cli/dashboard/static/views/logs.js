@@ -3,7 +3,7 @@
 import { Card, Empty, Page } from "../components/page.js";
 import { Badge, Command } from "../components/parts.js";
 import { lines, status, useApi } from "../lib/api.js";
-import { capitalized, command, count, plural } from "../lib/format.js";
+import { capitalized, command, count, plural, sentenceCase } from "../lib/format.js";
 import { go, href, setQuery } from "../lib/router.js";
 import { html, useEffect, useLayoutEffect, useMemo, useRef, useState, useStylesheet } from "../lib/ui.js";
 
@@ -156,8 +156,8 @@ function Log({ kind, target, query }) {
   const [tone, state] = { live, ended: ["neutral", "Ended"], failed: ["error", "Not connected"] }[log.phase] ?? ["busy", "Connecting"];
   const words = kind === "stack" ? ["compose", "-p", target, "logs"] : ["service", "logs"];
   return html`
-    ${log.error && html`<p class="notice error" role="alert">${capitalized(log.error.message).replace(/\.$/, "")}. Trying again.</p>`}
-    ${log.warning && html`<p class="notice warning" role="status">${capitalized(log.warning)}</p>`}
+    ${log.error && html`<p class="notice error" role="alert">${sentenceCase(log.error.message).replace(/\.$/, "")}. Trying again.</p>`}
+    ${log.warning && html`<p class="notice warning" role="status">${sentenceCase(log.warning)}</p>`}
     ${outages.length > 0 && html`<p class="notice warning" role="status">Lines may be missing. ${outages.map(({ Title }) => `${Title}. `)}<a href=${href("/")}>Open the status</a></p>`}
     <${Card} flush>
       <div class="table-bar log-bar">

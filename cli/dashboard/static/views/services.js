@@ -11,7 +11,7 @@ import { Table } from "../components/table.js";
 import { Tasks, TaskState, useHostnames } from "../components/tasks.js";
 import { inOrder, phaseOf, PHASES, UpdateSummary, useUpdate } from "../components/update.js";
 import { post } from "../lib/api.js";
-import { capitalized, command, taskError } from "../lib/format.js";
+import { capitalized, command, sentenceCase, taskError } from "../lib/format.js";
 import { href } from "../lib/router.js";
 import { html, useState } from "../lib/ui.js";
 
@@ -93,7 +93,7 @@ function Slots({ slots }) {
       <span class="muted wide">${task.NodeID && `on ${hostname(task)}, `}<${Ago} time=${task.Since} /></span>
       ${task.NodeID && html`<a href=${href("/logs", { task: task.ID })}>Logs</a>`}
     </div>
-    ${(task.Error || task.WaitingFor) && html`<p class="task-note">${capitalized(taskError(task.Error || task.WaitingFor))}</p>`}`;
+    ${(task.Error || task.WaitingFor) && html`<p class="task-note">${sentenceCase(taskError(task.Error || task.WaitingFor))}</p>`}`;
   const rank = (slot) => Object.keys(PHASES).indexOf(phaseOf(slot));
   const columns = [
     { title: slots[0]?.Slot ? "Slot" : "Node", cell: (slot) => html`<strong>${slot.Slot ?? hostname(slot.New ?? slot.Old)}</strong>` },

@@ -3,7 +3,7 @@
 import { Card, Empty, Page } from "../components/page.js";
 import { Badge, Command } from "../components/parts.js";
 import { get, post, stream, useApi, useSession } from "../lib/api.js";
-import { capitalized, command } from "../lib/format.js";
+import { command, sentenceCase } from "../lib/format.js";
 import { href } from "../lib/router.js";
 import { html, useEffect, useRef, useState, useStylesheet } from "../lib/ui.js";
 
@@ -148,7 +148,7 @@ function Session({ target, name }) {
     ended: state.code == null ? ["neutral", "Closed"] : [state.code ? "error" : "neutral", `Exited with code ${state.code}`],
   }[state.phase] ?? ["neutral", "Not started"];
   return html`
-    ${state.error && html`<p class="notice error" role="alert">${capitalized(state.error.message)}</p>`}
+    ${state.error && html`<p class="notice error" role="alert">${sentenceCase(state.error.message)}</p>`}
     ${[126, 127].includes(state.code) && html`<p class="notice warning">The image may not have this command. Try another, such as /bin/ash or /busybox/sh.</p>`}
     <${Card} flush>
       <form class="table-bar shell-bar" onSubmit=${submit}>

@@ -2,6 +2,7 @@
 
 import { Icon } from "../components/icon.js";
 import { NotifyTargets } from "../components/notify_targets.js";
+import { RunningOperations } from "../components/operations.js";
 import { Card, Empty, Loaded, Page } from "../components/page.js";
 import { Problems } from "../components/problems.js";
 import { Unprotected } from "../components/unprotected.js";
@@ -41,13 +42,14 @@ export function Status() {
   if (!data && error) return html`<${Page} title="Status" />`;
   return html`
     <${Page} title="Status" badge=${data && html`<${Verdict} report=${data} isOutdated=${Boolean(error)} />`}>
-      <${Loaded} result=${{ data }}>${({ Summary: { Nodes, Managers, Services, Tasks }, Problems: problems, Omitted, Unprotected: unprotected, HostLoss }) => html`
+      <${Loaded} result=${{ data }}>${({ Summary: { Nodes, Managers, Services, Tasks }, Problems: problems, Omitted, Operations, Unprotected: unprotected, HostLoss }) => html`
         <div class="tiles">
           <${Tile} label="Nodes" to="/nodes" value=${Nodes.Ready} total=${Nodes.Total} word="ready" />
           <${Tile} label="Managers" to="/nodes?q=manager" value=${Managers.Reachable} total=${Managers.Total} word="reachable" />
           <${Tile} label="Services" to="/services" value=${Services.Healthy} total=${Services.Total} word="healthy" />
           <${Tile} label="Tasks" to="/services" value=${Tasks.Running} total=${Tasks.Desired} word="running" />
         </div>
+        <${RunningOperations} rows=${Operations} />
         <${Problems} problems=${problems} />
         ${problems.length === 0 && !error && html`<${NoProblems} hasServices=${Services.Total > 0} />`}
         ${Omitted > 0 && html`<p class="notice">${plural(Omitted, "more problem")} will be listed as these are solved.</p>`}

@@ -1,11 +1,12 @@
 // Volumes of all nodes with their usage, standbys and backups.
 
 import { Action } from "../components/action.js";
+import { stepProgress } from "../components/operations.js";
 import { Card, Empty, Loaded, Page } from "../components/page.js";
 import { Ago, Badge, Meter } from "../components/parts.js";
 import { compare, Table } from "../components/table.js";
 import { may, post, status, useApi, useSession } from "../lib/api.js";
-import { bytes, capitalized, command, duration, onHost } from "../lib/format.js";
+import { bytes, capitalized, command, duration, onHost, sentenceCase } from "../lib/format.js";
 import { href } from "../lib/router.js";
 import { html } from "../lib/ui.js";
 
@@ -55,7 +56,7 @@ function copyElsewhere({ Pyswarm: { Protection } }) {
   if (!Protection) return NONE;
   const { Copies, Problem } = Protection;
   const tone = Problem ? "warning" : Copies ? "ok" : "busy";
-  return html`<span title=${Problem && capitalized(Problem)}><${Badge} tone=${tone}>${Copies?.join(", ") ?? (Problem ? "none" : "pending")}<//></span>`;
+  return html`<span title=${Problem && sentenceCase(Problem)}><${Badge} tone=${tone}>${Copies?.join(", ") ?? (Problem ? "none" : "pending")}<//></span>`;
 }
 
 const BackUp = ({ volume, isBusy }) => html`
@@ -88,7 +89,7 @@ function VolumeList({ data, operations }) {
   // The volumes in which services keep data come first.
   const rows = data.Volumes.toSorted((a, b) => !a.Pyswarm.Claims.length - !b.Pyswarm.Claims.length || compare(a.Name, b.Name));
   return html`
-    ${notices.slice(0, MAX_NOTICES).map((text) => html`<p class="notice warning" key=${text}>${capitalized(text)}</p>`)}
+    ${notices.slice(0, MAX_NOTICES).map((text) => html`<p class="notice warning" key=${text}>${sentenceCase(text)}</p>`)}
     ${notices.length > MAX_NOTICES && html`<p class="muted">And ${notices.length - MAX_NOTICES} more warnings, which <code>pyswarm volume ls</code> prints.</p>`}
     <${Card} flush>
       <${Table} label="volumes" rows=${rows} rowKey=${(volume) => `${volume.Pyswarm.NodeID}/${volume.Name}`} columns=${columns}
@@ -100,11 +101,9 @@ function VolumeList({ data, operations }) {
     <//>`;
 }
 
-function progress({ State, Step, Progress, Error, Warnings }) {
-  if (State !== "running") return capitalized(Error || Warnings?.join(" ") || "");
-  if (Progress.WaitsFor) return `${capitalized(Step)}, waiting for ${Progress.WaitsFor}`;
-  if (!Progress.TotalBytes) return `${capitalized(Step)}${Progress.DoneBytes ? `, ${bytes(Progress.DoneBytes)}` : ""}`;
-  return html`<${Meter} tone="busy" value=${Progress.DoneBytes} max=${Progress.TotalBytes} label="Progress" text="${bytes(Progress.DoneBytes)} of ${bytes(Progress.TotalBytes)}" />`;
+function progress(operation) {
+  if (operation.State === "running") return stepProgress(operation);
+  return sentenceCase(operation.Error || operation.Warnings?.join(" ") || "");
 }
 
 const OPERATION_COLUMNS = [
