@@ -175,7 +175,7 @@ def swarm_status(view: View, facts: StatusFacts) -> SwarmStatus:
         unprotected=unprotected(view, {problem.id for problem in problems}),
         open_ports=open_ports(view),
         reboot_required=tuple(sorted(node.display_name for node in view.nodes.values() if _awaits_reboot(node))),
-        host_loss=swarm_summary(facts.loss_plans),
+        host_loss=swarm_summary(view, facts.loss_plans),
     )
 
 

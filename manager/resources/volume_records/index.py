@@ -196,7 +196,7 @@ class VolumeIndex:
         for volume in volumes:
             name, host = volume.spec.name, _host_name(volume, find)
             if volume.restore.is_incomplete:
-                return restore_problem(volume, host)
+                return restore_problem(volume, self._ref_of(volume, find))
             if self._must_wait_for(task, volume) and not why_closed(find(volume.node_id)):
                 return f"volume {name} is missing on {host}{self._advice(volume)}"
             hosts = sorted(_host_name(other, find) for other in volumes if other.spec.name == name)
@@ -264,12 +264,16 @@ class VolumeIndex:
         target = min(volumes, key=obstacles)
         if (other := next((volume for volume in volumes if volume.node_id != target.node_id), None)) is None:
             return ""
-        ref, host = on_host(_host_name(other, find), other.spec.name), _host_name(target, find)
+        ref, host = on_host(self._ref_of(other, find), other.spec.name), _host_name(target, find)
         if name := self._conflicting_name(target, volumes):
             move = quoted_command("pyswarm volume move", ref, "NODE")
             return f": {host} has another volume {name}, so bring them to a third node, first with {move}"
-        target_ref = self._node_ref(target.node_id) if self._node_ref is not None else host
+        target_ref = self._ref_of(target, find)
         return f": bring them together with {quoted_command('pyswarm volume move', ref, target_ref)}"
+
+    def _ref_of(self, volume: Volume, find: Callable[[str], Node | None]) -> str:
+        """Returns how a suggested command refers to the volume's node."""
+        return self._node_ref(volume.node_id) if self._node_ref is not None else _host_name(volume, find)
 
     def _conflicting_name(self, target: Volume, volumes: Sequence[Volume]) -> str:
         """Returns the name of one of the ``volumes`` that cannot move to the node of ``target``, because that node

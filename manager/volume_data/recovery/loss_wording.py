@@ -281,7 +281,7 @@ def _waiting_services_sentence(plans: Sequence[HostLossPlan]) -> str:
     return f"Data of {waiting} is on a host that is down: recover that data first."
 
 
-def swarm_summary(plans: Sequence[HostLossPlan]) -> str:
+def swarm_summary(view: View, plans: Sequence[HostLossPlan]) -> str:
     """Returns one line that says whether the swarm could lose any one of the hosts that are up, and at what cost.
     If the swarm could, but services wait for data on a host that is down, the line names these services instead.
     Returns an empty string if there are no plans.
@@ -294,10 +294,7 @@ def swarm_summary(plans: Sequence[HostLossPlan]) -> str:
             f"Can lose any one {host}{_lost_writes_phrase(up)}.{_mixed_copy_sentence(up)}" if up else ""
         )
     hosts = abridged([plan.hostname for plan in fatal], _MAX_NAMED)
-    is_unique = sum(plan.hostname == fatal[0].hostname for plan in plans) == 1
-    dry_run = quoted_command(
-        "pyswarm node failover --dry-run", fatal[0].hostname if is_unique else fatal[0].node_id
-    )
+    dry_run = quoted_command("pyswarm node failover --dry-run", view.nodes.ref_of(fatal[0].node_id))
     return f"Cannot lose {hosts}: {_at_stake(fatal)} would not continue. See {dry_run}.{_mixed_copy_sentence(up)}"
 
 

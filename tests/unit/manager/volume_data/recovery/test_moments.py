@@ -115,5 +115,5 @@ def test_the_plan_and_the_status_name_copies_of_different_moments() -> None:
     copies = backup("data", age_s=600), backup("wal", age_s=618)
     plan = plan_of(swarm(*copies, is_down=False))
     assert plan.services[0].text.endswith(MIXED)
-    for text in (plan.summary, swarm_summary([plan]), plan_of(swarm(*copies)).summary):
+    for text in (plan.summary, swarm_summary(swarm(*copies), [plan]), plan_of(swarm(*copies)).summary):
         assert MIXED in text.lower()
