@@ -10,17 +10,18 @@ from pyswarm.common.errors import InvalidArgument, PermissionDenied
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types import Volume, timestamp
-from pyswarm.common.types.operation import Operation, OperationProgress, OperationState, OperationStatus
+from pyswarm.common.types.operation import Operation, OperationProgress, OperationState
 from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.access.users.rights import require_own_group
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store, Transaction, View
+from pyswarm.manager.consensus.state import Store, Transaction
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.reads import wait_until_readable
 from pyswarm.manager.control.replies import list_reply, object_reply
 from pyswarm.manager.control.volumes.listing import VolumeControl
 from pyswarm.manager.volume_data import drain
 from pyswarm.manager.volume_data.operations import failover, move, standby_change, steps
+from pyswarm.manager.volume_data.operations.progress import running_parts, with_progress
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
@@ -56,17 +57,11 @@ class OperationControl:
         view = callers_view(self._store.view)
         found = [view.operations.find(request.ref)] if request.ref else list(view.operations.values())
         return list_reply(
-            [self._status(view, op) for op in sorted(found, key=lambda op: op.created_at, reverse=True)]
+            [
+                with_progress(view, op, self._progress)
+                for op in sorted(found, key=lambda op: op.created_at, reverse=True)
+            ]
         )
-
-    def _status(self, view: View, op: Operation) -> OperationStatus:
-        """Returns an operation (long work on volumes, such as a move) with its progress, for clients. While the
-        operation has running child operations, the step and the progress of one child are shown.
-        """
-        parts = _running_children(view, op) if not op.state.ended else []
-        shown = min(parts, key=lambda part: bool(self._progress(part.id).waits_for), default=op)
-        step = op.step if shown is op else f"{steps.title(shown)}: {shown.step}"
-        return OperationStatus(operation=replace(op, step=step, data=b""), progress=self._progress(shown.id))
 
     @handles(calls.CANCEL_OPERATION)
     async def cancel(self, request: pb.OperationRequest, _context: HandlerContext) -> pb.ObjectReply:
@@ -81,7 +76,7 @@ class OperationControl:
             tx.update(steps.cancelled(op))
             if op.spec.kind == standby_change.KIND and op.state is OperationState.RUNNING:
                 standby_change.undo(tx, op)
-            for part in _running_children(tx.view, op):
+            for part in running_parts(tx.view, op):
                 if not part.is_committed:
                     tx.update(steps.cancelled(part))
             return replace(tx.view.operations.find(op.id), data=b"")
@@ -145,10 +140,3 @@ class OperationControl:
         view = self._store.view
         require_own_group(require_caller(view, ORIGIN.get()), volume, view)
         return volume
-
-
-def _running_children(view: View, op: Operation) -> list[Operation]:
-    """Returns the running operations that ``op`` has started as parts of its work, such as the moves of single
-    volumes.
-    """
-    return [o for o in view.operations.values() if o.spec.parent == op.id and o.state is OperationState.RUNNING]

@@ -3,11 +3,13 @@ the leader, which authorises and audits those that need a role. All calls are co
 """
 
 from collections.abc import AsyncIterator, Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
 import grpc
 import grpc.aio
+from google.protobuf.message import Message
 from prometheus_client import CollectorRegistry, Counter, Histogram
 
 from pyswarm.common.errors import PyswarmError, Unavailable
@@ -16,7 +18,8 @@ from pyswarm.common.security.origin import ORIGIN, origin_in
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types.operation import OperationProgress
 from pyswarm.manager.access.audit import Auditor, AuditTrail
-from pyswarm.manager.access.users import UserActions
+from pyswarm.manager.access.users import UserActions, require_caller
+from pyswarm.manager.access.users.advice import advice_for_user
 from pyswarm.manager.ca.changes import CAChanges
 from pyswarm.manager.consensus.leading.forward import (
     ELECTION_TIMEOUT_SHARE,
@@ -118,6 +121,7 @@ class ControlServicer:
         progress: Callable[[str], OperationProgress] = lambda _operation_id: OperationProgress(),
         has_replayed: Callable[[], bool] = lambda: True,
     ) -> None:
+        self._store = store
         self._clock = clock
         self._has_replayed = has_replayed
         self._replay_deadline_s = clock.monotonic() + REPLAY_TIMEOUT_S
@@ -266,7 +270,15 @@ class ControlServicer:
             self._count(call.name, exc.code if isinstance(exc, PyswarmError) else PyswarmError.code, start_s)
             await abort_with(grpc_context, exc)
         self._count(call.name, "ok", start_s)
+        self._reword_warnings(reply)
         return reply
+
+    def _reword_warnings(self, reply: Message) -> None:
+        """Changes the reply's warnings so that they leave to an admin the commands that the caller may not run."""
+        if warnings := getattr(reply, "warnings", None):
+            # The call has succeeded, even if it has ended the caller's access.
+            with suppress(PyswarmError):
+                warnings[:] = advice_for_user(require_caller(self._store.view, ORIGIN.get()), tuple(warnings))
 
     async def _wait_for_replay(self, timeout_s: float) -> None:
         """Waits a limited time until a restarted manager has replayed its Raft log. Until then the manager has

@@ -114,9 +114,10 @@ class VolumeRemoval:
         is_lost = volume.usage is not None and volume.usage.is_damaged
         has_standby = volume.stored is not None and bool(volume.stored.replication.any_standby_id)
         if has_standby and (is_lost or failed is not None) and not force:
+            ref = on_host(self._store.view.nodes.ref_of(volume.node_id), volume.name)
             raise FailedPrecondition(
                 f"remove {volume.name}: its standby may be the last copy; continue with it by "
-                f"{quoted_command('pyswarm volume failover', on_host(volume.hostname, volume.name))}, or give "
+                f"{quoted_command('pyswarm volume failover', ref)}, or give "
                 "the volume up with --force"
             )
         try:

@@ -14,6 +14,7 @@ from pyswarm.common.types import User, Volume, timestamp
 from pyswarm.common.types.conversion import CONVERSION, VolumeUpdated
 from pyswarm.common.types.volume import VolumeResize, VolumeSettings
 from pyswarm.common.values.sizes import human_bytes
+from pyswarm.common.volumes.reserve import BESIDE_RESERVE
 from pyswarm.common.volumes.settings import SETTINGS, with_options
 from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.access.users.allowance import require_allowance
@@ -133,7 +134,7 @@ def _require_room_on_standby(view: View, volume: Volume, size_bytes: int) -> Non
     if size_bytes - volume.settings.size_bytes > space.free_bytes:
         raise FailedPrecondition(
             f"volume {volume.spec.name} cannot grow, as {node.description.hostname} has only "
-            f"{human_bytes(space.free_bytes)} free for its standby: free some space there"
+            f"{human_bytes(space.free_bytes)} free for its standby {BESIDE_RESERVE}: free some space there"
         )
 
 

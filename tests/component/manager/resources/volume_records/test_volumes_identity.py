@@ -156,7 +156,8 @@ async def test_a_volume_that_was_deleted_after_down_is_reported_and_awaited(swar
     assert (problem.severity, problem.commands) == (Severity.WARNING, (restore,))
     await swarm.up()
     assert swarm.hosts_of() == []
-    assert f"volume data is missing on h1: continue from its newest backup with '{restore}'" in swarm.error()
+    assert "volume data is missing on h1: continue from its newest backup (which loses the" in swarm.error()
+    assert f" UTC) with '{restore}'" in swarm.error()
     assert "start empty with 'pyswarm volume rm h1/data'" in swarm.error()
     swarm.engines[OLD].stored["data"] = VolumeInfo(name="data", driver="local", labels={VOLUME_LABEL: ""})
     await swarm.clock.advance(2 * SETTLE_S)
