@@ -2,7 +2,7 @@
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.common.command_rights import ADMIN, Rights
+from pyswarm.common.security.command_rights import ADMIN, Rights
 
 
 def rights_of(client: Client) -> Rights:

@@ -22,7 +22,7 @@ from pyswarm.cli.shared.output import emit, emit_lines, template_of
 from pyswarm.cli.shared.units import ago, parse_time
 from pyswarm.cli.tasks.progress.operation import described_step
 from pyswarm.common.command_lines import QUOTED_COMMAND, command_line, in_quotes, option
-from pyswarm.common.command_rights import ADMIN, Rights
+from pyswarm.common.security.command_rights import ADMIN, Rights
 from pyswarm.common.text import abridged, escaped
 
 WIDTH = 80

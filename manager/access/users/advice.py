@@ -1,11 +1,11 @@
-"""Fits the advice in the managers' replies to what the user may run (``common/command_rights.py``). Pure."""
+"""Fits the advice in the managers' replies to the commands that the user may run. Pure."""
 
 from typing import Any, TypeVar
 
 from msgspec.structs import fields, replace
 
 from pyswarm.common.command_lines import in_quotes
-from pyswarm.common.command_rights import Rights
+from pyswarm.common.security.command_rights import Rights
 from pyswarm.common.types import Object, User
 from pyswarm.common.types.status import Problem
 

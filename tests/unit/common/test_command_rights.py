@@ -7,7 +7,7 @@ from support.suggested_commands import mentions, parse, sources, suggestions
 
 from pyswarm.cli.api.rights import reword_error
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.common.command_rights import ROLES, Rights
+from pyswarm.common.security.command_rights import ROLES, Rights
 from pyswarm.proto.control import calls
 
 #: The call without which each command does nothing.
