@@ -14,6 +14,7 @@ from pyswarm.common.types import (
     FileTarget,
     Network,
     PortConfig,
+    Privileges,
     Service,
     ServiceSpec,
     ServiceStatus,
@@ -46,7 +47,15 @@ def _container(spec: ContainerSpec, plain_view: Json) -> Json:
     if spec.ulimits:
         view["Ulimits"] = [{"Name": limit.name, "Soft": limit.soft, "Hard": limit.hard} for limit in spec.ulimits]
     if "Privileges" in view:
-        view["Privileges"] = {"NoNewPrivileges": False, **view["Privileges"]}
+        view["Privileges"] = _privileges(spec.privileges)
+    return view
+
+
+def _privileges(privileges: Privileges) -> Json:
+    view: Json = {"CredentialSpec": None, "SELinuxContext": None, "NoNewPrivileges": False, **plain(privileges)}
+    if privileges.selinux_context is not None:
+        unset = {"Disable": False, "User": "", "Role": "", "Type": "", "Level": ""}
+        view["SELinuxContext"] = unset | plain(privileges.selinux_context)
     return view
 
 
@@ -124,6 +133,7 @@ def service_spec(spec: ServiceSpec, defaults: bool = False) -> Json:
     if defaults:
         template = view["TaskTemplate"]
         template["ContainerSpec"].setdefault("StopGracePeriod", 10 * SECOND_NS)
+        template["ContainerSpec"].setdefault("DNSConfig", {})
         template["RestartPolicy"].setdefault("Delay", 5 * SECOND_NS)
         template["RestartPolicy"].setdefault("MaxAttempts", 0)
     return view | extras(replace(spec.pyswarm, image_key="", image_rebuilt=False, build_architecture=""))
@@ -214,6 +224,22 @@ def _schedule(obj: Service) -> Json:
         return {"IsRunning": False}
     due = {"NextRun": msgspec.to_builtins(obj.schedule.next_run)} if obj.schedule.next_run is not None else {}
     return {**due, "IsRunning": obj.schedule.is_running}
+
+
+def without_defaults(view: Json, spec: ServiceSpec) -> Json:
+    """Returns a service's JSON without the defaults that Terraform would plan to remove after every apply: the
+    ``Limits`` or ``Reservations`` that the ``Resources`` of ``spec`` were sent without, and a ``Monitor`` that was
+    not sent. Other clients read these fields without checking that they exist.
+    """
+    # The encoder leaves out a field that was never set, but not a field that was set to its default.
+    sent = plain(spec)
+    shown = dict(view["Spec"])
+    if "Resources" in sent.get("TaskTemplate", {}):
+        shown["TaskTemplate"] = {**shown["TaskTemplate"], "Resources": sent["TaskTemplate"]["Resources"]}
+    for name in ("UpdateConfig", "RollbackConfig"):
+        if name in shown and "Monitor" not in sent[name]:
+            shown[name] = {key: value for key, value in shown[name].items() if key != "Monitor"}
+    return {**view, "Spec": shown}
 
 
 def with_networks_beside(view: Json) -> Json:

@@ -100,10 +100,16 @@ async def create(request: web.Request) -> web.Response:
 
 
 async def inspect(request: web.Request) -> web.Response:
-    """Shows a service."""
+    """Shows a service. ``insertDefaults`` in the query adds default values if it is true, and removes some if it
+    is false.
+    """
     control = await request.app[BACKEND].control()
     service = await control.get_service(request.match_info["ref"])
-    return json_response(_shown(request, views.service(service, defaults=flag(request, "insertDefaults"))))
+    defaults = flag(request, "insertDefaults")
+    view = views.service(service, defaults=defaults)
+    if "insertDefaults" in request.query and not defaults:
+        view = views.without_defaults(view, service.spec)
+    return json_response(_shown(request, view))
 
 
 async def update(request: web.Request) -> web.Response:

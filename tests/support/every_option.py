@@ -69,7 +69,8 @@ def every_option(network_id: str, secret_id: str, config_id: str) -> list[Json]:
     agent = _small_service("shop_agent", {"Global": {}})
     agent["TaskTemplate"]["Pyswarm"] = {"Privileged": True}
     agent["TaskTemplate"]["ContainerSpec"]["Privileges"] = {
-        "SELinuxContext": {"Disable": True},
+        "CredentialSpec": None,
+        "SELinuxContext": {"Disable": True, "User": "", "Role": "", "Type": "", "Level": ""},
         "NoNewPrivileges": False,
     }
     agent["EndpointSpec"] = {"Mode": "dnsrr"}
@@ -133,13 +134,20 @@ def _container(secret_id: str, config_id: str) -> Json:
         "OomScoreAdj": 100,
         "Isolation": "default",
         "Privileges": {
+            "CredentialSpec": None,
             "NoNewPrivileges": True,
             "Seccomp": {
                 "Mode": "custom",
                 "Profile": base64.b64encode(b'{"defaultAction":"SCMP_ACT_LOG"}').decode(),
             },
             "AppArmor": {"Mode": "disabled"},
-            "SELinuxContext": {"User": "system_u", "Role": "system_r", "Type": "container_t", "Level": "s0"},
+            "SELinuxContext": {
+                "Disable": False,
+                "User": "system_u",
+                "Role": "system_r",
+                "Type": "container_t",
+                "Level": "s0",
+            },
         },
     }
 
