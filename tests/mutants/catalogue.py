@@ -5,6 +5,7 @@ them.
 
 import of_advice
 import of_agents
+import of_api_parity
 import of_backup_stores
 import of_backups
 import of_calls
@@ -123,6 +124,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_proxy_process.MUTANTS,
     *of_proxy_requests.MUTANTS,
     *of_recovery_order.MUTANTS,
+    *of_api_parity.MUTANTS,
     *of_undelete.MUTANTS,
     *of_trash.MUTANTS,
     *of_stray_keys.MUTANTS,
