@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Writes ``docs/reference/commands`` from the help texts, and ``docs/reference/compose-differences.md`` from the
-table of declared differences. With --check, only compares the pages.
+"""Writes ``docs/reference/commands`` from the help texts, and the pages of differences from Docker Compose and
+from Docker Swarm's API from the table of declared differences. With --check, only compares the pages.
 """
 
 import inspect
@@ -13,7 +13,7 @@ from pathlib import Path
 
 import click
 
-from pyswarm.cli.composefile.cluster.differences import DIFFERENCES
+from pyswarm.cli.composefile.cluster.differences import API_DIFFERENCES, DIFFERENCES, Difference
 from pyswarm.cli.main import root
 
 _ROOT = Path(__file__).resolve().parents[1]
@@ -27,6 +27,16 @@ _DIFFERENCES_HEAD = """\
 `compose up` and the plan of `up --move-in` print a row of this table only if it affects your project, after the
 names of the affected services or networks. [Compose files](compose.md) has the details, and lists the keys that a
 swarm ignores or refuses.
+"""
+API_DIFFERENCES_PAGE = _ROOT / "docs/reference/api-differences.md"
+_API_DIFFERENCES_HEAD = """\
+# Differences from Docker Swarm's API
+
+<!-- Generated from cli/composefile/cluster/differences.py by `make docs`. Do not edit. -->
+
+A test sends the same services, networks, secrets and configs to pyswarm and to the swarm mode of Docker Engine 28,
+and compares every field of the answers. They differ only in the rows below, and in values that each swarm chooses,
+such as IDs, addresses and the words of an error. [Differences from Docker](docker.md) lists what is refused.
 """
 _NOTICE = "<!-- Generated from the help texts by `make docs`. Do not edit. -->"
 _INTRODUCTION = (
@@ -158,8 +168,18 @@ def pages() -> dict[str, str]:
 
 def differences_page() -> str:
     """Returns the page with the table of declared differences from Docker Compose."""
-    lines = [_DIFFERENCES_HEAD, "| When | What differs | What to write instead |", "|---|---|---|"]
-    for difference in DIFFERENCES.values():
+    return _table_page(_DIFFERENCES_HEAD, "| When | What differs | What to write instead |", DIFFERENCES.values())
+
+
+def api_differences_page() -> str:
+    """Returns the page with the table of declared differences from Docker Swarm's API."""
+    columns = "| Fields | What differs in pyswarm | How to get Docker's answer |"
+    return _table_page(_API_DIFFERENCES_HEAD, columns, API_DIFFERENCES.values())
+
+
+def _table_page(head: str, columns: str, differences: Iterable[Difference]) -> str:
+    lines = [head, columns, "|---|---|---|"]
+    for difference in differences:
         cells = (difference.when, _with_placeholders(difference.differs), _with_placeholders(difference.instead))
         lines.append(f"| {' | '.join(cells)} |")
     return "\n".join(lines) + "\n"
@@ -174,7 +194,8 @@ def _with_placeholders(template: str) -> str:
 def main() -> int:
     wanted = {PAGES_DIR / name: text for name, text in pages().items()}
     wanted[DIFFERENCES_PAGE] = differences_page()
-    paths = [*PAGES_DIR.glob("*.md"), DIFFERENCES_PAGE]
+    wanted[API_DIFFERENCES_PAGE] = api_differences_page()
+    paths = [*PAGES_DIR.glob("*.md"), DIFFERENCES_PAGE, API_DIFFERENCES_PAGE]
     present = {path: path.read_text(encoding="utf-8") for path in paths if path.exists()}
     outdated = sorted(path for path in {*wanted, *present} if wanted.get(path) != present.get(path))
     if sys.argv[1:] == ["--check"]:

@@ -3,6 +3,7 @@
 - ``up`` and the plan of ``--move-in`` print a row only for the services or networks that it affects.
 - ``docs/reference/compose-differences.md`` is generated from the table.
 - The comparisons with Docker Compose accept no difference without a row.
+- Its last part, ``API_DIFFERENCES``, serves the reference and the comparison with Docker Swarm in the same way.
 
 Keys that a swarm ignores or refuses altogether are in ``keys.py``.
 """
@@ -195,5 +196,77 @@ DIFFERENCES: dict[str, Difference] = {
     ),
     "port-on-both-loopbacks": Difference(
         "A port is published on `127.0.0.1` and on `::1`", "port {port} is published on 127.0.0.1 only, not on ::1"
+    ),
+}
+
+#: The declared differences between the answers of pyswarm's API and those of Docker Swarm. ``when`` names the
+#: fields. They affect no Compose project, so ``up`` prints none of them.
+API_DIFFERENCES: dict[str, Difference] = {
+    # Every object
+    "extensions": Difference("`Pyswarm`", "This key holds what Docker does not have."),
+    "newer-fields": Difference(
+        "Fields of later API versions, such as `OomScoreAdj` or `EnableIPv4`",
+        "They are accepted and shown with every engine. An older engine's swarm mode drops them.",
+    ),
+    "unchanged-version": Difference(
+        "`version` of an update",
+        "A version stays valid until the spec changes, unless the service is a job. Docker refuses it after any "
+        "update.",
+    ),
+    # Services
+    "warnings": Difference(
+        "`Warnings`", "There are more warnings, for example if no node can run a service's tasks."
+    ),
+    "template-defaults": Difference(
+        "`Resources`, `RestartPolicy`, `Placement`",
+        "They are shown even if they were not sent, and so are `Limits` and `Reservations`.",
+        "With `insertDefaults=false`, `Resources` that were sent are shown as they were sent.",
+    ),
+    "max-attempts": Difference(
+        "`RestartPolicy.MaxAttempts`",
+        "It is absent if it was not sent. Docker shows 0.",
+        "With `insertDefaults=true` it is 0.",
+    ),
+    "update-defaults": Difference(
+        "`Delay` and `Monitor` of `UpdateConfig` and `RollbackConfig`",
+        "If they were sent as 0 or not at all, they show their defaults, 0 and 5 seconds. Docker leaves them out.",
+        "With `insertDefaults=false`, such a `Monitor` is left out.",
+    ),
+    "job-update-config": Difference(
+        "`UpdateConfig` and `RollbackConfig` of a job",
+        "`insertDefaults=true` does not add them, as a job cannot have them.",
+    ),
+    "endpoint-mode": Difference(
+        "`EndpointSpec`, `Endpoint.Spec`",
+        "`Endpoint.Spec` repeats the `EndpointSpec` even if the service has no port and no virtual IP. "
+        "`insertDefaults=true` adds the mode `vip` to both.",
+    ),
+    "file-defaults": Difference(
+        "`File` of a service's secret or config",
+        "An absent or empty `UID` or `GID` is `0`, and an absent `Mode` is 0444. Docker shows empty texts and 0.",
+    ),
+    "mount-options": Difference(
+        "`BindOptions` and `Consistency` of a mount",
+        "They are shown as they were sent. Docker drops some of them, and may add the propagation `rprivate`.",
+    ),
+    "host-network": Difference(
+        "A service on the network `host`",
+        "The network's `Target` is `host`, and the service has no `VirtualIPs`. Docker shows an ID in both.",
+    ),
+    "ingress-vip": Difference(
+        "`Endpoint.VirtualIPs`",
+        "A service with a network of its own has no virtual IP on `ingress`, as its ports use its own network.",
+    ),
+    # Networks
+    "network-empty-fields": Difference(
+        "`Labels` and `Peers` of a network",
+        "Without labels or peers, they are empty. Docker shows `null` for the labels, and leaves out the peers.",
+    ),
+    "auxiliary-addresses": Difference(
+        "`AuxiliaryAddresses` of a network", "They are shown as they were sent. Docker drops them."
+    ),
+    "ingress-members": Difference(
+        "`Containers` and `Peers` of the network `ingress`",
+        "They list only tasks and their nodes. Docker adds `ingress-sbox` and every node.",
     ),
 }
