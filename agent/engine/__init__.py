@@ -11,6 +11,7 @@ from pyswarm.agent.engine.api import (
     EngineEvent,
     ExecProcess,
     FileMount,
+    HealthCheck,
     LogQuery,
     MountUser,
 )
@@ -39,6 +40,7 @@ __all__ = [
     "EngineUnavailable",
     "ExecProcess",
     "FileMount",
+    "HealthCheck",
     "ImageStore",
     "LocalImage",
     "LogQuery",

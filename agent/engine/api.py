@@ -66,6 +66,18 @@ class MountUser(msgspec.Struct, frozen=True, kw_only=True):
     is_paused: bool = False
 
 
+class HealthCheck(msgspec.Struct, frozen=True, kw_only=True):
+    """A container's health check as the engine runs it, with the image's settings and the engine's defaults.
+    ``start_interval_s`` is 0 unless the service or the image sets it.
+    """
+
+    command: tuple[str, ...]
+    interval_s: float
+    timeout_s: float
+    start_period_s: float = 0.0
+    start_interval_s: float = 0.0
+
+
 class ContainerInfo(msgspec.Struct, frozen=True, kw_only=True):
     """The state of a container at the moment when the engine was asked. Only an inspection fills all fields: the
     entries of a container list and the result of ``Engine.create`` may have default values instead.
@@ -105,8 +117,9 @@ class ContainerInfo(msgspec.Struct, frozen=True, kw_only=True):
     #: The last line that the last health check printed, if that check failed.
     complaint: str = ""
     #: The remaining fields are set only if the container was inspected. The times are in seconds since 1970.
-    exposes_port: bool = False
-    has_health_check: bool = False
+    #: The exposed ports have the engine's form, such as ``80/tcp``.
+    exposed_ports: frozenset[str] = frozenset()
+    health_check: HealthCheck | None = None
     mounts: tuple[ContainerMount, ...] = ()
     #: The paths that the container's configuration declares as volumes, such as its image's ``VOLUME`` lines.
     declared_paths: tuple[str, ...] = ()
@@ -315,6 +328,19 @@ class Engine(Protocol):
     async def exec_process(self, exec_id: str) -> ExecProcess | None:
         """Returns the process of an ``exec`` instance, or None if the process has ended. Raises NotFound for an
         unknown ID, and Unavailable if the process has not started yet.
+        """
+        ...
+
+    async def start_exec(self, container_id: str, command: Sequence[str]) -> str:
+        """Starts a command in a running container, with the container's user, variables and working directory, and
+        returns the ID of the ``exec`` instance. The command's output is discarded. Raises Unavailable while the
+        container is paused for a copy of its volumes.
+        """
+        ...
+
+    async def exec_exit_code(self, exec_id: str) -> int | None:
+        """Returns the exit code of an ``exec`` instance, or None if its process has not ended. Raises NotFound for
+        an unknown ID.
         """
         ...
 

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from pyswarm.agent.engine.api import ContainerInfo, ContainerMount
 from pyswarm.agent.engine.endpoints import EGRESS, host_ports
-from pyswarm.agent.engine.healthcheck import failure_output, health_status
+from pyswarm.agent.engine.healthcheck import failure_output, health_check_of, health_status
 from pyswarm.agent.engine.hostconfig import has_net_admin
 from pyswarm.common.docker.container_states import RUNNING_STATES
 from pyswarm.common.docker.foreign import container_name
@@ -48,8 +48,8 @@ def info_of(shown: Mapping[str, Any]) -> ContainerInfo:
         error=str(state.get("Error") or ""),
         health=health_status(state, check),
         complaint=failure_output(state),
-        exposes_port=bool(config.get("ExposedPorts")),
-        has_health_check=(check.get("Test") or ["NONE"])[0] != "NONE",
+        exposed_ports=frozenset(config.get("ExposedPorts") or ()),
+        health_check=health_check_of(config),
         mounts=_mounts(shown),
         declared_paths=tuple(config.get("Volumes") or ()),
         created_s=_seconds(shown.get("Created", _NEVER)),

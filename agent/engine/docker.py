@@ -9,7 +9,6 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Se
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
-from urllib.parse import quote
 
 import aiohttp
 from aiodocker.containers import DockerContainer
@@ -45,6 +44,7 @@ from pyswarm.agent.engine.errors import (
     NoSuchContainer,
     NoSuchImage,
 )
+from pyswarm.agent.engine.execs import EngineExecs
 from pyswarm.agent.engine.firewall import containers_of
 from pyswarm.agent.engine.hostconfig import has_net_admin, with_cpus_at_most, with_disk_quota
 from pyswarm.agent.engine.images import EngineImages
@@ -62,7 +62,6 @@ from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.image import with_tag
 from pyswarm.common.docker.labels import OURS_LABEL, VOLUME_LABEL
 from pyswarm.common.docker.ownership import task_of_container
-from pyswarm.common.errors import NotFound, Unavailable
 from pyswarm.common.nodes.engine_support import unsupported_message, with_lacking
 from pyswarm.common.types import NodeDescription, RegistryAuth, Task, VolumeInfo
 from pyswarm.overlay.api import EngineView, LocalNetwork
@@ -99,6 +98,7 @@ class DockerEngine:
         self._volumes = EngineVolumes(self._client)
         self._interruptions = Interruptions(self._client)
         self._paused_for_backup: set[str] = set()
+        self._execs = EngineExecs(self._client, self._paused_for_backup)
         self._nano_cpus = 0
         #: Where the engine keeps images and containers; empty until it has described itself.
         self.root_dir = ""
@@ -481,21 +481,15 @@ class DockerEngine:
         """Returns the process of an ``exec`` instance, or None if the process has ended. Raises NotFound for an
         unknown ID, and Unavailable if the process has not started yet.
         """
-        try:
-            async with self._client.call("exec_inspect"):
-                shown: Any = await self._client.docker._query_json(
-                    f"exec/{quote(exec_id, safe='')}/json", method="GET"
-                )
-        except EngineRefusal as exc:
-            if exc.status == 404:
-                raise NotFound(f"No such exec instance: {exec_id}") from exc
-            raise
-        # The engine says "Running" as soon as it begins to start the process, while the PID is still 0.
-        if shown["Running"] and shown["Pid"]:
-            return ExecProcess(int(shown["Pid"]), str(shown["ContainerID"]))
-        if shown["ExitCode"] is None:
-            raise Unavailable("the command has not started yet")
-        return None
+        return await self._execs.process(exec_id)
+
+    async def start_exec(self, container_id: str, command: Sequence[str]) -> str:
+        """Starts a command in a running container, and returns the ID of the ``exec`` instance."""
+        return await self._execs.start(container_id, command)
+
+    async def exec_exit_code(self, exec_id: str) -> int | None:
+        """Returns the exit code of an ``exec`` instance, or None if its process has not ended."""
+        return await self._execs.exit_code(exec_id)
 
     async def volumes(self, name: str = "") -> Sequence[VolumeInfo]:
         """Returns all volumes of this host, or only the volume called ``name``, with the containers that use
@@ -517,7 +511,7 @@ class DockerEngine:
         """Returns an object that pauses this engine's containers while their volumes are copied, for a backup or
         for replication. The object keeps a file in the directory ``records`` for each pause.
         """
-        return EnginePauses(self._client, records, self._paused_for_backup)
+        return EnginePauses(self._client, records, self._paused_for_backup, self._execs.starting)
 
     async def mount_users(self) -> Sequence[MountUser]:
         """Lists the volumes and paths that each container mounts, whether it runs or not."""

@@ -1,15 +1,20 @@
 """A task's health check: its configuration for the engine, and its result. Pure.
 
-The engine runs the check. ``agent/tasks/transitions.py`` decides what the result means for the task.
+The engine runs the check, and ``agent/tasks/early_checks.py`` also runs it until its first success.
+``agent/tasks/transitions.py`` decides what the result means for the task.
 """
 
 from collections.abc import Mapping
 from typing import Any
 
+from pyswarm.agent.engine.api import HealthCheck
+from pyswarm.common.types import SECOND_NS
 from pyswarm.common.types.container import HealthConfig
 
 #: The engine's default for how many health checks in a row have to fail.
 _DEFAULT_RETRIES = 3
+_DEFAULT_INTERVAL_S = _DEFAULT_TIMEOUT_S = 30.0
+_DEFAULT_SHELL = ("/bin/sh", "-c")
 
 
 def healthcheck_config(given: HealthConfig) -> dict[str, Any]:
@@ -25,6 +30,23 @@ def healthcheck_config(given: HealthConfig) -> dict[str, Any]:
         "StartInterval": given.start_interval_ns,
     }
     return {key: value for key, value in found.items() if value}
+
+
+def health_check_of(config: Mapping[str, Any]) -> HealthCheck | None:
+    """Returns the health check in the ``Config`` of an inspected container, or None if it has none."""
+    check = config.get("Healthcheck") or {}
+    kind, *command = check.get("Test") or ["NONE"]
+    if kind == "NONE":
+        return None
+    if kind == "CMD-SHELL":
+        command = [*(config.get("Shell") or _DEFAULT_SHELL), *command]
+    return HealthCheck(
+        command=tuple(command),
+        interval_s=check.get("Interval", 0) / SECOND_NS or _DEFAULT_INTERVAL_S,
+        timeout_s=check.get("Timeout", 0) / SECOND_NS or _DEFAULT_TIMEOUT_S,
+        start_period_s=check.get("StartPeriod", 0) / SECOND_NS,
+        start_interval_s=check.get("StartInterval", 0) / SECOND_NS,
+    )
 
 
 def health_status(state: Mapping[str, Any], check: Mapping[str, Any]) -> str:

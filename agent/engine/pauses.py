@@ -36,13 +36,21 @@ class EnginePauses:
     """Pauses the containers that write to volumes while the volumes are copied.
 
     ``records`` is a directory with a file for each pause that has not ended. The IDs of the paused containers are
-    in the set ``held`` for the duration of their pause.
+    in the set ``held`` for the duration of their pause. ``exec_starting`` is the lock that is held while the agent
+    starts a command in a container.
     """
 
-    def __init__(self, client: EngineClient, records: Path, held: set[str] | None = None) -> None:
+    def __init__(
+        self,
+        client: EngineClient,
+        records: Path,
+        held: set[str] | None = None,
+        exec_starting: asyncio.Lock | None = None,
+    ) -> None:
         self._client = client
         self._records = records
         self._held = set() if held is None else held
+        self._exec_starting = exec_starting or asyncio.Lock()
         self._active: set[Path] = set()
         # Pauses run one at a time, because the end of one pause would also end another pause of the same
         # container.
@@ -113,7 +121,9 @@ class EnginePauses:
         self._active.add(record)
         self._held.update(containers)
         try:
-            guard = await self._start_guard(record, max_s)
+            # A command that is being started must run before the pause. Later commands see ``held``.
+            async with self._exec_starting:
+                guard = await self._start_guard(record, max_s)
             stdin, stdout = cast(asyncio.StreamWriter, guard.stdin), cast(asyncio.StreamReader, guard.stdout)
             try:
                 if await stdout.readline():

@@ -14,6 +14,7 @@ from pyswarm.agent.engine import (
     ContainerInfo,
     EngineError,
     EngineUnavailable,
+    HealthCheck,
     NoSuchContainer,
 )
 from pyswarm.agent.tasks import transitions
@@ -22,12 +23,13 @@ from pyswarm.agent.tasks.creation import create_container
 from pyswarm.agent.tasks.db import DropTask, TaskRecord
 from pyswarm.agent.tasks.disk_limit import EVICTION_GRACE_S, DiskLimit
 from pyswarm.agent.tasks.driver import TaskDriver
+from pyswarm.agent.tasks.early_checks import EarlyChecks, needs_early_checks
 from pyswarm.agent.tasks.image_volumes import ImageVolumes
 from pyswarm.agent.tasks.lost_networks import lost_networks
 from pyswarm.agent.tasks.port_readiness import AwaitedPorts, PortReadiness
 from pyswarm.agent.tasks.sidecars import NetworkState, network_state
 from pyswarm.agent.tasks.traits import traits_of
-from pyswarm.agent.tasks.transitions import UNHEALTHY, Situation, StepKind, TaskStep
+from pyswarm.agent.tasks.transitions import HEALTHY, STARTING, UNHEALTHY, Situation, StepKind, TaskStep
 from pyswarm.common.docker.update_order import awaited_ports
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.backoff import Backoff
@@ -68,6 +70,7 @@ class TaskManager(TaskDriver):
         self._retry = Backoff(RETRY_FIRST_S, RETRY_MAX_S)
         self._logged_error = ""
         self._readiness = PortReadiness(context.clock)
+        self._early_checks = EarlyChecks(context.engine, context.clock)
         self._deferred_until_s: float | None = None
         limit_bytes = record.task.spec.pyswarm.disk_limit_bytes
         self._disk = DiskLimit(context.engine, context.clock, record.task.container_name, limit_bytes)
@@ -163,6 +166,12 @@ class TaskManager(TaskDriver):
         """Runs the steps that ``transitions.next_step`` chooses, until the task has ended, its container is
         removed, and the managers have deleted it.
         """
+        try:
+            await self._run_steps()
+        finally:
+            self._early_checks.close()
+
+    async def _run_steps(self) -> None:
         while True:
             self._changed.clear()
             situation = self._situation()
@@ -209,8 +218,8 @@ class TaskManager(TaskDriver):
 
     async def _wait(self) -> None:
         """Waits until the task's loop is woken, as by a new version of the task or an event of the engine. It also
-        returns when the running container begins to listen on the awaited ports, exceeds its disk limit, or first
-        writes to a volume for a ``VOLUME`` line of its image.
+        returns when the running container begins to listen on the awaited ports, passes an early health check,
+        exceeds its disk limit, or first writes to a volume for a ``VOLUME`` line of its image.
         """
         seen, watches = self._seen, []
         if seen is not None and seen.running and not self.state.ended:
@@ -218,6 +227,8 @@ class TaskManager(TaskDriver):
                 watches.append(asyncio.ensure_future(self._disk.until_exceeded()))
             if ports := self._awaited_ports(seen):
                 watches.append(asyncio.ensure_future(self._inspect_once_ready(seen.pid, ports)))
+            if check := self._early_check(seen):
+                watches.append(asyncio.ensure_future(self._inspect_once_passed(seen, check)))
             if self.image_volumes.needs_watch(self.task):
                 report = partial(self._context.on_status, self.task.id)
                 watches.append(asyncio.ensure_future(self.image_volumes.until_written(report)))
@@ -248,6 +259,24 @@ class TaskManager(TaskDriver):
     async def _inspect_once_ready(self, pid: int, ports: AwaitedPorts) -> None:
         await self._readiness.until_ready(pid, ports)
         self.request_inspection()
+
+    def _early_check(self, container: ContainerInfo) -> HealthCheck | None:
+        """Returns the health check that the agent has to run until its first success, or None."""
+        check = container.health_check
+        is_awaited = self.state is TaskState.STARTING and container.health == STARTING and not container.paused
+        return check if is_awaited and check is not None and needs_early_checks(check) else None
+
+    async def _inspect_once_passed(self, container: ContainerInfo, check: HealthCheck) -> None:
+        await self._early_checks.until_passed(container, check)
+        self.request_inspection()
+
+    def _with_early_result(self, container: ContainerInfo) -> ContainerInfo:
+        """Returns the container as healthy if it has passed a check, and the engine has no verdict yet."""
+        # After a restart of the agent, only the task's state tells that a check has passed.
+        has_passed = self._early_checks.has_passed or self.state is TaskState.RUNNING
+        if has_passed and container.health == STARTING and not container.paused:
+            return msgspec.structs.replace(container, health=HEALTHY)
+        return container
 
     async def _defer(self) -> None:
         """Gives the managers time to end an unhealthy task: waits until the task changes, or ``DEFER_S`` have
@@ -444,6 +473,7 @@ class TaskManager(TaskDriver):
         """
         self._shown = container
         if container is not None and container.running:
+            container = self._with_early_result(container)
             self._context.networks.introduce(self.task, container)
             await self._context.networks.limit(self.task, container)
             await self._report_image_port()

@@ -17,6 +17,6 @@ def traits_of(task: Task, container: ContainerInfo) -> ContainerTraits:
     spec = task.spec.container_spec
     volumes = {mount.target for mount in container.mounts if mount.volume} - mounted_paths(spec)
     return ContainerTraits(
-        has_checked_port=container.exposes_port and container.has_health_check,
+        has_checked_port=bool(container.exposed_ports) and container.health_check is not None,
         has_image_volume=bool(volumes) and not is_cache(task.service_labels, spec),
     )

@@ -8,7 +8,8 @@ STARTING and RUNNING, and then one of the final states. The rules for such a tas
 - No step is taken until the leader has sent the full list of this node's tasks.
 - A READY task starts once its desired state is RUNNING or COMPLETE, the client that it awaits has attached, and
   the task whose network namespace it shares, if any, is up.
-- A container with a health check counts as RUNNING once it has been healthy.
+- A container with a health check counts as RUNNING once it has been healthy, which an early check
+  (``early_checks.py``) may find before the engine does.
 - A task that becomes unhealthy or loses a network is stopped. If it was RUNNING, it stays marked as unhealthy, and
   the managers first get time to take it out of load balancing.
 - A task that is found above its disk limit is stopped at once and fails, and its container is removed.
@@ -43,6 +44,7 @@ _MESSAGES = {
 NOTE = "; "
 #: The engine's names for a container's health.
 STARTING = "starting"
+HEALTHY = "healthy"
 UNHEALTHY = "unhealthy"
 _UNHEALTHY = "dockerexec: unhealthy container"
 _OUT_OF_MEMORY = "the container was out of memory"

@@ -16,6 +16,7 @@ from pyswarm.agent.engine import (
     EngineUnavailable,
     ExecProcess,
     FileMount,
+    HealthCheck,
     LogQuery,
     LogsUnreadable,
     MountUser,
@@ -83,6 +84,9 @@ class FakeEngine:
         self.up = True
         #: What users started in containers.
         self.processes: dict[str, ExecProcess | None] = {}
+        #: The health check of started containers, and the exit code of every ``exec``; None while it runs.
+        self.health_check: HealthCheck | None = None
+        self.exec_result: int | None = 0
         #: Where ``connect`` leads.
         self.api_socket = ""
         self.hostname = "h1"
@@ -119,6 +123,14 @@ class FakeEngine:
         if exec_id not in self.processes:
             raise NotFound(f"No such exec instance: {exec_id}")
         return self.processes[exec_id]
+
+    async def start_exec(self, container_id: str, command: Sequence[str]) -> str:
+        await self._asked("exec", " ".join(command))
+        return new_id()
+
+    async def exec_exit_code(self, exec_id: str) -> int | None:
+        await self._asked("exec_exit_code", exec_id)
+        return self.exec_result
 
     # --- for tests ---
 
@@ -286,6 +298,7 @@ class FakeEngine:
             macs=self.macs,
             networks=self._networks_of(name),
             health=self.health.get(name.rpartition(".")[0], ""),
+            health_check=self.health_check,
         )
         self._happened(info.task_id, "start")
 
