@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from typing import TypeVar
 
-from pyswarm.common.command_lines import quoted_command
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Service, Task, Volume, VolumeSpec
 from pyswarm.common.types.volume import RestoreState, TaskVolume
 from pyswarm.common.volumes.names import on_host
@@ -230,7 +230,7 @@ class VolumeIndex:
         if follows_by_name(self._services.get(task.service_id)):
             return ""
         free, follow = (
-            quoted_command("pyswarm service update --volume-placement", placement, task.service_name)
+            quoted_command("pyswarm service update", option("--volume-placement", placement), task.service_name)
             for placement in ("free", "follow")
         )
         return f", or keep it and start empty on another node with {free} and then {follow}"
