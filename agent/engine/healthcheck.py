@@ -8,12 +8,11 @@ from collections.abc import Mapping
 from typing import Any
 
 from pyswarm.agent.engine.api import HealthCheck
+from pyswarm.common.services.start_times import DEFAULT_CHECK_INTERVAL_NS, DEFAULT_CHECK_RETRIES
 from pyswarm.common.types import SECOND_NS
 from pyswarm.common.types.container import HealthConfig
 
-#: The engine's default for how many health checks in a row have to fail.
-_DEFAULT_RETRIES = 3
-_DEFAULT_INTERVAL_S = _DEFAULT_TIMEOUT_S = 30.0
+_DEFAULT_TIMEOUT_S = 30.0
 _DEFAULT_SHELL = ("/bin/sh", "-c")
 
 
@@ -42,7 +41,7 @@ def health_check_of(config: Mapping[str, Any]) -> HealthCheck | None:
         command = [*(config.get("Shell") or _DEFAULT_SHELL), *command]
     return HealthCheck(
         command=tuple(command),
-        interval_s=check.get("Interval", 0) / SECOND_NS or _DEFAULT_INTERVAL_S,
+        interval_s=(check.get("Interval") or DEFAULT_CHECK_INTERVAL_NS) / SECOND_NS,
         timeout_s=check.get("Timeout", 0) / SECOND_NS or _DEFAULT_TIMEOUT_S,
         start_period_s=check.get("StartPeriod", 0) / SECOND_NS,
         start_interval_s=check.get("StartInterval", 0) / SECOND_NS,
@@ -58,7 +57,7 @@ def health_status(state: Mapping[str, Any], check: Mapping[str, Any]) -> str:
     """
     health = state.get("Health") or {}
     found = str(health.get("Status") or "")
-    if found == "unhealthy" and health.get("FailingStreak", 0) < (check.get("Retries") or _DEFAULT_RETRIES):
+    if found == "unhealthy" and health.get("FailingStreak", 0) < (check.get("Retries") or DEFAULT_CHECK_RETRIES):
         return "starting"
     return "" if found == "none" else found
 

@@ -9,6 +9,8 @@ import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 
+from msgspec.structs import replace
+
 from pyswarm.common.compatibility import features
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.services.stop_reasons import GROUP_ELSEWHERE, SIDECAR_UNFIT
@@ -22,7 +24,12 @@ from pyswarm.manager.tasks.orchestrator.dependents import Dependents
 from pyswarm.manager.tasks.orchestrator.drain import drains_start_first, is_leaving
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness, overbooked
 from pyswarm.manager.tasks.orchestrator.plan import plan_removed, plan_service, plan_touched
-from pyswarm.manager.tasks.orchestrator.plan_dependencies import is_gated, waits_after_recovery, waits_for
+from pyswarm.manager.tasks.orchestrator.plan_dependencies import (
+    is_gated,
+    next_extra_wait_end,
+    waits_after_recovery,
+    waits_for,
+)
 from pyswarm.manager.tasks.orchestrator.plan_rollback import is_active
 from pyswarm.manager.tasks.orchestrator.plan_sidecar import plan_sidecar
 from pyswarm.manager.tasks.orchestrator.plan_slots import NONE_OMITTED, OmittedSlots
@@ -225,9 +232,13 @@ class Orchestrator(StoreLoop):
             return plan_removed(tasks)
         if steps := self._plan_sidecar(service, tasks):
             return Plan(steps)
+        # The end is found first, so that it is not missed if it passes while the plan is made.
+        end = next_extra_wait_end(service, partial(self._find, service), timestamp(self.clock.now()))
         plan = await self._plan_tasks(service, tasks, NONE_OMITTED)
         if service_id not in self._owners:
             self._keep_progress(UpdateProgress(service), plan)
+        if end is not None and (plan.wake_at_s is None or end.timestamp() < plan.wake_at_s):
+            return replace(plan, wake_at_s=end.timestamp())
         return plan
 
     def _keep_progress(self, progress: UpdateProgress, plan: Plan) -> bool:
@@ -251,7 +262,7 @@ class Orchestrator(StoreLoop):
         if waits_after_recovery(service):
             waiting = waits_for_recovery(view, service, timestamp(now_s))
         else:
-            waiting = waits_for(service, partial(self._find, service))
+            waiting = waits_for(service, partial(self._find, service), timestamp(now_s))
         if not waiting and not is_gated(service):
             waiting = waits_for_versions(view, service)
         plan = partial(
@@ -468,11 +479,11 @@ def _is_down(node: Node | None) -> bool:
     return node is None or node.status.state is NodeState.DOWN
 
 
-def _dependency_fields(task: Task) -> tuple[TaskState, bool, bool]:
+def _dependency_fields(task: Task) -> tuple[TaskState, bool, bool, bool]:
     """Returns what services that depend on the task's service may wait for: the task's state, whether it is meant
-    to run, and whether it may get traffic. Comparing two results detects a relevant change.
+    to run, has a running container, and may get traffic. Comparing two results detects a relevant change.
     """
-    return task.status.state, task.is_wanted, task.is_serving
+    return task.status.state, task.is_wanted, task.status.has_process, task.is_serving
 
 
 def _planning_fields(node: Node | None) -> tuple[object, ...]:

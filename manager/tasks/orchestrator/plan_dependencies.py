@@ -7,11 +7,19 @@
   recovery gates it too, but only for some of its dependencies (``recovery_order.py``).
 - An update of a service that is not gated still waits while a job that the service depends on runs again, because
   that job often prepares the update. A rollback does not wait.
+- ``started`` asks only that containers have started. Their tasks are still awaited until they run, because only
+  then do they get traffic. But a task may need the waiting service to become healthy or to listen. So this extra
+  wait ends at most ``MAX_EXTRA_WAIT`` after the first container has started. A container that has crashed has
+  started too.
+- ``healthy`` waits for all replicas. Replicas for which no node has room get the same extra wait, from when the
+  first replica is healthy.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from datetime import datetime, timedelta
 
-from pyswarm.common.types import Dependency, Service, Task, TaskState
+from pyswarm.common.services.start_times import DEFAULT_CHECK_INTERVAL_NS, DEFAULT_CHECK_RETRIES, MAX_EXTRA_WAIT
+from pyswarm.common.types import SECOND_NS, Dependency, HealthConfig, Service, Task, TaskState
 from pyswarm.common.types.service import ScheduleStatus
 from pyswarm.manager.tasks.orchestrator.plan_rollback import is_active, is_going_back
 
@@ -40,7 +48,7 @@ def watches_dependencies(service: Service) -> bool:
     return is_gated(service) or (is_active(service) and any(_awaited_jobs(service)))
 
 
-def waits_for(service: Service, find: Find) -> str:
+def waits_for(service: Service, find: Find, now: datetime) -> str:
     """Returns a text such as ``waiting for db to be healthy (0 of 1 tasks)``, or an empty string if the service
     waits for none of its dependencies.
 
@@ -59,9 +67,24 @@ def waits_for(service: Service, find: Find) -> str:
             continue
         if (found := find(dependency.service)) is None:
             missing.append(f"{dependency.service}, which does not exist")
-        elif text := describe_unmet(dependency, *found):
+        elif text := describe_unmet(dependency, *found, now):
             missing.append(text)
     return f"waiting for {', '.join(missing)}" if missing else ""
+
+
+def next_extra_wait_end(service: Service, find: Find, now: datetime) -> datetime | None:
+    """Returns the next time at which a gated service stops waiting for more than one of its dependencies asks, or
+    None if there is no such time.
+    """
+    if not is_gated(service):
+        return None
+    ends = []
+    for dependency in service.spec.pyswarm.depends_on:
+        if (found := find(dependency.service)) is not None:
+            end = _extra_wait_end(dependency, *found)
+            if end is not None and end > now:
+                ends.append(end)
+    return min(ends, default=None)
 
 
 def is_met(dependency: Dependency, service: Service, tasks: Sequence[Task]) -> bool:
@@ -82,7 +105,7 @@ def _awaited_jobs(service: Service) -> Iterator[Dependency]:
         yield from (d for d in service.spec.pyswarm.depends_on if d.condition == "completed")
 
 
-def describe_unmet(dependency: Dependency, service: Service, tasks: Sequence[Task]) -> str:
+def describe_unmet(dependency: Dependency, service: Service, tasks: Sequence[Task], now: datetime) -> str:
     """Describes an unmet dependency on another service, as in ``db to be healthy (0 of 1 tasks)``; returns an
     empty string if it is met.
 
@@ -97,7 +120,56 @@ def describe_unmet(dependency: Dependency, service: Service, tasks: Sequence[Tas
     reached, wanted = _count(dependency, service, tasks)
     if reached >= wanted:
         return ""
+    end = _extra_wait_end(dependency, service, tasks)
+    is_extra_wait = dependency.condition == "started" or reached + len(_unplaced_slots(tasks)) >= wanted
+    if is_extra_wait and end is not None and now >= end:
+        return ""
     return f"{name} to be {dependency.condition} ({reached} of {wanted} tasks)"
+
+
+def _extra_wait_end(dependency: Dependency, service: Service, tasks: Sequence[Task]) -> datetime | None:
+    """Returns when the wait for more than the dependency asks is over, or None if that wait has not begun."""
+    if dependency.condition == "started":
+        begun = [task for task in tasks if task.is_wanted and task.status.has_process]
+        # The waiting service must start while the dependency's health check still has retries left.
+        longest = min(MAX_EXTRA_WAIT, _time_until_unhealthy(service) / 2)
+    elif dependency.condition == "healthy":
+        begun, longest = [task for task in tasks if task.is_serving], MAX_EXTRA_WAIT
+    else:
+        return None
+    if not begun:
+        return None
+    # The report of its process is usually the last change of a task that does not run yet.
+    return min(task.status.running_since or task.updated_at for task in begun) + longest
+
+
+def _time_until_unhealthy(service: Service) -> timedelta:
+    """Returns how long a container of the service survives if all its health checks fail. The engine's defaults
+    stand in for the image's settings, which the managers do not know.
+    """
+    check = service.spec.task_template.container_spec.healthcheck or HealthConfig()
+    retries_ns = (check.interval_ns or DEFAULT_CHECK_INTERVAL_NS) * (check.retries or DEFAULT_CHECK_RETRIES)
+    # The limit keeps a huge number of retries within the range of a timedelta.
+    return timedelta(seconds=min(check.start_period_ns + retries_ns, 2**63) / SECOND_NS)
+
+
+def _unplaced_slots(tasks: Sequence[Task]) -> set[int | str]:
+    """Returns the slots in which none of the wanted tasks has a node."""
+    wanted = [task for task in tasks if task.is_wanted]
+    return _slots(wanted) - _slots(task for task in wanted if task.is_placed)
+
+
+def _crashed_slots(tasks: Sequence[Task]) -> set[int | str]:
+    """Returns the slots whose latest container has exited with an error."""
+    latest = {}
+    for task in sorted(tasks, key=lambda task: task.created_at):
+        if task.status.state.rank >= TaskState.STARTING.rank:
+            latest[task.slot_key] = task.status
+    return {
+        slot
+        for slot, status in latest.items()
+        if status.state is TaskState.FAILED and status.container_status and status.container_status.exit_code
+    }
 
 
 def _count(dependency: Dependency, service: Service, tasks: Sequence[Task]) -> tuple[int, int]:
@@ -116,6 +188,7 @@ def _count(dependency: Dependency, service: Service, tasks: Sequence[Task]) -> t
         reached = _slots(t for t in tasks if t.is_serving)
     else:
         reached = _slots(t for t in tasks if t.status.state in (TaskState.RUNNING, TaskState.COMPLETE))
+        reached |= _crashed_slots(tasks)
     if service.spec.mode.is_global:
         # A global service's slots are known only from its tasks. If it has no task yet, one task is awaited.
         known = {t.slot_key for t in tasks if t.is_wanted or t.status.state is TaskState.COMPLETE}

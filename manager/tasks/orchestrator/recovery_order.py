@@ -74,7 +74,7 @@ def waits_for_recovery(view: View, service: Service, now: datetime) -> str:
         tasks = view.tasks.by_service(needed.id)
         if _is_data_on_its_way(view, service, needed, now):
             missing[needed.id] = f"the data of {dependency.service} to be recovered"
-        elif _is_starting(needed, tasks, now) and (text := describe_unmet(dependency, needed, tasks)):
+        elif _is_starting(needed, tasks, now) and (text := describe_unmet(dependency, needed, tasks, now)):
             missing[needed.id] = text
     return f"waiting for {', '.join(missing.values())}" if missing else ""
 

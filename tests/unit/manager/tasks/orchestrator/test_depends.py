@@ -97,7 +97,7 @@ class Db:
 
     def seen_by(self, *depends_on: str) -> str:
         web = Service(id="web", spec=spec_of("web", *depends_on))
-        return waits_for(web, lambda name: (self.service, self.tasks) if name == "db" else None)
+        return waits_for(web, lambda name: (self.service, self.tasks) if name == "db" else None, timestamp(0.0))
 
 
 def test_started_means_that_a_task_of_every_slot_has_run() -> None:
