@@ -9,9 +9,11 @@ MAX_NETWORK_NAME_CHARS = 63
 MAX_FILE_NAME_CHARS = 64
 #: The limit for a name in the DNS.
 MAX_ALIAS_CHARS = 253
+#: The limit for each part of such a name, between its dots.
+MAX_ALIAS_PART_CHARS = 63
 
 _NETWORK_NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
-_ALIAS = re.compile(r"[a-zA-Z0-9_-]{1,63}(?:\.[a-zA-Z0-9_-]{1,63})*")
+_ALIAS_CHARS = re.compile(r"[a-zA-Z0-9_.-]*")
 # Docker's ^[a-zA-Z0-9]+(?:[a-zA-Z0-9-_.]*[a-zA-Z0-9])?$.
 _FILE_NAME = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9_.-]*[a-zA-Z0-9])?")
 
@@ -27,13 +29,26 @@ def check_network_name(name: str) -> None:
 
 def check_alias(alias: str) -> None:
     """Raises InvalidArgument unless the text is a valid DNS alias for a service on a network."""
-    if len(alias) > MAX_ALIAS_CHARS or not _ALIAS.fullmatch(alias):
-        raise InvalidArgument(
-            f'invalid network alias "{excerpt(alias)}": only [a-zA-Z0-9_.-] are allowed, '
-            f"{MAX_ALIAS_CHARS} characters at most, and no dot at either end"
-        )
+    if rule := _broken_alias_rule(alias):
+        raise InvalidArgument(f'invalid network alias "{excerpt(alias)}": {rule}')
+
+
+def _broken_alias_rule(alias: str) -> str:
+    """Returns the first rule for aliases that the text breaks, or an empty string."""
+    if not alias:
+        return "it must not be empty"
+    if not _ALIAS_CHARS.fullmatch(alias):
+        return "only [a-zA-Z0-9_.-] are allowed"
+    if len(alias) > MAX_ALIAS_CHARS:
+        return f"it has {len(alias)} characters, at most {MAX_ALIAS_CHARS} are allowed"
+    lengths = [len(part) for part in alias.split(".")]
+    if min(lengths) == 0:
+        return "a dot must not be at either end, or follow another dot"
+    if max(lengths) > MAX_ALIAS_PART_CHARS:
+        return f"it has {max(lengths)} characters without a dot, at most {MAX_ALIAS_PART_CHARS} are allowed"
     if alias.lower().startswith("tasks."):
-        raise InvalidArgument(f'invalid network alias "{alias}": tasks.NAME are the tasks of service NAME')
+        return "tasks.NAME are the tasks of service NAME"
+    return ""
 
 
 def check_file_name(name: str) -> None:

@@ -27,7 +27,7 @@ MAX_SERVICE_NAME_CHARS = 63
 #: no aliases on them.
 PREDEFINED_NETWORKS = ("bridge", "host", "none", "default")
 _RESTART = re.compile(r"(no|always|unless-stopped|on-failure)(?::([0-9]+))?")
-_SERVICE_NAME = re.compile(r"[a-zA-Z0-9](?:[-_a-zA-Z0-9]*[a-zA-Z0-9])?")
+_NAME_CHARS = re.compile(r"[-_a-zA-Z0-9]+")
 
 Spec = dict[str, Any]
 
@@ -96,11 +96,19 @@ def stack_of(name: str, config: Config) -> Stack:
 def check_name(name: str) -> None:
     """Raises CliError for a stack name that cannot be the beginning of service names."""
     check_stack_name_not_empty(name)
-    if not _SERVICE_NAME.fullmatch(name) or len(name) >= MAX_SERVICE_NAME_CHARS:
-        raise CliError(
-            f'invalid stack name: "{name}": letters, digits, - and _ are allowed, but not at either end, '
-            f"and fewer than {MAX_SERVICE_NAME_CHARS} characters"
-        )
+    if rule := _broken_name_rule(name, MAX_SERVICE_NAME_CHARS - 1):
+        raise CliError(f'invalid stack name: "{name}": {rule}')
+
+
+def _broken_name_rule(name: str, max_chars: int) -> str:
+    """Returns the first rule for the names of stacks and services that the name breaks, or an empty string."""
+    if not _NAME_CHARS.fullmatch(name):
+        return "only a-z, A-Z, 0-9, - and _ are allowed"
+    if name.strip("-_") != name:
+        return "it must begin and end with a letter or a digit"
+    if len(name) > max_chars:
+        return f"it has {len(name)} characters, at most {max_chars} are allowed"
+    return ""
 
 
 def _is_external(network: Config | None) -> bool:
@@ -160,13 +168,8 @@ def _file_spec(stack: str, key: str, obj: Config) -> Spec:
 
 def _service(stack: str, key: str, service: Config, config: Config) -> Spec:
     name = scoped(stack, key, service)
-    if len(name) > MAX_SERVICE_NAME_CHARS or not _SERVICE_NAME.fullmatch(name):
-        raise InvalidValue(
-            f'the service cannot be called "{name}": letters, digits, - and _ are allowed, and at most '
-            f"{MAX_SERVICE_NAME_CHARS} characters",
-            "services",
-            key,
-        )
+    if rule := _broken_name_rule(name, MAX_SERVICE_NAME_CHARS):
+        raise InvalidValue(f'the service cannot be called "{name}": {rule}', "services", key)
     image = service.get("image", "")
     if not image:
         raise InvalidValue(f"invalid image reference for service {key}: no image specified", "services", key)

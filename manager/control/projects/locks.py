@@ -45,7 +45,9 @@ def require_project(view: View, name: str) -> None:
     if caller is not None and caller.stacks and name not in caller.stacks:
         raise PermissionDenied(f"user {caller.name} is limited to {stacks_in_words(caller)}")
     if not 0 < len(name) <= MAX_TEXT_CHARS:
-        raise InvalidArgument(f"invalid project name '{excerpt(name)}'")
+        raise InvalidArgument(
+            f"invalid project name '{excerpt(name)}': it must have 1 to {MAX_TEXT_CHARS} characters"
+        )
 
 
 def callers_name(view: View) -> str:

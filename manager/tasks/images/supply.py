@@ -231,7 +231,7 @@ def sources(name: str, key: str, copies: Sequence[ImageCopy], own: str) -> list[
     """
     if not copies:
         if key:
-            raise NotFound(f"no node has the image {name} any more")
+            raise NotFound(f"no node that answers has the image {name}")
         before = "" if "@" in name else ", and no node had one when the service was created or last updated"
         raise NotFound(f"no manager has an image {name}{before}")
     wanted = key or copies[0].key

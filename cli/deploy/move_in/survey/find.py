@@ -188,10 +188,10 @@ def _only_server(project: str, hosts: list[ForeignHost], by_host: _ContainersByH
         )
     if servers:
         return servers[0]
+    if silence := next(silent_hosts(hosts, project), ""):
+        raise CliError(f"{silence}: repeat this command once the project's server answers")
     other_projects = sorted({container.project for host in hosts for container in host.containers} - {""})
     message = f"no host has containers of Docker Compose for {project}: "
-    for warning in silent_hosts(hosts, project):
-        message += f"{warning}; "
     if other_projects:
         message += f"choose another project with -p ({abridged(other_projects, MAX_NAMED)}), or "
     raise CliError(

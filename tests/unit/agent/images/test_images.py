@@ -218,7 +218,7 @@ def test_only_what_a_name_meant_when_the_service_was_made_is_taken() -> None:
     assert [copy.hostname for copy in sources("app:1", "", copies, own="h3")] == ["h1"]
     with pytest.raises(NotFound, match="has changed on h1 since the service was created"):
         sources("app:1", KEY, copies[:1], own="h3")
-    with pytest.raises(NotFound, match="no node has the image app:1 any more"):
+    with pytest.raises(NotFound, match="no node that answers has the image app:1"):
         sources("app:1", KEY, [], own="h3")
 
 
