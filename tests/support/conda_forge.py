@@ -22,6 +22,8 @@ PACKAGES = {
     "ntfy": "ntfy=2",
     "rclone": "rclone=1",
     "restic": "restic=0",
+    "terraform": "terraform=1",
+    "terraform-provider-docker": "terraform-provider-docker=4",
     "traefik": "traefik=3",
 }
 _CACHE = REPOSITORY / ".lab" / "conda-forge"
@@ -29,28 +31,33 @@ _INSTALL_TIMEOUT_S = 300.0
 
 
 def program(name: str) -> Path:
-    """Returns the path of a program in ``PACKAGES``, and installs it if necessary.
+    """Returns the path of a program in ``PACKAGES``, and installs it if necessary."""
+    return prefix(name) / "bin" / name
+
+
+def prefix(name: str) -> Path:
+    """Returns the directory with the package of a program in ``PACKAGES``, and installs it if necessary.
 
     Without ``micromamba`` the test is skipped, or fails in CI.
     """
     package = PACKAGES[name]
-    prefix = _CACHE / package.replace("=", "-")
+    folder = _CACHE / package.replace("=", "-")
     # Packages may contain their own path, so they cannot be installed elsewhere and then renamed.
-    complete = prefix / ".complete"
+    complete = folder / ".complete"
     _CACHE.mkdir(parents=True, exist_ok=True)
     with open(_CACHE / ".lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)  # several workers may need a program at the same time
         if not complete.exists():
-            _install(package, prefix)
+            _install(package, folder)
             complete.touch()
-    return prefix / "bin" / name
+    return folder
 
 
-def _install(package: str, prefix: Path) -> None:
+def _install(package: str, folder: Path) -> None:
     require_binary("micromamba")
     command = ["micromamba", "create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge"]
     done = subprocess.run(
-        [*command, "--root-prefix", str(_CACHE / "root"), "--prefix", str(prefix), package],
+        [*command, "--root-prefix", str(_CACHE / "root"), "--prefix", str(folder), package],
         capture_output=True,
         text=True,
         timeout=_INSTALL_TIMEOUT_S,

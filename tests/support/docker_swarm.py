@@ -21,13 +21,11 @@ class DockerSwarm(Cluster):
 
     def form(self) -> None:
         """Runs ``docker swarm init`` on h1 and ``docker swarm join`` on the others."""
-        for host in self.hosts:
-            self._give_up_live_restore(host)
+        self.init("h1")
         at = f"{self.lab.ip('h1')}:2377"
-        body: dict[str, object] = {"ListenAddr": "0.0.0.0:2377", "AdvertiseAddr": at}
-        self._must("h1", "/swarm/init", body)
         tokens = self.get("/swarm")["JoinTokens"]
         for host in self.hosts[1:]:
+            self._give_up_live_restore(host)
             token = tokens["Manager" if host in self.managers else "Worker"]
             addr = f"{self.lab.ip(host)}:2377"
             joining = {
@@ -38,6 +36,12 @@ class DockerSwarm(Cluster):
             }
             self._must(host, "/swarm/join", joining)
         self.wait_ready()
+
+    def init(self, host: str) -> None:
+        """Runs ``docker swarm init`` on a host."""
+        self._give_up_live_restore(host)
+        addr = f"{self.lab.ip(host)}:2377"
+        self._must(host, "/swarm/init", {"ListenAddr": "0.0.0.0:2377", "AdvertiseAddr": addr})
 
     def _must(self, host: str, path: str, body: dict[str, object]) -> None:
         status, answer = api.request(self.socket(host), "POST", path, body, timeout_s=60.0)
