@@ -139,3 +139,5 @@ DATA_IDENTITY: Final = 7
 VOLUME_TRASH: Final = 7
 #: Services remember their last recovery, after which they start in the order of their dependencies.
 RECOVERY_ORDER: Final = 7
+#: A service publishes one port on an IPv4 and on an IPv6 address. An earlier leader would refuse its updates.
+PORT_PAIRS: Final = 7
