@@ -88,6 +88,12 @@ DIFFERENCES: dict[str, Difference] = {
         "gets the image that the registry has under this tag now, even if a host has an earlier one",
         "a digest in image keeps one version",
     ),
+    "failed-pull": Difference(
+        "`up --pull always` or a `pull_policy`, if the registry does not answer or lacks the tag (a warning)",
+        "keeps its image, and up does not fail",
+        "compose pull fails in that case, so run it first",
+        affects=_without_notice,
+    ),
     "engine-tag": Difference(
         "`docker pull` on a host (no notice)",
         "keeps its image, as the tags on one host do not decide for an image from a registry",

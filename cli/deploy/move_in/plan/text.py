@@ -214,7 +214,7 @@ def _image_changes(plan: MovePlan, container: ServiceContainer) -> Iterator[str]
     if plan.project.source.get("services", key, "build") is not None:
         yield "keeps its image until the next 'up', which builds it from that copy's sources, even without --build"
     elif pin.is_new:
-        yield f"keeps its image until the next 'up', which takes the newest {image}"
+        yield f"keeps its image until a pull, or until the next 'up' if no registry has {image}"
 
 
 def _container_changes(plan: MovePlan, container: ServiceContainer) -> Iterator[str]:
