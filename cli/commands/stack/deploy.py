@@ -52,7 +52,9 @@ def deploy(
     # Imported here, so that `--help` does not need PyYAML.
     from pyswarm.cli.composefile.convert.contents import read_contents
     from pyswarm.cli.composefile.convert.host import check_policy, needs
+    from pyswarm.cli.deploy.current.snapshot import take_snapshot
     from pyswarm.cli.deploy.elections.checks import outlast_elections
+    from pyswarm.cli.deploy.planning.databases import require_no_orphan_in_stack
     from pyswarm.cli.deploy.stack.files import read_stack
 
     loaded, wanted = read_stack(stack, files)
@@ -64,12 +66,15 @@ def deploy(
     if (needed := needs(loaded.config)) and (allowed := allowed_by_policy(client)) is not None:
         check_policy(needed, loaded.files, allowed)
     names = {spec["Name"] for spec in wanted.services}
-    gone = [service for name, service in deployment.services.items() if prune and name not in names]
+    orphans = [service for name, service in deployment.services.items() if name not in names]
     resolver = ImageResolver(client)
 
     def request_of(spec: dict[str, Any], present: ServiceSpec | None) -> ServiceRequest:
         return service_request(spec, present, resolver, resolve_image, auths.get(image_of(spec), ""))
 
-    ids = deployment.apply(deployment.check(wanted, contents, gone), request_of)
+    steps = deployment.check(wanted, contents, orphans if prune else [])
+    if not prune:
+        require_no_orphan_in_stack(wanted.services, orphans, lambda: take_snapshot(client, stack))
+    ids = deployment.apply(steps, request_of)
     if detach is False:
         fail_with(wait_all_converged(client, {service_id: service_id for service_id in ids}, quiet))

@@ -11,7 +11,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -60,6 +60,15 @@ def require_no_orphan_on_data(
     """Raises CliError if one of the ``starting`` services would run a database server on the data of one of the
     ``orphans``. The message repeats the user's command and ``choice``, with ``--remove-orphans``.
     """
+    keep_data = [option("--keep-data")] if choice.answer == "keep" else []
+    start_empty = [option("--start-empty")] if choice.answer == "empty" else []
+    command = quoted_command(choice.command, *keep_data, *start_empty, option("--remove-orphans"))
+    _refuse_sharing(before, orphans, starting, f"run {command}")
+
+
+def _refuse_sharing(
+    before: ProjectSnapshot, orphans: Collection[Service], starting: Iterable[ServiceSpec], remedy: str
+) -> None:
     for spec in starting:
         present = before.services.get(spec.name)
         for orphan in orphans:
@@ -71,13 +80,36 @@ def require_no_orphan_on_data(
             if was_shared and not any(map(may_run, before.tasks_of(orphan))):
                 continue
             mount, database = shared
-            keep_data = [option("--keep-data")] if choice.answer == "keep" else []
-            start_empty = [option("--start-empty")] if choice.answer == "empty" else []
             raise CliError(
                 f"{spec.name} would share {mount.source} with {orphan_spec.name}, which the files no longer "
                 f"define, and two writers corrupt the data of {database}: to stop and remove such services first, "
-                f"run {quoted_command(choice.command, *keep_data, *start_empty, option('--remove-orphans'))}"
+                f"{remedy}"
             )
+
+
+def require_no_orphan_in_stack(
+    specs: Iterable[Mapping[str, Any]], orphans: Collection[Service], snapshot: Callable[[], ProjectSnapshot]
+) -> None:
+    """Does for a stack what ``require_no_orphan_on_data`` does for a project, and calls ``snapshot`` only if two
+    databases may meet. A stack's volume is separate on each host, so services that are pinned apart do not.
+    """
+    if not databases_among(orphans):
+        return
+    for spec in (msgspec.convert(each, ServiceSpec) for each in specs):
+        sharing = [orphan for orphan in orphans if shared_database(spec, _spec_of(orphan))]
+        if near := [orphan for orphan in sharing if not _are_pinned_apart(spec, _spec_of(orphan))]:
+            _refuse_sharing(snapshot(), near, [spec], "repeat the command with --prune")
+
+
+def _are_pinned_apart(first: ServiceSpec, second: ServiceSpec) -> bool:
+    """Returns whether the constraints of two services require different values for one attribute of a node."""
+    ours, theirs = _required_values(first), _required_values(second)
+    return any(theirs.get(key, value) != value for key, value in ours.items())
+
+
+def _required_values(spec: ServiceSpec) -> dict[str, str]:
+    parts = (text.lower().partition("==") for text in spec.task_template.placement.constraints)
+    return {key.strip(): value.strip() for key, is_equality, value in parts if is_equality}
 
 
 def databases_among(services: Iterable[Service]) -> list[str]:
