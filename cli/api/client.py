@@ -448,9 +448,9 @@ class Client:
         """Sends a ``POST`` request, and returns the answer's decoded JSON."""
         return self.request("POST", path, query, body, registry_auth)
 
-    def delete(self, path: str, **query: str) -> Any:
+    def delete(self, path: str, body: Any = None, **query: str) -> Any:
         """Sends a ``DELETE`` request, and returns the answer's decoded JSON."""
-        return self.request("DELETE", path, query)
+        return self.request("DELETE", path, query, body)
 
     @overload
     def one(self, kind: Literal["tasks"], ref: str, **query: str) -> Task: ...

@@ -12,10 +12,11 @@
 
 from collections.abc import Mapping
 
-from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.labels import STACK_LABEL, has_label
 from pyswarm.common.docker.ownership import EXTERNAL_VOLUME_LABEL, is_volume_of_compose
-from pyswarm.common.types import VolumeInfo
+from pyswarm.common.types import VolumeInfo, VolumePrune
 from pyswarm.common.types.copies import CopyState, Provenance, SetAsideReason
+from pyswarm.common.types.volume import is_anonymous
 
 _SET_ASIDE = {
     SetAsideReason.UNSENT: "the data that a failover has left behind",
@@ -33,6 +34,16 @@ _NOT_CURRENT: dict[CopyState | None, str] = {
 def provenance_in_labels(labels: Mapping[str, str]) -> Provenance:
     """Returns what its labels say about a volume of which the managers have stored no provenance."""
     return Provenance(made_for=labels.get(STACK_LABEL, ""), is_external=EXTERNAL_VOLUME_LABEL in labels)
+
+
+def passes_prune_filters(order: VolumePrune, name: str, labels: Mapping[str, str]) -> bool:
+    """Returns whether the order to prune selects a volume with this name and these labels."""
+    return (
+        name not in order.keep
+        and (not order.anonymous or is_anonymous(name, labels))
+        and all(has_label(labels, text) for text in order.labels)
+        and not any(has_label(labels, text) for text in order.without)
+    )
 
 
 def may_prune(volume: VolumeInfo, *, has_copies: bool) -> bool:

@@ -348,7 +348,7 @@ class VolumeInfo(Object, frozen=True):
     #: Whether one of those containers runs. Nodes of release 0.4 do not report it.
     has_running_user: bool = False
     claims: tuple[VolumeClaim, ...] = ()
-    #: The bytes that pruning the volume freed; 0 if the engine does not report them.
+    #: The size in bytes of a volume that was pruned; 0 if the engine does not report them.
     size_bytes: int = 0
     #: None for a plain volume.
     usage: VolumeUsage | None = None
@@ -362,6 +362,10 @@ class VolumeInfo(Object, frozen=True):
     set_members: tuple[str, ...] = ()
     #: Set if the volume is a copy that was set aside. Nodes of release 0.6 do not report it.
     set_aside: SetAside | None = None
+    #: For a copy that is set aside: whether it has to stay where the engine's prune finds it.
+    is_unsheltered: bool = False
+    #: For a copy that is set aside: whether the engine has other files under its name, which containers would get.
+    is_name_taken: bool = False
     #: For how long its host's trash would keep the volume after a deletion; 0 if the data would not be kept.
     trash_s: int = 0
     #: The managers fill in the state. It is None in a node's answer.
@@ -398,6 +402,8 @@ class VolumeQuery(Object, frozen=True):
     force: bool = False
     #: Whether a removal deletes the data at once, and not by way of the trash.
     purge: bool = False
+    #: Whether a removal fails unless the trash keeps the data, because the user has been told that it would.
+    must_keep: bool = False
     #: The identity of the volume to remove, which its entry in the trash keeps.
     uid: str = ""
 
@@ -415,6 +421,8 @@ class VolumePrune(Object, frozen=True):
     anonymous: bool = False
     #: The names of the volumes that need no trash, such as caches.
     purge: tuple[str, ...] = ()
+    #: The names of the volumes that stay unless the trash keeps their data.
+    must_keep: tuple[str, ...] = ()
     #: The identities of the node's recorded volumes by name, which their entries in the trash keep.
     uids: dict[str, str] = {}
 

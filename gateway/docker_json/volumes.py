@@ -10,8 +10,11 @@ from pyswarm.common.types.copies import TrashEntry
 
 
 def prune_report(gone: Sequence[VolumeInfo], names: Sequence[str]) -> dict[str, Any]:
-    """Returns Docker's JSON for the result of a prune that has removed the volumes ``gone``, called ``names``."""
-    return {"VolumesDeleted": names, "SpaceReclaimed": sum(volume.size_bytes for volume in gone)}
+    """Returns Docker's JSON for the result of a prune that has removed the volumes ``gone``, called ``names``.
+    What has gone into the trash still takes its space.
+    """
+    freed_bytes = sum(volume.size_bytes for volume in gone if not volume.trash_s)
+    return {"VolumesDeleted": names, "SpaceReclaimed": freed_bytes}
 
 
 def trash_json(entry: TrashEntry) -> dict[str, Any]:
@@ -78,6 +81,8 @@ def _cluster_details(volume: VolumeInfo) -> dict[str, Any]:
         view["SetAside"] = _all_fields(volume.set_aside)
     if volume.provenance is not None:
         view["Provenance"] = _all_fields(volume.provenance)
+    if volume.is_name_taken:
+        view["NameTaken"] = True
     if volume.trash_s:
         view["TrashFor"] = volume.trash_s
     if volume.last_backup_at is not None:

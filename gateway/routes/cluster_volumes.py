@@ -84,9 +84,20 @@ async def cluster_remove(request: web.Request) -> web.Response:
     """
     control = await request.app[BACKEND].control()
     warnings = await control.remove_volume(
-        request.match_info["name"], request.query.get("node", ""), flag(request, "force"), flag(request, "all")
+        request.match_info["name"],
+        request.query.get("node", ""),
+        flag(request, "force"),
+        flag(request, "all"),
+        await _must_keep(request),
     )
     return json_response({"Warnings": warnings}) if flag(request, "warnings") else web.Response(status=204)
+
+
+async def _must_keep(request: web.Request) -> list[str]:
+    """Returns the volumes that the optional body of a removal names, which stay unless the trash keeps them."""
+    body = await request.read()
+    asked = convert(decode_json(body) or {}, dict[str, list[str]], "the request") if body else {}
+    return asked.get("MustKeep", [])
 
 
 async def cluster_update(request: web.Request) -> web.Response:
@@ -129,7 +140,9 @@ async def cluster_prune(request: web.Request) -> web.Response:
     control = await request.app[BACKEND].control()
     wanted = filters.parse(request.query.get("filters"), filters.VOLUMES_PRUNE)
     warnings: list[str] = []
-    gone = await control.prune_volumes(wanted, request.query.get("node", ""), warnings.append)
+    gone = await control.prune_volumes(
+        wanted, request.query.get("node", ""), warnings.append, await _must_keep(request)
+    )
     names = [on_host(volume.hostname, volume.name) for volume in gone]
     return json_response({**prune_report(gone, names), "Warnings": warnings})
 

@@ -20,10 +20,11 @@ from urllib.parse import quote
 
 from aiohttp import web
 
-from pyswarm.common.docker.labels import STACK_LABEL, VOLUME_LABEL, has_label
+from pyswarm.common.docker.labels import STACK_LABEL, VOLUME_LABEL
 from pyswarm.common.errors import InvalidArgument, Leaderless, NotAManager, NotFound, Unavailable
+from pyswarm.common.services.volume_removal import passes_prune_filters
 from pyswarm.common.types import VolumeInfo, VolumePrune
-from pyswarm.common.types.volume import ANONYMOUS_LABEL, is_anonymous
+from pyswarm.common.types.volume import ANONYMOUS_LABEL
 from pyswarm.common.volumes.names import is_path
 from pyswarm.gateway.backend import ASKED, BACKEND, Backend, Route, flag, json_response
 from pyswarm.gateway.docker_json import filters
@@ -250,13 +251,8 @@ async def _prune_engine(backend: Backend, engine: str, wanted: dict[str, list[st
         )
     names = []
     for volume in await _engine_volumes(backend, engine, {"dangling": ["true"], "driver": ["local"]}):
-        name, labels = volume["Name"], volume.get("Labels") or {}
-        if volume.get("Options") or any(has_label(labels, text) for text in order.without):
-            continue
-        if order.anonymous and not is_anonymous(name, labels):
-            continue
-        if all(has_label(labels, text) for text in order.labels):
-            names.append(name)
+        if not volume.get("Options") and passes_prune_filters(order, volume["Name"], volume.get("Labels") or {}):
+            names.append(volume["Name"])
     return await _remove_unused(backend, engine, names)
 
 

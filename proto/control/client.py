@@ -227,15 +227,20 @@ class ControlClient(BaseClient):
         return decode_list(reply, VolumeInfo, warn)
 
     async def remove_volume(
-        self, name: str, node: str = "", force: bool = False, all_nodes: bool = False
+        self,
+        name: str,
+        node: str = "",
+        force: bool = False,
+        all_nodes: bool = False,
+        must_keep: Sequence[str] = (),
     ) -> list[str]:
         """Removes a volume, by way of its host's trash, and returns warnings. Of a host path, only the record is
         removed. With ``force``, a volume on a node that does not answer is given up, and its data stays there.
 
         Without ``node``, the call is refused if several nodes of the swarm have a volume of that name, unless
-        ``all_nodes`` is set.
+        ``all_nodes`` is set. The volumes in ``must_keep`` (``NODE_ID/NAME``) stay unless the trash keeps them.
         """
-        request = pb.VolumesRequest(name=name, node=node, force=force, all_nodes=all_nodes)
+        request = pb.VolumesRequest(name=name, node=node, force=force, all_nodes=all_nodes, must_keep=must_keep)
         return list((await self.call(calls.REMOVE_VOLUME, request)).warnings)
 
     async def adopt_volume(self, name: str, node: str, slot: str) -> list[str]:
@@ -247,12 +252,17 @@ class ControlClient(BaseClient):
         return list((await self.call(calls.ADOPT_VOLUME, request)).warnings)
 
     async def prune_volumes(
-        self, filters: Filters | None = None, node: str = "", warn: Warn = ignore_warning
+        self,
+        filters: Filters | None = None,
+        node: str = "",
+        warn: Warn = ignore_warning,
+        must_keep: Sequence[str] = (),
     ) -> list[VolumeInfo]:
         """Removes unused volumes that match ``filters``, on all nodes or only on ``node``, and returns the removed
         volumes. A volume stays if, for example, a container, a service or an unfinished operation needs it.
+        ``must_keep`` is as for ``remove_volume``.
         """
-        request = pb.VolumesRequest(node=node, filters=filter_values(filters))
+        request = pb.VolumesRequest(node=node, filters=filter_values(filters), must_keep=must_keep)
         return decode_list(await self.call(calls.PRUNE_VOLUMES, request), VolumeInfo, warn)
 
     async def list_backups(self) -> list[Backup]:

@@ -20,7 +20,7 @@ from pyswarm.agent.volumes.local.deletion import Why
 from pyswarm.agent.volumes.local.task_volumes import TaskVolumes
 from pyswarm.agent.volumes.moves.mover import Mover, staging_name
 from pyswarm.agent.volumes.replacement import Replacements
-from pyswarm.common.docker.labels import RESTORE_LABEL
+from pyswarm.common.docker.labels import RESTORE_LABEL, VOLUME_LABEL
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.system.programs import run_program
@@ -116,11 +116,17 @@ async def test_a_pointer_is_shown_as_an_ordinary_volume_and_made_again(host: Tra
 async def test_a_volume_with_files_that_has_taken_the_pointers_name_stays(host: TrashHost) -> None:
     await _set_aside(host)
     _remove_all_on_engine(host)
-    await host.make("data-unsent", "other")
+    host.docker("volume", "create", "data-unsent")
+    Path(host.engine.root_dir, "volumes/data-unsent/_data/row").write_text("other")
     await host.volumes.upkeep.check()
     assert host.row_in_container("data-unsent") == "other"
-    await host.volumes.remove("data-unsent")
-    assert await host.deleted() == ["data-unsent", "data-unsent"]
+    (listed,) = await host.volumes.all()
+    assert (listed.is_name_taken, VOLUME_LABEL in listed.labels) == (True, True)
+    with pytest.raises(FailedPrecondition, match="'docker volume rm data-unsent' on the engine's own socket"):
+        await host.volumes.remove("data-unsent")
+    _remove_all_on_engine(host)
+    await host.volumes.upkeep.check()
+    assert (host.row_in_container("data-unsent"), await host.deleted()) == ("unsent", [])
 
 
 @pytest.mark.parametrize("is_own_mount", [False, True], ids=["sheltered", "no-shelter"])
@@ -136,6 +142,7 @@ async def test_a_kill_at_any_step_keeps_one_marked_copy(host: TrashHost, is_own_
             await host.set_aside("data", UNSENT)
             assert (await host.rows(), await host.marks()) == ({"data-unsent": "unsent"}, {"data-unsent": UNSENT})
             assert (await host.deleted(), host.volumes.shelter.has("data-unsent")) == ([], not is_own_mount)
+            assert [volume.is_unsheltered for volume in await host.volumes.all()] == [is_own_mount]
             await host.clear()
             if not is_killed:
                 break

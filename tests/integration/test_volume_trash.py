@@ -12,7 +12,7 @@ from support.trash_host import LABELS, TrashHost, trash_host
 
 from pyswarm.agent.engine import EngineUnavailable
 from pyswarm.agent.volumes.local.deletion import Why
-from pyswarm.common.errors import AlreadyExists, InvalidArgument, NotFound, VolumeInUse
+from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument, NotFound, VolumeInUse
 from pyswarm.common.system.programs import run_program
 from pyswarm.common.types import VolumeInfo, VolumePrune
 from pyswarm.common.types.copies import DEFAULT_TRASH_S, Undeletion
@@ -152,3 +152,16 @@ async def test_a_kill_at_any_step_loses_nothing(host: TrashHost, size_bytes: int
         if not is_killed:
             break
     assert step >= 4
+
+
+@both_kinds
+async def test_a_volume_stays_if_the_trash_cannot_keep_it_as_announced(host: TrashHost, size_bytes: int) -> None:
+    await host.make("data", "row", size_bytes)
+    host.volumes.trash.set_retention(0)
+    with pytest.raises(FailedPrecondition, match="can no longer keep it"):
+        await host.volumes.remove("data", why=Why.PROMISED)
+    assert await host.volumes.prune(VolumePrune(must_keep=("data",))) == []
+    assert await host.rows() == {"data": "row"}
+    host.volumes.trash.set_retention(DEFAULT_TRASH_S)
+    await host.volumes.remove("data", why=Why.PROMISED)
+    assert await host.deleted() == ["data"]

@@ -48,7 +48,9 @@ class FakeVolumes:
             and matches(filters, "name", volume.name.__eq__)
         ]
 
-    async def remove_volume(self, name: str, node: str = "", force: bool = False, all_nodes: bool = False) -> None:
+    async def remove_volume(
+        self, name: str, node: str = "", force: bool = False, all_nodes: bool = False, must_keep: Any = ()
+    ) -> None:
         found = await self.list_volumes(node=node, name=name)
         if not found and not force:
             raise NotFound(f"Error: No such volume: {name}")
@@ -57,7 +59,9 @@ class FakeVolumes:
                 raise InUse(f"remove {name}: volume is in use - [{', '.join(volume.used_by)}]")
             self.volumes.remove(volume)
 
-    async def prune_volumes(self, filters: Any = None, node: str = "", warn: Warn = print) -> list[VolumeInfo]:
+    async def prune_volumes(
+        self, filters: Any = None, node: str = "", warn: Warn = print, must_keep: Any = ()
+    ) -> list[VolumeInfo]:
         found = await self.list_volumes(filters, node, warn=warn)
         anonymous = (filters or {}).get("all") == ["false"]
         gone = [v for v in found if not v.used_by and not v.claims and (len(v.name) == 64 or not anonymous)]

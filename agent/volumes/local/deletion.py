@@ -1,12 +1,14 @@
 """The gate before every deletion of a volume. No other code of the agent deletes one. The rules:
 
 1. What a user names or prunes goes into the trash, unless the trash cannot keep it (``Trash.would_keep_s``).
+   Then it is deleted, or stays if the user has been told that the trash would keep it.
 2. What a user purges is deleted.
 3. What is redundant is deleted, unless it is set aside.
-4. Nothing happens to a volume that a container uses.
+4. Nothing happens to a volume that a container uses, or to a copy whose name another volume has taken.
 """
 
 import enum
+import os
 from contextlib import suppress
 
 from msgspec.structs import replace
@@ -20,6 +22,7 @@ from pyswarm.agent.volumes.local.trash import discard
 from pyswarm.common.errors import FailedPrecondition, NotFound, VolumeInUse
 from pyswarm.common.types import VolumeInfo
 from pyswarm.common.types.copies import TrashEntry
+from pyswarm.common.volumes.removal_messages import name_taken_by_other, trash_cannot_keep
 from pyswarm.common.volumes.settings import VOLUME_NAME
 
 
@@ -28,10 +31,19 @@ class Why(enum.Enum):
 
     #: A user has named the volume, or prunes it.
     NAMED = "named"
+    #: The same, after the user has been told that the trash would keep the volume.
+    PROMISED = "promised"
     #: A user wants no trash, or the volume is a cache.
     PURGED = "purged"
     #: A task's scratch volume, a pointer, an incomplete copy, or a copy of intact data.
     REDUNDANT = "redundant"
+
+    @staticmethod
+    def as_asked(*, purge: bool, must_keep: bool) -> "Why":
+        """Returns the reason for a user's removal or prune."""
+        if purge:
+            return Why.PURGED
+        return Why.PROMISED if must_keep else Why.NAMED
 
     @staticmethod
     def after_copy(volume: VolumeInfo) -> "Why":
@@ -87,9 +99,15 @@ class Deletions:
         image = self._store.data(name) if has_image and not self._store.is_incomplete(name) else None
         if why is Why.REDUNDANT and any(data and data.mark().set_aside for data in (plain, sheltered, image)):
             raise FailedPrecondition(f"volume {name} is set aside, and may have the only copy of some data")
+        if sheltered is not None and listed is not None and self._shelter.is_name_taken(listed):
+            raise FailedPrecondition(name_taken_by_other(name, os.uname().nodename))
+        found = [data for data in (plain, sheltered, image) if data is not None]
+        kept = [data for data in found if why in (Why.NAMED, Why.PROMISED) and self._trash_s(data)]
+        if why is Why.PROMISED and kept != found:
+            raise FailedPrecondition(trash_cannot_keep(name, os.uname().nodename))
 
         def entry_for(data: VolumeData | None) -> TrashEntry | None:
-            if data is None or why is not Why.NAMED or not self._trash_s(data):
+            if data is None or data not in kept:
                 return None
             labels = data.mark().labels or (listed.labels if listed is not None else {})
             return TrashEntry(name=name, labels=labels, uid=uid, set_aside=data.mark().set_aside)

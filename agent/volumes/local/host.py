@@ -29,14 +29,14 @@ from pyswarm.agent.volumes.paths.files import Files
 from pyswarm.agent.volumes.paths.host import HostPaths
 from pyswarm.agent.volumes.paths.inspection import Inspector
 from pyswarm.common.command_lines import option, quoted_command
-from pyswarm.common.docker.labels import has_label
 from pyswarm.common.docker.recorded_paths import bound_path
 from pyswarm.common.errors import FailedPrecondition, NotFound, PyswarmError
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.services.volume_removal import passes_prune_filters
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import VolumeInfo, VolumePrune, VolumeQuery
 from pyswarm.common.types.copies import TrashEntry, Undeletion
-from pyswarm.common.types.volume import VolumeSettings, VolumeUsage, is_anonymous
+from pyswarm.common.types.volume import VolumeSettings, VolumeUsage
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.common.volumes.settings import MIB
 from pyswarm.proto import queries
@@ -287,9 +287,8 @@ class HostVolumes:
         self._mount_errors.pop(name, None)
 
     async def _remove_as_asked(self, query: VolumeQuery) -> None:
-        await self.remove(
-            query.name, force=query.force, why=Why.PURGED if query.purge else Why.NAMED, uid=query.uid
-        )
+        why = Why.as_asked(purge=query.purge, must_keep=query.must_keep)
+        await self.remove(query.name, force=query.force, why=why, uid=query.uid)
 
     async def deleted(self) -> list[TrashEntry]:
         """Returns the entries of the trash, the oldest first."""
@@ -336,14 +335,14 @@ class HostVolumes:
             if not _matches_prune(volume, order) or self._is_spared(volume):
                 continue
             try:
-                why = Why.PURGED if volume.name in order.purge else Why.NAMED
+                why = Why.as_asked(purge=volume.name in order.purge, must_keep=volume.name in order.must_keep)
                 await self.remove(volume.name, why=why, uid=order.uids.get(volume.name, ""))
             except PyswarmError as exc:
                 # A container has begun to use it since it was listed, or its driver refuses.
                 log.info("a volume was not pruned", volume=volume.name, reason=str(exc))
                 continue
             freed = volume.usage.size_bytes if volume.usage is not None else sizes.get(volume.name, 0)
-            gone.append(replace(volume, size_bytes=freed, trash_s=volume.trash_s if why is Why.NAMED else 0))
+            gone.append(replace(volume, size_bytes=freed, trash_s=0 if why is Why.PURGED else volume.trash_s))
         return gone
 
     def _is_spared(self, volume: VolumeInfo) -> bool:
@@ -370,8 +369,5 @@ def _matches_prune(volume: VolumeInfo, order: VolumePrune) -> bool:
         not volume.used_by
         and volume.driver == "local"
         and (not volume.options or volume.usage is not None)
-        and volume.name not in order.keep
-        and (not order.anonymous or is_anonymous(volume.name, volume.labels))
-        and all(has_label(volume.labels, text) for text in order.labels)
-        and not any(has_label(volume.labels, text) for text in order.without)
+        and passes_prune_filters(order, volume.name, volume.labels)
     )

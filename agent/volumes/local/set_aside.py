@@ -15,12 +15,12 @@ from pyswarm.agent.volumes.local.deletion import Deletions, Part, Why
 from pyswarm.agent.volumes.local.marks import Mark, VolumeData, is_empty, plain_data
 from pyswarm.agent.volumes.local.shelter import Shelter
 from pyswarm.agent.volumes.local.store import VolumeStore, as_failed_precondition
-from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.labels import STACK_LABEL, VOLUME_LABEL
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.system.durable import rename_durably
 from pyswarm.common.types import VolumeInfo, timestamp
 from pyswarm.common.types.copies import SetAside, SetAsideReason, TrashEntry, Undeletion
+from pyswarm.common.volumes.removal_messages import name_taken_by_other
 
 _MAX_STEM_CHARS = 230
 #: On a copy that cannot be sheltered: the volume that it was made from. The engine cannot rename a volume, so a
@@ -135,13 +135,8 @@ class SetAsideCopies:
             if self._shelter.is_pointer(volume):
                 return
             # A pointer has other options after the engine's root directory was moved.
-            data = plain_data(volume)
-            has_files = volume.driver != "local" or (data is not None and not is_empty(data.directory))
-            if volume.used_by or has_files:
-                raise FailedPrecondition(
-                    f"another volume on {os.uname().nodename} has taken the name of the copy {name}: remove it "
-                    f"with {quoted_command('docker volume rm', name)} on the engine's own socket"
-                )
+            if volume.used_by or self._shelter.is_name_taken(volume):
+                raise FailedPrecondition(name_taken_by_other(name, os.uname().nodename))
             await self._deletions.delete(name, Why.REDUNDANT, Part.ENGINE)
         labels = self._shelter.data(name).mark().labels
         await self._engine.create_volume(name, self._shelter.pointer_options(name), labels)

@@ -1,6 +1,9 @@
 """Keeps the files of plain volumes that are set aside outside the engine's volumes, where no prune finds them.
 
 The engine has only a *pointer*: a volume of the same name that bind-mounts the files. Removing it deletes nothing.
+
+The engine takes every directory in its folder ``volumes`` for a volume. So if that folder is a mount of its own,
+no place on its file system is safe, and the copies are listed as unsheltered.
 """
 
 import os
@@ -11,7 +14,8 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from pyswarm.agent.engine import DockerEngine, Engine
-from pyswarm.agent.volumes.local.marks import VolumeData, plain_data
+from pyswarm.agent.volumes.local.marks import VolumeData, is_empty, plain_data
+from pyswarm.common.docker.labels import VOLUME_LABEL
 from pyswarm.common.types import VolumeInfo
 from pyswarm.common.volumes.settings import VOLUME_NAME
 
@@ -58,6 +62,12 @@ class Shelter:
         """Returns whether a volume of the engine is a pointer."""
         return "device" in volume.options and volume.options == self.pointer_options(volume.name)
 
+    def is_name_taken(self, volume: VolumeInfo) -> bool:
+        """Returns whether a volume of the engine has the name of a sheltered copy, and may have other files."""
+        data = plain_data(volume)
+        has_files = volume.driver != "local" or (data is not None and not is_empty(data.directory))
+        return has_files and self.has(volume.name)
+
     def shown(self, listed: Mapping[str, VolumeInfo], name: str = "") -> dict[str, VolumeInfo]:
         """Returns the engine's volumes as users see them: with their marks, and with the sheltered copies in place
         of their pointers. If ``name`` is given, ``listed`` is the engine's answer for that name.
@@ -66,11 +76,20 @@ class Shelter:
         sheltered = filter(self.has, [name]) if name else self.names()
         for each in {*sheltered, *(volume.name for volume in listed.values() if self.is_pointer(volume))}:
             data, volume = self.data(each), listed.get(each) or VolumeInfo(name=each, scope="local")
-            labels = data.mark().labels or volume.labels
+            # The managers take a volume without this label for somebody else's, and the copy for lost.
+            labels = (data.mark().labels or (volume.labels if self.is_pointer(volume) else {})) | {
+                VOLUME_LABEL: ""
+            }
             found[each] = replace(
-                volume, driver="local", mountpoint=str(data.directory), options={}, labels=labels
+                volume,
+                driver="local",
+                mountpoint=str(data.directory),
+                options={},
+                labels=labels,
+                is_name_taken=each in listed and self.is_name_taken(volume),
             )
         for volume in list(found.values()):
-            if (plain := plain_data(volume)) is not None:
-                found[volume.name] = replace(volume, set_aside=plain.mark().set_aside)
+            if (plain := plain_data(volume)) is not None and (mark := plain.mark().set_aside) is not None:
+                is_unsheltered = not self.has(volume.name) and not plain.can_move_into(self.home)
+                found[volume.name] = replace(volume, set_aside=mark, is_unsheltered=is_unsheltered)
         return found

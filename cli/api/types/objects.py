@@ -343,6 +343,7 @@ class VolumeExtras(TypedDict, total=False):
     State: str
     SetAside: SetAside
     Provenance: Provenance
+    NameTaken: bool
     TrashFor: int
 
 

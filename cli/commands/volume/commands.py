@@ -27,6 +27,7 @@ from pyswarm.cli.tasks.progress.operation import follow
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, decode_paths, normalized
 from pyswarm.common.text import escaped
 from pyswarm.common.volumes.names import on_host, split_ref
+from pyswarm.common.volumes.removal_messages import name_taken_by_other
 from pyswarm.common.volumes.settings import SETTINGS
 
 if TYPE_CHECKING:
@@ -159,6 +160,8 @@ def ls(client: Client, filters: tuple[str, ...], deleted: bool, form: str | None
             emit(on_host(volume["Pyswarm"]["Hostname"], volume["Name"]))
         return
     warn({"Warnings": [problem for v in found if (problem := v["Pyswarm"].get("Usage", {}).get("Problem"))]})
+    taken = [v for v in found if v["Pyswarm"].get("NameTaken")]
+    warn(None, [name_taken_by_other(v["Name"], v["Pyswarm"]["Hostname"]) for v in taken])
     warn({"Warnings": [text for v in found for text in v["Pyswarm"].get("Standby", {}).get("Warnings", ())]})
     rows: list[Row] = [
         {

@@ -10,14 +10,13 @@ from urllib.parse import quote
 import click
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.deploy.storage.trash import as_info, showing_undo, warn_unless_kept
+from pyswarm.cli.deploy.storage.trash import as_info, must_keep, showing_undo, warn_unless_kept
 from pyswarm.cli.parsing.base import command, is_confirmed, pass_client
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import each, emit, parse_filters, warn
 from pyswarm.cli.shared.units import human_bytes
-from pyswarm.common.docker.labels import has_label
-from pyswarm.common.services.volume_removal import may_prune
-from pyswarm.common.types.volume import is_anonymous
+from pyswarm.common.services.volume_removal import may_prune, passes_prune_filters
+from pyswarm.common.types import VolumePrune
 from pyswarm.common.volumes.names import split_ref
 
 if TYPE_CHECKING:
@@ -47,9 +46,11 @@ def rm(client: Client, refs: tuple[str, ...], force: bool, all_nodes: bool, purg
         elif purge:
             warn(client.post(f"/pyswarm/volumes/{quote(name, safe='')}/purge", None, node=node, **flags))
         else:
-            warn(client.delete(f"/pyswarm/volumes/{quote(name, safe='')}", node=node, warnings="1", **flags))
+            body = must_keep(named[ref])
+            warn(client.delete(f"/pyswarm/volumes/{quote(name, safe='')}", body, node=node, warnings="1", **flags))
 
-    volumes = [] if deleted or purge else [volume for ref in refs for volume in _named(client, ref)]
+    named = {} if deleted or purge else {ref: _named(client, ref) for ref in refs}
+    volumes = [volume for found in named.values() for volume in found]
     warn_unless_kept(volumes)
     with showing_undo(client, volumes):
         each(refs, remove)
@@ -85,7 +86,7 @@ def prune(client: Client, every: bool, force: bool, filters: tuple[str, ...], no
         if not is_confirmed(client):
             return
     with showing_undo(client, volumes):
-        answer = client.post("/pyswarm/volumes/prune", None, filters=json.dumps(wanted), node=node)
+        answer = client.post("/pyswarm/volumes/prune", must_keep(volumes), filters=json.dumps(wanted), node=node)
         warn(answer)
         if answer["VolumesDeleted"]:
             emit("Deleted Volumes:")
@@ -98,11 +99,10 @@ def prune(client: Client, every: bool, force: bool, filters: tuple[str, ...], no
 def _prunable(client: Client, node: str, wanted: dict[str, list[str]], *, every: bool) -> list[Volume]:
     """Returns the volumes that a prune with these filters may remove. The managers may spare some of them."""
     filters = {"dangling": ["true"], "label": wanted.get("label", [])}
+    order = VolumePrune(without=tuple(wanted.get("label!", ())), anonymous=not every)
     found = []
     for volume in client.get("/pyswarm/volumes", node=node, filters=json.dumps(filters))["Volumes"]:
         info = as_info(volume)
-        if any(has_label(info.labels, text) for text in wanted.get("label!", ())):
-            continue
-        if (every or is_anonymous(info.name, info.labels)) and may_prune(info, has_copies=False):
+        if passes_prune_filters(order, info.name, info.labels) and may_prune(info, has_copies=False):
             found.append(volume)
     return found

@@ -17,7 +17,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import filters_of
 from pyswarm.cli.composefile.cluster.mounts.storage import SOURCE_LABEL
 from pyswarm.cli.composefile.project.model import Project
-from pyswarm.cli.deploy.storage.trash import as_info, showing_undo, shown, warn_unless_kept
+from pyswarm.cli.deploy.storage.trash import as_info, must_keep, showing_undo, shown, warn_unless_kept
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import emit_lines, warn
 from pyswarm.common.command_lines import quoted_command
@@ -107,7 +107,7 @@ def _remove_volume(client: Client, volume: Volume, until_s: float, *, give_up: b
         query["force"] = "1"
     while True:
         try:
-            warn(client.delete(f"/pyswarm/volumes/{quote(volume['Name'], safe='')}", **query))
+            warn(client.delete(f"/pyswarm/volumes/{quote(volume['Name'], safe='')}", must_keep([volume]), **query))
             return
         except DaemonError as exc:
             if exc.status == HTTPStatus.NOT_FOUND:

@@ -75,12 +75,22 @@ def warn_unless_kept(volumes: Sequence[Volume]) -> None:
         warn(None, [f"the deletion of {names} cannot be undone: {reasons}"])
 
 
+def _announced(volumes: Sequence[Volume]) -> list[Volume]:
+    return [volume for volume in volumes if volume["Pyswarm"].get("TrashFor") and not _is_cache(volume)]
+
+
+def must_keep(volumes: Sequence[Volume]) -> dict[str, list[str]] | None:
+    """Returns the body of a removal that spares the volumes which the trash no longer keeps as listed."""
+    refs = [on_host(volume["Pyswarm"]["NodeID"], volume["Name"]) for volume in _announced(volumes)]
+    return {"MustKeep": refs} if refs else None
+
+
 @contextmanager
 def showing_undo(client: Client, volumes: Sequence[Volume]) -> Iterator[None]:
     """Wraps the deletion of some of these volumes. Afterwards, even after an error, it prints the command that
     undeletes those that have gone into the trash.
     """
-    kept = [volume for volume in volumes if volume["Pyswarm"].get("TrashFor") and not _is_cache(volume)]
+    kept = _announced(volumes)
     before = _entries(client, kept) if kept else None
     try:
         yield
@@ -105,7 +115,9 @@ def _entries(client: Client, volumes: Sequence[Volume]) -> list[TrashEntry] | No
 
 def _show_undo(before: Sequence[TrashEntry] | None, after: Sequence[TrashEntry] | None, kept_s: int) -> None:
     how = "'pyswarm volume ls --deleted' lists it"
-    if before is not None and after is not None:
+    if before is None or after is None:
+        how = f"if anything was deleted, {how}"
+    else:
         known = {entry["ID"] for entry in before}
         refs = sorted(trash_ref(entry["Name"], entry["ID"]) for entry in after if entry["ID"] not in known)
         if not refs:

@@ -15,6 +15,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.common.types.replication import Replication
 from pyswarm.common.volumes.names import is_path, on_host
+from pyswarm.common.volumes.removal_messages import trash_cannot_keep
 from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.asked_nodes import left_out
 from pyswarm.manager.control.filters import decode_filters
@@ -91,8 +92,11 @@ class VolumeRemoval:
         failures = []
         for volume in found:
             failed = answers.failed.get(volume.node_id)
+            must_keep = on_host(volume.node_id, volume.name) in request.must_keep
             try:
-                notes += await self._remove_one(volume, failed, force=request.force, purge=purge)
+                notes += await self._remove_one(
+                    volume, failed, force=request.force, purge=purge, must_keep=must_keep
+                )
             except PyswarmError as exc:
                 failures.append(exc)
         if failures:
@@ -100,7 +104,7 @@ class VolumeRemoval:
         return pb.WarningsReply(warnings=notes)
 
     async def _remove_one(
-        self, volume: VolumeInfo, failed: PyswarmError | None, *, force: bool, purge: bool
+        self, volume: VolumeInfo, failed: PyswarmError | None, *, force: bool, purge: bool, must_keep: bool
     ) -> list[str]:
         """Removes a volume from its node first and then from the managers' records, so that it stays known which
         services use it if the Docker engine refuses. Of a host path, only the record is removed. Returns notes for
@@ -109,7 +113,9 @@ class VolumeRemoval:
         ``failed`` is the node's error from when it was asked for its volumes, or None.
         """
         uid = volume.stored.uid if volume.stored is not None else ""
-        query = VolumeQuery(name=volume.name, force=force, purge=purge or _is_cache(volume), uid=uid)
+        query = VolumeQuery(
+            name=volume.name, force=force, purge=purge or _is_cache(volume), must_keep=must_keep, uid=uid
+        )
         forget: Callable[[Transaction, str, str], None] = release_volume
         is_lost = volume.usage is not None and volume.usage.is_damaged
         has_standby = volume.stored is not None and bool(volume.stored.replication.any_standby_id)
@@ -157,7 +163,12 @@ class VolumeRemoval:
         order = prune_order(decode_filters(request.filters))
         found, nodes, listings = await self._volumes.ask(request.node, "")
         warnings = silent_nodes(self._store.view, nodes, listings)
-        orders = {node_id: _order_for(self._store.view, node_id, order, found) for node_id in listings.replies}
+        promised = set(request.must_keep)
+        must_keep = [volume for volume in found if on_host(volume.node_id, volume.name) in promised]
+        warnings += [trash_cannot_keep(v.name, v.hostname) for v in must_keep if not v.trash_s and not v.claims]
+        orders = {
+            node_id: _order_for(self._store.view, node_id, order, found, must_keep) for node_id in listings.replies
+        }
         answers = await self._queries.ask_all(PRUNE_VOLUMES, orders, REMOVAL_EXTRA_S)
         gone: list[VolumeInfo] = []
         for node_id, node in nodes.items():
@@ -177,7 +188,9 @@ class VolumeRemoval:
         return list_reply(gone, [*warnings, *left_out(nodes, answers), *notes])
 
 
-def _order_for(view: View, node_id: str, order: VolumePrune, listed: Iterable[VolumeInfo]) -> VolumePrune:
+def _order_for(
+    view: View, node_id: str, order: VolumePrune, listed: Iterable[VolumeInfo], must_keep: Iterable[VolumeInfo]
+) -> VolumePrune:
     """Returns the order to prune for one node, with the names of the volumes that the node has to keep. ``listed``
     has the volumes of all nodes that are pruned.
     """
@@ -189,6 +202,7 @@ def _order_for(view: View, node_id: str, order: VolumePrune, listed: Iterable[Vo
         order,
         keep=tuple(dict.fromkeys((*kept, *_needed_names(view, node_id)))),
         purge=tuple(volume.name for volume in here if _is_cache(volume)),
+        must_keep=tuple(volume.name for volume in must_keep if volume.node_id == node_id),
         uids={record.spec.name: record.uid for record in records},
     )
 

@@ -62,6 +62,8 @@ class NodeObserver:
         #: When a fault in ``host_networks`` last explained a node's failing probes.
         self._explained_at: dict[str, datetime] = {}
         self.usages: dict[str, VolumeUsage] = {}
+        #: Each node's copies that are unsheltered, or whose name is taken, by node ID.
+        self.exposed: dict[str, list[VolumeInfo]] = {}
         #: Each node's volumes with unsent data, and when it was last asked for them, by node ID.
         self.unsent: dict[str, list[VolumeInfo]] = {}
         self._listed_at: dict[str, datetime] = {}
@@ -74,7 +76,7 @@ class NodeObserver:
         """
         self.failed_paths, self.firewall_faults, self.usages = [], {}, {}
         self.host_networks, self._explained_at = {}, {}
-        self.unsent, self._listed_at, self.outdated_uses = {}, {}, {}
+        self.unsent, self.exposed, self._listed_at, self.outdated_uses = {}, {}, {}, {}
 
     async def observe(self) -> None:
         """Asks the nodes once for the facts that the status needs, and keeps the results: which of their probes
@@ -190,6 +192,7 @@ class NodeObserver:
             node_id
             for node_id, node in up.items()
             if node_id in self.unsent
+            or node_id in self.exposed
             or abs(now - self._listed_at[node_id]) >= _UNSENT_TIME
             or now - (node.status.since or node.created_at) < _UNSENT_TIME
         ]
@@ -198,6 +201,8 @@ class NodeObserver:
         answers = await self._queries.ask_all(LIST_VOLUMES, requests, at_most_s=_TIMEOUT_S)
         for node_id, listed in answers.replies.items():
             self.unsent[node_id] = listed_unsent(view, node_id, listed)
+            self.exposed[node_id] = [info for info in listed if info.is_unsheltered or info.is_name_taken]
+        self.exposed = {node_id: found for node_id, found in self.exposed.items() if found and node_id in up}
         self.unsent = {node_id: found for node_id, found in self.unsent.items() if found and node_id in up}
 
 

@@ -56,6 +56,7 @@ from pyswarm.manager.monitoring.status.open_ports import open_ports
 from pyswarm.manager.monitoring.status.outdated_use import outdated_use_problems
 from pyswarm.manager.monitoring.status.promotions import stalled_promotions
 from pyswarm.manager.monitoring.status.services import ServiceHealth, explain_trouble, service_problem
+from pyswarm.manager.monitoring.status.set_aside import set_aside_problems
 from pyswarm.manager.monitoring.status.slots import SlotTrouble, Symptom
 from pyswarm.manager.monitoring.status.synchronous import synchronous_problems
 from pyswarm.manager.monitoring.status.tunnels import FailedPath, tunnel_problems
@@ -113,6 +114,8 @@ class StatusFacts:
     host_networks: Mapping[str, HostNetwork] = field(default_factory=dict)
     #: The volumes that each node has set aside after a failover, by its id.
     unsent: Mapping[str, Sequence[VolumeInfo]] = field(default_factory=dict)
+    #: The copies that are unsheltered, or whose name is taken, by node ID.
+    exposed: Mapping[str, Sequence[VolumeInfo]] = field(default_factory=dict)
     #: Who uses each outdated copy of a volume, by the id of its node and by its name.
     outdated_uses: Mapping[str, Mapping[str, ForeignUse]] = field(default_factory=dict)
     #: By how much the clock of each node is ahead of the leader's, by its id.
@@ -159,6 +162,7 @@ def swarm_status(view: View, facts: StatusFacts) -> SwarmStatus:
         found += zone_problems(view)
         found += history_problems(view, facts.now)
         found += unsent_problems(view, facts.unsent, facts.path_reports)
+        found += set_aside_problems(view, facts.exposed)
         found += outdated_use_problems(view, facts.outdated_uses)
         found += stalled_promotions(view, facts.promotions, facts.now)
         found += conflict_problems(view, facts.refused_hosts)

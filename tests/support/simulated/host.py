@@ -24,6 +24,7 @@ from pyswarm.common.types.replacement import KEPT_DIRECTORY, STAGING_SUFFIX
 from pyswarm.common.types.replication import ReplicaOrder
 from pyswarm.common.types.volume import ForeignUse, VolumeUsage, is_anonymous
 from pyswarm.common.volumes.names import is_path
+from pyswarm.common.volumes.removal_messages import trash_cannot_keep
 
 #: The writes that a volume has had, by their numbers. Older data is a prefix of newer data.
 Data = tuple[int, ...]
@@ -272,6 +273,8 @@ class Host:
             self.directory(query.name)
         if self.users(query.name):
             raise VolumeInUse(f"remove {query.name}: volume is in use")
+        if query.must_keep and query.name in self.volumes and not self._trash_s_for(self.volumes[query.name]):
+            raise FailedPrecondition(trash_cannot_keep(query.name, self.name))
         self._trash(query.name, query.uid, purge=query.purge)
 
     def prune_volumes(self, order: VolumePrune) -> list[VolumeInfo]:
@@ -284,6 +287,8 @@ class Host:
         if volume.set_aside is not None or volume.name.endswith(STAGING_SUFFIX) or volume.name in order.keep:
             return False
         if volume.used_by or volume.options or self.volumes[volume.name].foreign_use.containers:
+            return False
+        if volume.name in order.must_keep and not volume.trash_s:
             return False
         if order.anonymous and not is_anonymous(volume.name, volume.labels):
             return False
