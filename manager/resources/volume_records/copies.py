@@ -164,16 +164,18 @@ def removal_command(view: View, volume: Volume) -> str:
     )
 
 
-def remedies(view: View, volume: Volume) -> str:
+def remedies(view: View, volume: Volume, fitting_node_id: str = "") -> str:
     """Returns advice, with commands, for a user whose tasks cannot get to the volume.
 
     The advice is to move the volume or, if its node is gone or no longer has it, to continue from a backup or
-    another copy. Starting with an empty volume is always offered last.
+    another copy. Starting with an empty volume is always offered last. The move names a placeholder for its
+    target, unless ``fitting_node_id`` is a node on which the tasks could run.
     """
     removal = f"start empty with {in_quotes(removal_command(view, volume))}"
     if not is_lost(view, volume):
+        target = view.nodes.ref_of(fitting_node_id) if fitting_node_id else "NODE"
         return (
-            f"move it with {quoted_command('pyswarm volume move', volume_ref(view, volume), 'NODE')}, or {removal}"
+            f"move it with {quoted_command('pyswarm volume move', volume_ref(view, volume), target)}, or {removal}"
         )
     if ways := [f"{what} with {in_quotes(command)}" for what, command in recoveries(view, volume)]:
         return ", or ".join([*ways, removal])

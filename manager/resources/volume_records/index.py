@@ -25,14 +25,15 @@ class VolumeIndex:
     """The scheduler's index of volume records, which says on which node a task has to run because of its data.
 
     It must be told of every change of volumes and services, and of every placement that is planned but not stored
-    yet. ``remedies`` returns advice for a user about a volume that tasks cannot get to.
+    yet. ``remedies`` returns advice for a user about a volume that tasks cannot get to, given the ID of a
+    node to which the volume could move, or an empty text.
     """
 
     def __init__(
         self,
         volumes: Iterable[Volume] = (),
         services: Iterable[Service] = (),
-        remedies: Callable[[Volume], str] | None = None,
+        remedies: Callable[[Volume, str], str] | None = None,
         node_ref: Callable[[str], str] | None = None,
     ) -> None:
         self._services = {service.id: service for service in services}
@@ -186,9 +187,10 @@ class VolumeIndex:
             unused += [volume for node_id, volume in namesakes.unused.items() if node_id not in planned]
         return frozenset(v.node_id for v in earlier or unused if not self._must_wait_for(task, v))
 
-    def reason(self, task: Task, find: Callable[[str], Node | None]) -> str:
+    def reason(self, task: Task, find: Callable[[str], Node | None], fitting: Iterable[str] = ()) -> str:
         """Returns a message that says where the data is that the task has to follow, and what is wrong with that
-        data or its node. Empty if the task may go to any node. ``find`` returns a node by its id.
+        data or its node. Empty if the task may go to any node. ``find`` returns a node by its id. ``fitting`` has
+        the IDs of the nodes that could run the task if its data were there.
         """
         volumes = self.volumes_for(task)
         if not volumes:
@@ -213,7 +215,9 @@ class VolumeIndex:
         if state := why_closed(node):
             text += f", which is {state}"
         if self._is_newcomer(task):
-            return text + self._advice(volume) + self._how_to_leave(task)
+            taken = {node_id for each in volumes for node_id in self._volumes.get(each.spec.name, ())}
+            target = next((node_id for node_id in fitting if node_id not in taken), "")
+            return text + self._advice(volume, target) + self._how_to_leave(task)
         return text + self._advice(volume) if node is None else text
 
     def _is_newcomer(self, task: Task) -> bool:
@@ -282,11 +286,11 @@ class VolumeIndex:
         names = (volume.spec.name for volume in volumes if volume.node_id != target.node_id)
         return next((name for name in names if target.node_id in self._volumes.get(name, ())), "")
 
-    def _advice(self, volume: Volume) -> str:
+    def _advice(self, volume: Volume, fitting_node_id: str = "") -> str:
         """Returns a colon and the advice on what a user can do about a volume that tasks cannot get to, to end a
         message. Empty if the index was given no function ``remedies``, which writes that advice.
         """
-        return f": {self._remedies(volume)}" if self._remedies is not None else ""
+        return f": {self._remedies(volume, fitting_node_id)}" if self._remedies is not None else ""
 
 
 def _host_name(volume: Volume, find: Callable[[str], Node | None]) -> str:

@@ -66,6 +66,28 @@ def is_per_node(volume: Volume, find: FindService) -> bool:
     )
 
 
+def is_in_use(volume: Volume, find: FindService, find_named: FindService) -> bool:
+    """Returns whether a replica of an existing service uses the volume, or is going to get it back. ``find``
+    returns a service by its ID, and ``find_named`` by its name.
+    """
+    for claim in volume.claims:
+        service = find(claim.service_id) or find_named(claim.service_name)
+        if service is None or not (claim.service_id or 0 < claim.slot <= max(service.spec.replicas, 1)):
+            continue
+        mounts = service.spec.task_template.container_spec.mounts
+        if any(mount.source == volume.spec.name or has_template(mount.source) for mount in mounts):
+            return True
+    return False
+
+
+def is_irreplaceable(volume: Volume) -> bool:
+    """Returns whether the volume may have data that a new volume with its options would lack."""
+    # A record has no uid until its node has reported whether the volume exists, and a removed node never will.
+    is_unknown = not volume.uid or volume.removed_node is not None
+    may_have_data = volume.has_data or is_unknown or volume.restore is not RestoreState.NONE
+    return may_have_data and not volume.settings.is_cache and not volume.spec.options.get("device")
+
+
 def needs_data(task: Task, volume: Volume, find: FindService) -> bool:
     """Returns whether the task must wait, instead of starting with an empty volume, if its node has lost this
     volume. A task that does not follow its data waits only for a volume that has settings or was restored.
@@ -107,14 +129,7 @@ class Namesakes:
     @cached_property
     def unused(self) -> dict[str, Volume]:
         """The volumes that no replica of an existing service uses or is going to get back, by node ID."""
-        return {v.node_id: v for v in self._volumes if not any(self._is_in_use(c, v.spec.name) for c in v.claims)}
-
-    def _is_in_use(self, claim: VolumeClaim, name: str) -> bool:
-        service = self._find(claim.service_id) or self._find_named(claim.service_name)
-        if service is None or not (claim.service_id or 0 < claim.slot <= max(service.spec.replicas, 1)):
-            return False
-        mounts = service.spec.task_template.container_spec.mounts
-        return any(mount.source == name or has_template(mount.source) for mount in mounts)
+        return {v.node_id: v for v in self._volumes if not is_in_use(v, self._find, self._find_named)}
 
     @cached_property
     def _restored(self) -> list[Volume]:
@@ -191,9 +206,7 @@ class Namesakes:
 
 def _is_awaited(volume: Volume, service: Service) -> bool:
     """Returns whether a slot waits for a volume that it has not claimed, rather than merely prefers its node."""
-    if volume.uid and not volume.has_data and volume.restore is RestoreState.NONE and not volume.removed_node:
-        return False  # no container has made the volume
-    return not (service.spec.mode.is_job or volume.settings.is_cache or volume.spec.options.get("device"))
+    return not service.spec.mode.is_job and is_irreplaceable(volume)
 
 
 def _path_for(task: Task, volumes: Collection[Volume]) -> list[Volume]:

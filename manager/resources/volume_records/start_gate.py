@@ -12,7 +12,7 @@ itself, and so is a task whose volume is a cache, has the option ``device``, or 
 
 A database also waits until the database of a removed service has stopped on its volume.
 
-The gate is a second opinion, so it must not use the scheduler's search in ``locations.py``.
+The gate is a second opinion, so it shares the scheduler's predicates in ``locations.py``, but not its search.
 """
 
 import math
@@ -20,14 +20,19 @@ from functools import cached_property
 
 from pyswarm.common.docker.databases import database_mounts
 from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
-from pyswarm.common.docker.templates import has_template
 from pyswarm.common.services.colocation import needs_several_hosts
-from pyswarm.common.types import Service, Task, Volume, VolumeClaim, VolumeSpec
+from pyswarm.common.types import Service, Task, Volume, VolumeSpec
 from pyswarm.common.types.volume import RestoreState
 from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.claims import volumes_named
 from pyswarm.manager.resources.volume_records.copies import remedies
+from pyswarm.manager.resources.volume_records.locations import (
+    is_in_use,
+    is_irreplaceable,
+    is_of_project,
+    is_per_node,
+)
 from pyswarm.manager.resources.volume_records.mounts import claim_of, follows, named_volumes, volume_id
 from pyswarm.manager.resources.volume_records.stopped import stopped_volumes, why_held
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
@@ -68,7 +73,8 @@ class StartGate:
                     return f"volume {spec.name} lacks its data on {hostname}: {remedies(view, here)}"
             elif owed:
                 hostname = hostname_of(view, owed[0])
-                return f"the data of volume {spec.name} is on {hostname}: {remedies(view, owed[0])}"
+                advice = remedies(view, owed[0], node_id if here is None else "")
+                return f"the data of volume {spec.name} is on {hostname}: {advice}"
         return ""
 
     def _owed(self, task: Task, service: Service, spec: VolumeSpec, here: Volume | None) -> list[Volume]:
@@ -82,13 +88,13 @@ class StartGate:
         project = service.spec.labels.get(PROJECT_LABEL)
         if is_path(spec.name):
             paths = volumes_named(view, spec.name)
-            return used or [v for v in paths if any(c.service_name.startswith(f"{project}_") for c in v.claims)]
+            return used or [v for v in paths if project is not None and is_of_project(v, project)]
         max_replicas = service.spec.task_template.placement.max_replicas
         if project is not None and not needs_several_hosts(service.spec.replicas, max_replicas):
-            return used or [v for v in volumes_named(view, spec.name) if not _is_of_its_host(view, v)]
+            return used or [v for v in volumes_named(view, spec.name) if not is_per_node(v, view.services.get)]
         if service.spec.mode.is_job:
             return []
-        return list(filter(_is_irreplaceable, used)) or self._unused_copies(service, spec, here)
+        return list(filter(is_irreplaceable, used)) or self._unused_copies(service, spec, here)
 
     def _unused_copies(self, service: Service, spec: VolumeSpec, here: Volume | None) -> list[Volume]:
         """Returns the copies that a new slot of the service is owed by rule 3."""
@@ -110,11 +116,11 @@ class StartGate:
 
 def _is_unused(view: View, copy: Volume, mounted: VolumeSpec) -> bool:
     """Returns whether the copy counts in rule 3 for a task with this mount."""
-    if any(_is_in_use(view, claim, mounted.name) for claim in copy.claims):
+    if is_in_use(copy, view.services.get, view.services.by_name):
         return False
     stack = mounted.labels.get(STACK_LABEL)
     is_of_other_stack = bool(stack) and copy.spec.labels.get(STACK_LABEL, stack) != stack
-    return _is_irreplaceable(copy) and not is_of_other_stack and not _is_of_its_host(view, copy)
+    return is_irreplaceable(copy) and not is_of_other_stack and not is_per_node(copy, view.services.get)
 
 
 def _former_database(view: View, task: Task, node_id: str) -> str:
@@ -130,30 +136,6 @@ def _former_database(view: View, task: Task, node_id: str) -> str:
             if mount.source in sources:
                 return f"{database} of the removed service {other.service_name} has yet to stop on {mount.source}"
     return ""
-
-
-def _is_in_use(view: View, claim: VolumeClaim, name: str) -> bool:
-    """Returns whether the claim's slot belongs to an existing service that may mount the volume ``name``."""
-    service = view.services.get(claim.service_id) or view.services.by_name(claim.service_name)
-    if service is None or not (claim.service_id or 0 < claim.slot <= max(service.spec.replicas, 1)):
-        return False
-    return any(source == name or has_template(source) for source in _sources(service))
-
-
-def _is_of_its_host(view: View, copy: Volume) -> bool:
-    """Returns whether only services with a separate volume on each host have used the copy."""
-    for claim in copy.claims:
-        service = view.services.get(claim.service_id)
-        if claim.slot and (service is None or follows(service.spec.pyswarm)):
-            return False
-    return bool(copy.claims)
-
-
-def _is_irreplaceable(copy: Volume) -> bool:
-    # A record has no uid until its node has reported whether the volume exists, and a removed node never will.
-    is_unknown = not copy.uid or copy.removed_node is not None
-    may_have_data = copy.has_data or is_unknown or copy.restore is not RestoreState.NONE
-    return may_have_data and not copy.settings.is_cache and not copy.spec.options.get("device")
 
 
 def _sources(service: Service) -> list[str]:

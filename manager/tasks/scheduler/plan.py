@@ -95,7 +95,7 @@ class SchedulerSnapshot:
         do.
         """
         find, group = self.cluster.find, self.groups.group_of(task)
-        if own := self.volumes.reason(task, find):
+        if own := self.volumes.reason(task, find, self._fitting_nodes(task) if group is None else ()):
             return own
         if (node := self.groups.port_host(task)) is not None:
             reason = f"it stays on {node.description.hostname} for ports that answer only there"
@@ -103,6 +103,13 @@ class SchedulerSnapshot:
         if group is None or not group.volumes:
             return ""
         return self.groups.reason(task, find) + self.volumes.remedy(group.volumes, find)
+
+    def _fitting_nodes(self, task: Task) -> Iterator[str]:
+        """Yields the IDs of the nodes that could run the task if its data did not tie it to a node."""
+        filters = NodeFilters(self.requirements_of(task), self.policy)
+        for node_id, load in sorted(self.cluster.loads.items()):
+            if filters.failed(load) is None:
+                yield node_id
 
     def filters_for(self, group: Group) -> GroupFilters:
         """Returns the filters that a node must pass in order to run all tasks of a group, which is a set of

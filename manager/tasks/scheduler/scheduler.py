@@ -67,7 +67,7 @@ class Scheduler(StoreLoop):
         self._volumes = VolumeIndex(
             view.volumes.values(),
             view.services.values(),
-            lambda volume: remedies(self.store.view, volume),
+            lambda volume, node_id: remedies(self.store.view, volume, node_id),
             lambda node_id: self.store.view.nodes.ref_of(node_id),
         )
         self._snapshot = SchedulerSnapshot(
@@ -251,7 +251,10 @@ async def take_snapshot(view: View, visible: View, slices: Slices) -> SchedulerS
         cluster,
         policy_of(view.cluster),
         VolumeIndex(
-            view.volumes.values(), view.services.values(), lambda volume: remedies(view, volume), view.nodes.ref_of
+            view.volumes.values(),
+            view.services.values(),
+            lambda volume, node_id: remedies(view, volume, node_id),
+            view.nodes.ref_of,
         ),
         templated=templated_in(view),
         visible=visible.tasks,

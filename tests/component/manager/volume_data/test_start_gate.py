@@ -126,7 +126,7 @@ def test_each_report_names_the_data_and_the_choices(user: User) -> None:
     for command in ("service ps --no-trunc other", "service why other", "status", "service update --force other"):
         output = " ".join(user.world.pyswarm(*command.split()).output.split())
         assert "data of volume data (slot 1) is on h1" in output, command
-        assert "'pyswarm volume move h1/data NODE', or start empty with 'pyswarm volume rm h1/data'" in output
+        assert "'pyswarm volume move h1/data h2', or start empty with 'pyswarm volume rm h1/data'" in output
     user.run("volume move h1/data h2")
     assert user.data("other") == [(1,)]
 

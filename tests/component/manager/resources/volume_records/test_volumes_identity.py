@@ -1,5 +1,6 @@
 """Once a volume has been used, a task gets that data or waits. The leader's loops run in virtual time."""
 
+import re
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime
 from pathlib import Path
@@ -133,7 +134,9 @@ async def test_after_down_a_project_waits_for_the_host_with_its_data(swarm: Swar
     view = swarm.store.view
     (task,) = swarm.tasks(view.services.find(name))
     why = why_task(task, await take_snapshot(view, view, Slices(swarm.clock)))
-    assert why.text.endswith("'pyswarm volume move h1/data NODE', or start empty with 'pyswarm volume rm h1/data'")
+    assert re.search(
+        r"'pyswarm volume move h1/data h\d', or start empty with 'pyswarm volume rm h1/data'$", why.text
+    )
     await swarm.agents.set_availability(OLD, NodeAvailability.ACTIVE)
     await swarm.clock.advance(SETTLE_S)
     assert (swarm.hosts_of(name), swarm.volume().uid) == (["h1"], uid)
