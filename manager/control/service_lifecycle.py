@@ -10,6 +10,7 @@ from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import require_format
 from pyswarm.common.docker.image import is_image_reference
 from pyswarm.common.errors import InvalidArgument, Unavailable
+from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import SECOND_NS, Node, Service, Task
@@ -35,7 +36,8 @@ class ServiceLifecycle:
     only.
     """
 
-    def __init__(self, store: Store, queries: QueryBroker) -> None:
+    def __init__(self, store: Store, clock: Clock, queries: QueryBroker) -> None:
+        self._clock = clock
         self._store = store
         self._queries = queries
 
@@ -68,7 +70,7 @@ class ServiceLifecycle:
         continues its current run, or waits for its schedule. Returns warnings about volumes that start empty.
         """
         present = _own_service(self._store.view, request.ref)
-        warnings = await empty_start_warnings(self._store.view, self._queries, present.spec, present)
+        warnings = await empty_start_warnings(self._store.view, self._queries, self._clock, present.spec, present)
 
         def build(tx: Transaction) -> Service:
             service = _own_service(tx.view, request.ref)

@@ -172,7 +172,7 @@ class ControlServicer:
             RebalanceControl(store, raft, clock),
             RecoveryControl(store, raft, nodes, status.losses, stores_read),
             ServiceControl(store, clock, queries, mounted, image_copies),
-            ServiceLifecycle(store, queries),
+            ServiceLifecycle(store, clock, queries),
             StackComparison(store, raft, image_copies),
             StatusControl(store, raft, self._leader, status, queries),
             trash,

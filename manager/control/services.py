@@ -104,6 +104,7 @@ class ServiceControl:
         self._copies = copies
         self._queries = queries
         self._volume_warnings = VolumeWarnings(store, queries)
+        self._clock = clock
         self._changes = ServiceChanges(store, clock)
 
     @handles(calls.CREATE_SERVICE)
@@ -145,7 +146,7 @@ class ServiceControl:
     async def _find_data(self, spec: ServiceSpec, present: Service | None) -> list[str]:
         """Records the volumes that the hosts have for a service, and returns warnings about data that it lacks."""
         warnings = await record_existing(self._store, self._queries, spec, present)
-        return warnings + await empty_start_warnings(self._store.view, self._queries, spec, present)
+        return warnings + await empty_start_warnings(self._store.view, self._queries, self._clock, spec, present)
 
     @handles(calls.REMOVE_SERVICE)
     async def remove(self, request: pb.RemoveRequest, _context: HandlerContext) -> pb.WarningsReply:

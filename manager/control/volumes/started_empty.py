@@ -1,9 +1,11 @@
 """Tells the user of ``compose up`` that a volume starts empty while the data of its predecessor can still be had.
 
-Only the host of a removed predecessor is asked for its trash, so other deployments cost no query.
+Hosts are asked for their trash only if there is such a predecessor, so other deployments cost no query.
 """
 
 from collections.abc import Iterator
+
+from msgspec.structs import replace
 
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.compatibility import features
@@ -11,11 +13,13 @@ from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.image_volumes import keeps_image_volumes, mounted_paths
 from pyswarm.common.docker.labels import PROJECT_LABEL
 from pyswarm.common.docker.templates import has_template
+from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
-from pyswarm.common.types import Service, ServiceSpec, Volume
+from pyswarm.common.types import Service, ServiceSpec, Volume, timestamp
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.copies import TrashEntry
 from pyswarm.common.types.volume import RemovedVolume
+from pyswarm.common.volumes.names import on_host
 from pyswarm.common.volumes.trash_refs import entry_ref
 from pyswarm.manager.access.users import require_caller
 from pyswarm.manager.consensus.state import View
@@ -26,6 +30,8 @@ from pyswarm.manager.resources.volume_records.locations import follows_by_name
 from pyswarm.manager.resources.volume_records.mounts import mounts_of_volume, stand_in
 from pyswarm.manager.resources.volume_records.outdated import removed_volumes
 from pyswarm.manager.resources.volume_records.predecessors import is_predecessor
+from pyswarm.manager.resources.volume_records.removed import may_be_in_trash, with_identity
+from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.projects.predecessor_backups import restore_command, short_id
 from pyswarm.proto.queries import LIST_TRASH
@@ -34,7 +40,7 @@ _ANSWER_TIMEOUT_S = 3.0
 
 
 async def empty_start_warnings(
-    view: View, queries: QueryBroker, spec: ServiceSpec, present: Service | None
+    view: View, queries: QueryBroker, clock: Clock, spec: ServiceSpec, present: Service | None
 ) -> list[str]:
     """Returns a warning for each volume that a project's service is about to start empty, if a host's trash or a
     backup has the data of a predecessor. Call it before the service is stored or started.
@@ -47,18 +53,31 @@ async def empty_start_warnings(
     replaced = list(_about_to_be_replaced(view, spec))
     if not replaced:
         return []
-    node_ids = set()
-    for _, record in replaced:
-        node = view.nodes.get(record.node_id)
-        if node is not None and not node.status.is_away and read_by(node.description) >= features.VOLUME_TRASH:
-            node_ids.add(node.id)
-    answers = await queries.ask_all(LIST_TRASH, dict.fromkeys(node_ids), at_most_s=_ANSWER_TIMEOUT_S)
-    entries = {entry.uid: entry for listed in answers.replies.values() for entry in listed}
+    now = timestamp(clock.now())
+    with_trash = [node for node in view.nodes.values() if read_by(node.description) >= features.VOLUME_TRASH]
+    reporting = {node.id for node in with_trash if not node.status.is_away}
+    node_ids = {record.node_id for _, record in replaced} & reporting
+    if any(is_gone(view, r.node_id) and may_be_in_trash(view, removed, now) for removed, r in replaced):
+        node_ids = reporting  # the host may have joined again, as another node
+    answers = await queries.ask_all(LIST_TRASH, dict.fromkeys(sorted(node_ids)), at_most_s=_ANSWER_TIMEOUT_S)
+    entries = {
+        with_identity(view, replace(entry, node_id=node_id)).uid: entry
+        for node_id, listed in answers.replies.items()
+        for entry in listed
+    }
+    silent = {node.id for node in with_trash} - answers.replies.keys()
     backups = records.by_volume(records.existing(view, records.listed(view)))
     warnings: dict[str, str] = {}
     for removed, record in replaced:
         backup = backups[removed.uid][-1] if removed.uid in backups else None
-        if way_back := _way_back(view, spec, removed, entries.get(removed.uid), backup):
+        ways = [_way_back(view, spec, removed, entries.get(removed.uid), backup)]
+        if removed.uid not in entries and record.node_id in silent and may_be_in_trash(view, removed, now):
+            host = view.nodes.ref_of(record.node_id)
+            command = quoted_command("pyswarm volume undelete --replace", on_host(host, removed.name))
+            ways.insert(
+                0, f"the trash of {host} may have its data, which {command} brings back once {host} answers"
+            )
+        if way_back := "; ".join(filter(None, ways)):
             volume = _described(record)
             warnings.setdefault(volume, f"{volume} starts empty, as it was removed: {way_back}")
     return list(warnings.values())

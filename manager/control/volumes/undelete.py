@@ -5,7 +5,8 @@
    data into the present volume as a restore does. A copy on another host or of another kind goes by way of a
    backup, which the client makes in between.
 3. Nothing changes unless all volumes of a request are found, and have a place.
-4. A record names the entry that it has come from, so that a repeated request skips what is done.
+4. The record that has an entry's data names the entry, so that a repeated request skips what is done. A name
+   without an ID does not say which entry is meant, so a request with such a name fails if all is done.
 """
 
 from collections.abc import Mapping, Sequence
@@ -39,6 +40,8 @@ from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records import undeleted, volume_id
 from pyswarm.manager.resources.volume_records.copies import volume_ref
 from pyswarm.manager.resources.volume_records.marks import restored_uid
+from pyswarm.manager.resources.volume_records.predecessors import successor_of
+from pyswarm.manager.resources.volume_records.removed import with_identity
 from pyswarm.manager.volume_data.backups import records, replacement
 from pyswarm.manager.volume_data.backups.replacement_plan import plan_replacement
 from pyswarm.manager.volume_data.operations.steps import require_idle
@@ -60,6 +63,10 @@ class _Wanted(NamedTuple):
     record: Volume | None = None
     #: The volume in its place, as ``HOST/NAME``. Empty if the place is free.
     occupant: str = ""
+
+    @property
+    def is_done(self) -> bool:
+        return self.record is not None and not self.record.is_missing and not self.occupant
 
 
 class _Back(NamedTuple):
@@ -90,6 +97,9 @@ class UndeleteControl:
         trash = await self._trash.ask([parse_trash_ref(ref).node for ref in asked.volumes])
         found = (_find(self._store.view, trash, ref) for ref in asked.volumes)
         wanted = [await self._with_occupant(item) for item in {item.entry.id: item for item in found}.values()]
+        without_id = [ref for ref in asked.volumes if not parse_trash_ref(ref).entry_id]
+        if without_id and not asked.swap and all(item.is_done for item in wanted):
+            raise trash.not_found(without_id[0])
         await self._require_places(wanted, asked)
         now = timestamp(self._clock.now())
         back = [await self._bring_back(item, now) for item in wanted]
@@ -97,13 +107,14 @@ class UndeleteControl:
             reply = await self._store.update(lambda tx: _swap(tx, back, asked.backups), reason="volume undelete")
         else:
             reply = _reply(self._store.view, back)
-        done = (item for item in wanted if item.record and not item.record.is_missing and not item.occupant)
-        notes = [f"{entry_ref(item.entry)} was undeleted already" for item in done]
+        notes = [f"{entry_ref(item.entry)} was undeleted already" for item in wanted if item.is_done]
         return object_reply(replace(reply, warnings=(*trash.warnings, *notes)))
 
     async def _with_occupant(self, item: _Wanted) -> _Wanted:
         entry = item.entry
         if item.record is not None:
+            if not item.record.is_missing:
+                await self._require_in_place(entry, item.record)
             target = _target_of(self._store.view, item.record)
             return item._replace(occupant=volume_ref(self._store.view, target) if target is not None else "")
         listed = await self._queries.ask(entry.node_id, LIST_VOLUMES, VolumeQuery(name=entry.name))
@@ -111,6 +122,22 @@ class UndeleteControl:
         if (occupant := undeleted.occupant_of(view, entry, is_listed=bool(listed))) is not None:
             return item._replace(occupant=volume_ref(view, occupant))
         return item._replace(occupant=on_host(view.nodes.ref_of(entry.node_id), entry.name) if listed else "")
+
+    async def _require_in_place(self, entry: TrashEntry, record: Volume) -> None:
+        """Raises an error if the data of an earlier undeletion has been deleted or replaced since."""
+        ref, mark = volume_ref(self._store.view, record), record.set_aside
+        if not await self._queries.ask(record.node_id, LIST_VOLUMES, VolumeQuery(name=record.spec.name)):
+            raise NotFound(
+                f"{entry_ref(entry)} was undeleted as {ref}, which has been deleted since: "
+                "see 'pyswarm volume ls --deleted'"
+            )
+        if mark is not None and record.spec.name != entry.name and not _is_for_swap(record):
+            volume = _volume_of(self._store.view, record)
+            place = volume_ref(self._store.view, volume) if volume is not None else mark.name
+            command = quoted_command("pyswarm volume restore --replace", ref, place)
+            raise FailedPrecondition(
+                f"the data of {entry_ref(entry)} has been set aside as {ref}: {command} swaps it in"
+            )
 
     async def _require_places(self, wanted: Sequence[_Wanted], asked: UndeleteRequest) -> None:
         """Raises an error unless each volume has a place of its own, which is free or may be replaced now."""
@@ -185,7 +212,7 @@ def _find(view: View, trash: TrashListing, text: str) -> _Wanted:
     begun = [volume for volume in view.volumes.values() if volume.trash_entry_id and volume.node_id in nodes]
     if entries:
         copies = (volume for volume in begun if volume.trash_entry_id == entries[0].id and _is_for_swap(volume))
-        return _Wanted(entries[0], next(copies, None))
+        return _Wanted(with_identity(view, entries[0]), next(copies, None))
     for volume in sorted(begun, key=lambda volume: volume.created_at, reverse=True):
         names = [volume.spec.name, *([volume.set_aside.name] if volume.set_aside is not None else [])]
         # The volume of an image may have replaced one of another name.
@@ -211,7 +238,7 @@ def _record_copy(tx: Transaction, entry: TrashEntry, occupant: Volume, now: date
     infix = KEPT_INFIX if is_swapped else "-undeleted-"
     name = occupant.spec.name[:_MAX_STEM_CHARS] + infix + replacement.time_in_name(now)
     mark = SetAside(
-        reason=SetAsideReason.REPLACED, at=now, operation_id=entry.id, uid=occupant.uid, name=occupant.spec.name
+        reason=SetAsideReason.DELETED, at=now, operation_id=entry.id, uid=occupant.uid, name=occupant.spec.name
     )
     return undeleted.record_copy_as_missing(tx, entry, name, mark)
 
@@ -225,8 +252,10 @@ def _is_for_swap(record: Volume) -> bool:
 
 
 def _volume_of(view: View, copy: Volume) -> Volume | None:
-    mark = copy.set_aside
-    return next((volume for volume in view.volumes.values() if mark and mark.uid and volume.uid == mark.uid), None)
+    """Returns the volume to which a set-aside copy belongs, or else the volume that has taken its place."""
+    if (mark := copy.set_aside) is None or not mark.uid:
+        return None
+    return next((v for v in view.volumes.values() if v.uid == mark.uid), None) or successor_of(view, mark.uid)
 
 
 def _target_of(view: View, record: Volume) -> Volume | None:
@@ -234,8 +263,10 @@ def _target_of(view: View, record: Volume) -> Volume | None:
     if not _is_for_swap(record):
         return None
     if (target := _volume_of(view, record)) is None:
+        ref = volume_ref(view, record)
         raise FailedPrecondition(
-            f"the deleted data is in {volume_ref(view, record)}, and the volume that was to get it is removed"
+            f"the deleted data is in {ref}, and the volume that was to get it is removed: "
+            f"run {quoted_command('pyswarm volume backup', ref)}, and restore that backup under the volume's name"
         )
     return None if restored_uid(view, target) == record.uid else target
 
@@ -277,8 +308,7 @@ def _reply(view: View, back: Sequence[_Back]) -> Undeleted:
 def _holder(view: View, item: _Back) -> str:
     """Returns the volume that has the deleted data, as ``HOST/NAME``, once nothing is left to swap."""
     record = view.volumes.get(volume_id(*item))
-    was_swapped = record is not None and (record.replacement is not None or _is_for_swap(record))
-    if record is not None and was_swapped and (volume := _volume_of(view, record)) is not None:
+    if record is not None and _is_for_swap(record) and (volume := _volume_of(view, record)) is not None:
         return volume_ref(view, volume)
     return on_host(view.nodes.ref_of(item.node_id), item.name)
 

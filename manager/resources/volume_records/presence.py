@@ -31,6 +31,7 @@ from pyswarm.manager.resources.volume_records.links import with_first_target
 from pyswarm.manager.resources.volume_records.locations import is_per_node
 from pyswarm.manager.resources.volume_records.marks import end_migration, migrate, to_migrate, with_reported_mark
 from pyswarm.manager.resources.volume_records.mounts import volume_id
+from pyswarm.manager.resources.volume_records.removed import is_entry_of
 from pyswarm.manager.resources.volume_records.states import state_of
 from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.proto.queries import INSPECT_PATHS, LIST_TRASH, LIST_VOLUMES
@@ -201,8 +202,7 @@ def _with_trash_entry(volume: Volume, trash: Mapping[str, Sequence[TrashEntry]])
         return replace(volume, found_in_trash="")
     if volume.node_id not in trash:
         return volume
-    # An entry has no identity if the volume was deleted on a worker.
-    own = [e for e in trash[volume.node_id] if e.name == volume.spec.name and e.uid in ("", volume.uid)]
+    own = [entry for entry in trash[volume.node_id] if is_entry_of(entry, volume)]
     latest = max(own, key=lambda entry: entry.deleted_at, default=TrashEntry())
     return replace(volume, found_in_trash=one_line(latest.id, _MAX_ID_CHARS))
 

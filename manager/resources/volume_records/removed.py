@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from pyswarm.common.compatibility import features
 from pyswarm.common.docker.labels import IMAGE_VOLUME_LABEL, STACK_LABEL
 from pyswarm.common.types import Volume, VolumeClaim
+from pyswarm.common.types.copies import TrashEntry
 from pyswarm.common.types.replication import Replication
 from pyswarm.common.types.volume import RemovedVolume
 from pyswarm.common.volumes.names import is_path
@@ -73,6 +74,7 @@ def _trimmed(view: View, volume: Volume) -> Volume:
         id=volume.id,
         spec=replace(volume.spec, labels=labels),
         node_id=volume.node_id,
+        created_at=volume.created_at,
         uid=volume.uid,
         settings=volume.settings,
         replacement=volume.replacement,
@@ -88,7 +90,7 @@ def _first_to_forget(view: View, now: datetime) -> RemovedVolume:
     backed_up = backed_up_uids(view)
 
     def worth(removed: RemovedVolume) -> tuple[bool, bool]:
-        return bool(removed.outdated), removed.uid in backed_up or _may_be_in_trash(view, removed, now)
+        return bool(removed.outdated), removed.uid in backed_up or may_be_in_trash(view, removed, now)
 
     return min(removed_volumes(view), key=worth)
 
@@ -98,7 +100,7 @@ def backed_up_uids(view: View) -> set[str]:
     return {backup.repository.volume_id for backup in view.backups.values() if backup.may_be_intact}
 
 
-def _may_be_in_trash(view: View, removed: RemovedVolume, now: datetime) -> bool:
+def may_be_in_trash(view: View, removed: RemovedVolume, now: datetime) -> bool:
     """Returns whether the volume was deleted so recently that its host's trash may still have it."""
     if view.cluster is None or removed.removed_at is None or removed.is_moved_out or removed.given_up_on:
         return False
@@ -110,6 +112,30 @@ def removed_with(view: View, uid: str) -> RemovedVolume | None:
     """Returns the latest removal of the volume with this identity, or None if its record is not remembered."""
     remembered = (removed for removed in reversed(removed_volumes(view)) if removed.record is not None)
     return next((removed for removed in remembered if removed.uid == uid), None)
+
+
+def is_entry_of(entry: TrashEntry, record: Volume) -> bool:
+    """Returns whether an entry in the trash of the record's node has the data of that record. An entry without an
+    identity, as after a deletion on a worker, cannot be older than its record.
+    """
+    if entry.name != record.spec.name:
+        return False
+    if entry.uid:
+        return entry.uid == record.uid
+    return entry.id == record.trash_entry_id or entry.deleted_at >= record.created_at
+
+
+def with_identity(view: View, entry: TrashEntry) -> TrashEntry:
+    """Returns the entry with the identity of the removed volume that its node had under its name at the time of
+    the deletion, if the entry has no identity.
+    """
+    for removed in () if entry.uid else removed_volumes(view):
+        record, removed_at = removed.record, removed.removed_at
+        if record is None or removed_at is None or record.node_id != entry.node_id:
+            continue
+        if is_entry_of(entry, record) and entry.deleted_at <= removed_at:
+            return replace(entry, uid=removed.uid)
+    return entry
 
 
 def undelete_record(tx: Transaction, uid: str, node_id: str, labels: Mapping[str, str]) -> Volume | None:

@@ -22,7 +22,7 @@ from pyswarm.manager.resources.volume_records.claims import release_volume, volu
 from pyswarm.manager.resources.volume_records.locations import follows_by_name
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.predecessors import successor_of
-from pyswarm.manager.resources.volume_records.removed import removed_with, undelete_record
+from pyswarm.manager.resources.volume_records.removed import is_entry_of, removed_with, undelete_record
 from pyswarm.manager.resources.volume_records.successors import succeeds
 
 
@@ -33,7 +33,7 @@ def occupant_of(view: View, entry: TrashEntry, *, is_listed: bool) -> Volume | N
     The deleted volume's own record is no occupant. It is left if the managers took no part in the deletion.
     """
     here = view.volumes.get(volume_id(entry.node_id, entry.name))
-    if here is not None and entry.uid in ("", here.uid) and not here.restore.is_incomplete:
+    if here is not None and is_entry_of(entry, here) and not here.restore.is_incomplete:
         return here if is_listed else None
     deleted = _former_record(view, entry)
     named = volumes_named(view, entry.name)

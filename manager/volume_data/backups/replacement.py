@@ -301,10 +301,13 @@ def _swapped(tx: Transaction, op: Operation, data: _Data, former: FormerData) ->
         real_path=data.swap.location if before.real_path else "",
         replication=_without_standby(before, data, former),
         replacement=Replacement(at=tx.now, backup_id=data.backup.original_id if data.backup is not None else ""),
+        trash_entry_id="",
     )
     if (other := tx.view.volumes.get(volume_id(data.node_id, data.swap.incoming))) is not None:
         size_bytes = max(before.settings.size_bytes, other.settings.size_bytes)
-        volume = replace(volume, settings=replace(before.settings, size_bytes=size_bytes))
+        volume = replace(
+            volume, settings=replace(before.settings, size_bytes=size_bytes), trash_entry_id=other.trash_entry_id
+        )
     _record_kept(tx, data, before, other, former)
     warnings = op.warnings
     if before.node_id == data.node_id:
@@ -378,7 +381,13 @@ def _record_kept(tx: Transaction, data: _Data, before: Volume, other: Volume | N
     elif other is not None:
         settings = replace(other.settings, size_bytes=size_bytes)
         tx.update(
-            replace(other, settings=settings, replacement=Replacement(at=tx.now), set_aside=data.swap.set_aside)
+            replace(
+                other,
+                settings=settings,
+                replacement=Replacement(at=tx.now),
+                set_aside=data.swap.set_aside,
+                trash_entry_id=before.trash_entry_id,
+            )
         )
     elif former is not FormerData.MISSING:
         kept = Volume(
@@ -389,6 +398,7 @@ def _record_kept(tx: Transaction, data: _Data, before: Volume, other: Volume | N
             settings=VolumeSettings(size_bytes=size_bytes, file_system=file_system),
             has_data=True,
             set_aside=data.swap.set_aside,
+            trash_entry_id=before.trash_entry_id,
         )
         put_volume(tx, kept)
 

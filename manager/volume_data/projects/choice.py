@@ -65,6 +65,8 @@ def choose(
 
     chooser, parts, left_out = CopyChooser(view, copies, is_consistent=True), [], []
     sources: list[tuple[Volume, Backup | Volume]] = []
+    if request.at is not None:
+        left_out += predecessor_backups.without_successor(view, project, backups, request.at)
     for volume in volumes:
         name, copy = data.shown(view, volume), next(iter(chooser.copies(volume)), None)
         source: Backup | Volume | None = copy.backup if copy is not None else None

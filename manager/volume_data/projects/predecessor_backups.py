@@ -13,7 +13,8 @@ from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import ServiceSpec, Volume
 from pyswarm.common.types.backup import Backup
-from pyswarm.common.types.project_data import ProjectRestoreRequest
+from pyswarm.common.types.copies import Provenance
+from pyswarm.common.types.project_data import Part, ProjectRestoreRequest
 from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.mounts import mounts_of_volume, stand_in
@@ -55,6 +56,34 @@ def note_for(view: View, project: str, volume: Volume, backups: BackupsByUid, ch
                 f"which {command} restores"
             )
     return ""
+
+
+def without_successor(view: View, project: str, backups: BackupsByUid, at: datetime) -> list[Part]:
+    """Returns the entries for the plan of a restore to the time ``at`` that name the backups of removed volumes of
+    images. The volume in the place of such a volume has no record until a task has written to it.
+    """
+    recorded = {volume.spec.image_mount for volume in view.volumes.values()}
+    parts = []
+    for removed in removed_volumes(view):
+        record, removed_at = removed.record, removed.removed_at
+        if (
+            record is None
+            or removed_at is None
+            or removed_at < at
+            or record.provenance != Provenance(made_for=project)
+        ):
+            continue
+        mount = record.spec.image_mount
+        if mount is None or mount in recorded or view.services.by_name(mount.service_name) is None:
+            continue
+        if good := [backup for backup in backups.get(removed.uid, ()) if backup.is_good and backup.made_at <= at]:
+            command = quoted_command("pyswarm volume restore", short_id(good[-1]), removed.name)
+            reason = (
+                f"{mount.service_name}.{mount.slot} has not written to {mount.target} since this volume was "
+                f"removed: {command} restores its backup"
+            )
+            parts.append(Part(volume=removed.name, backup_id=good[-1].original_id, reason=reason))
+    return parts
 
 
 def short_id(backup: Backup) -> str:
