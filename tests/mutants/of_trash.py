@@ -58,7 +58,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "pointer-replaces-files",
         "a pointer does not replace a volume that has files",
         "SetAsideCopies._point_at",
-        "if volume.used_by or has_files:",
+        "if volume.used_by or self._shelter.is_name_taken(volume):",
         "if volume.used_by:",
         f"{COPIES}::test_a_volume_with_files_that_has_taken_the_pointers_name_stays",
     ),
