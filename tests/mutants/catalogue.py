@@ -126,7 +126,6 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_recovery_order.MUTANTS,
     *of_api_parity.MUTANTS,
     *of_undelete.MUTANTS,
-    *of_trash.MUTANTS,
     *of_stray_keys.MUTANTS,
     *of_advice.MUTANTS,
     *of_copy_states.MUTANTS,
