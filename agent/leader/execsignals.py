@@ -1,45 +1,9 @@
-"""Sends users' signals to containers and to ``exec`` processes. Engines have no call that signals an ``exec``
-process.
-"""
-
-import os
-import signal
-from pathlib import Path
+"""Sends users' signals to containers and to ``exec`` processes."""
 
 from pyswarm.agent.engine import Engine
+from pyswarm.agent.engine.exec_signals import send_signal
 from pyswarm.agent.queryhandlers import QueryHandlers
-from pyswarm.common.errors import FailedPrecondition
 from pyswarm.proto import queries
-
-
-async def send_signal(engine: Engine, exec_id: str, number: int) -> None:
-    """Sends a signal to the process of a ``docker exec`` instance; does nothing if the process has ended, or this
-    host shows no process with its PID.
-
-    Raises NotFound for an unknown ``exec_id``, Unavailable if the process has not started yet, and
-    FailedPrecondition if the PID belongs to another process here, as when the engine is in another PID namespace.
-    Errors of the engine are passed on.
-    """
-    process = await engine.exec_process(exec_id)
-    if process is None:
-        return
-    try:
-        descriptor = os.pidfd_open(process.pid)
-    except ProcessLookupError:
-        return
-    try:
-        # The PID may already have been reused when it was opened. If the engine still reports the same process, it
-        # was not.
-        if await engine.exec_process(exec_id) != process:
-            return
-        # An engine in another PID namespace reports PIDs that mean other processes here.
-        if process.container_id not in Path(f"/proc/{process.pid}/cgroup").read_text():
-            raise FailedPrecondition("the engine does not run beside pyswarmd, which cannot send signals there")
-        signal.pidfd_send_signal(descriptor, number)
-    except (ProcessLookupError, FileNotFoundError):
-        pass
-    finally:
-        os.close(descriptor)
 
 
 def register_signal_query(handlers: QueryHandlers, engine: Engine) -> None:

@@ -15,8 +15,8 @@ import asyncio
 import signal
 
 from pyswarm.agent.engine import ContainerInfo, Engine, HealthCheck
+from pyswarm.agent.engine.exec_signals import send_signal
 from pyswarm.agent.host.listening import reachable_ports
-from pyswarm.agent.leader.execsignals import send_signal
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.backoff import Backoff
 from pyswarm.common.runtime.clock import Clock
