@@ -56,6 +56,7 @@ import of_sidecars
 import of_sizes
 import of_standbys
 import of_start_gate
+import of_start_waits
 import of_status
 import of_store
 import of_stray_keys
@@ -124,6 +125,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_proxy_process.MUTANTS,
     *of_proxy_requests.MUTANTS,
     *of_recovery_order.MUTANTS,
+    *of_start_waits.MUTANTS,
     *of_api_parity.MUTANTS,
     *of_undelete.MUTANTS,
     *of_stray_keys.MUTANTS,
