@@ -40,7 +40,7 @@ class SetAsideReason(enum.Enum):
     REPLACED = "replaced"
     #: The copy was a standby, and may be the last copy of some writes.
     STANDBY = "standby"
-    #: A user has deleted the volume, and the copy is in the trash.
+    #: A user has deleted the volume, and the copy has come back from the trash to be swapped in.
     DELETED = "deleted"
 
 
