@@ -65,6 +65,21 @@ DIFFERENCES: dict[str, Difference] = {
         "A job has `update_config` or `rollback_config`",
         "{key} is ignored: a job runs again instead of being updated",
     ),
+    "started-dependency": Difference(
+        "`depends_on` with `service_started`, the default, on a service with a `healthcheck`",
+        "waits up to {seconds} s for {service} to be healthy, as only then can it connect to {service}",
+        "condition: service_healthy waits for as long as that takes",
+    ),
+    "started-dependency-name": Difference(
+        "The same, and that service has `endpoint_mode: dnsrr`",
+        "cannot resolve the name {service} until {service} is healthy",
+        "with endpoint_mode: vip, the name resolves from the start",
+    ),
+    "checked-sidecar-owner": Difference(
+        "`network_mode: service:NAME` without `service_healthy`, and that service has a `healthcheck`",
+        "starts only once {owner} is healthy, so that no traffic bypasses a VPN's tunnel",
+        "if the health check of {owner} needs this service, move the check here",
+    ),
     "dependency-restart": Difference(
         "`depends_on` with `restart: true`",
         "is not restarted when a dependency is updated, as that keeps its address",

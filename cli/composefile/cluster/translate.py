@@ -16,6 +16,7 @@ from pyswarm.cli.composefile.cluster.own_names import resolve_own_names
 from pyswarm.cli.composefile.cluster.ports import asks_mesh_for_ipv6, family_labels, ports
 from pyswarm.cli.composefile.cluster.process import process
 from pyswarm.cli.composefile.cluster.resources import host_limits, resources
+from pyswarm.cli.composefile.cluster.start_order import declare_waits
 from pyswarm.cli.composefile.cluster.updates import update_labels
 from pyswarm.cli.composefile.cluster.values import picked
 from pyswarm.cli.composefile.convert.clashes import check_ports
@@ -146,6 +147,7 @@ def _service(project: Project, name: str, jobs: set[str], linked: networks.Links
         "ports": ports(name, project.model, mode, notices),
     }
     translated["deploy"]["labels"] |= family_labels(translated["ports"])
+    declare_waits(name, translated["depends_on"], owner, services, notices)
     resolve_own_names(name, translated, notices)
     add_replica_names(name, service, translated, old_names.replica_names, notices)
     return translated
