@@ -179,7 +179,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "only-copy-pruned",
         "pruning spares the copies of data that a slot waits for",
         "_needed_names",
-        "(*claimed, *awaited, *busy)",
+        "(*claimed, *unclaimed, *awaited, *busy)",
         "claimed",
         f"{REJOIN}::test_a_host_without_a_proof_keeps_its_copy_until_an_admin_chooses_it",
     ),
