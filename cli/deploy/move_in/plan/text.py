@@ -11,6 +11,7 @@ from typing import Any
 
 from pyswarm.cli.composefile.cluster.mounts.sharing import is_spread
 from pyswarm.cli.composefile.cluster.notices import Notices
+from pyswarm.cli.composefile.cluster.ports import smtp_notices
 from pyswarm.cli.composefile.cluster.scheduling import replicas
 from pyswarm.cli.composefile.cluster.sidecars import owner_of
 from pyswarm.cli.composefile.convert.names import service_name
@@ -136,6 +137,8 @@ def difference_lines(plan: MovePlan, placed_specs: Sequence[Spec], lacking_comma
             texts += [*_image_changes(plan, leading[key]), *_container_changes(plan, leading[key])]
         for container in containers:
             texts += _port_changes(plan, container, spec)
+        if address := plan.found.move.settings.port_addresses.get(key):
+            texts.append(f"ports without an address stay on {address} alone; an entry with [::] adds IPv6")
         for text in texts:
             notices.add(text, key)
     for key, name in lost_names(project, plan.found.containers):
@@ -146,7 +149,8 @@ def difference_lines(plan: MovePlan, placed_specs: Sequence[Spec], lacking_comma
             "Its logs and the files outside its mounts are then lost",
             name,
         )
-    return [*plan.translation.notices, *notices.lines(), *_changes_of_every_project(lacking_commands)]
+    smtp = smtp_notices(plan.translation.stack, has_ipv6_ports=plan.found.has_ipv6_ports)
+    return [*plan.translation.notices, *smtp, *notices.lines(), *_changes_of_every_project(lacking_commands)]
 
 
 def _is_held_by_partner(plan: MovePlan, key: str, specs: Mapping[str, Spec]) -> bool:
@@ -221,7 +225,8 @@ def _container_changes(plan: MovePlan, container: ServiceContainer) -> Iterator[
     project, key = plan.project, container.service
     service = project.model["services"][key]
     # An edited image waits for the next ``up``, which ``_image_changes`` says.
-    if edited := [edited_key for edited_key in edited_keys(project, container) if edited_key != "image"]:
+    port_address = plan.found.move.settings.port_addresses.get(key, "")
+    if edited := [name for name in edited_keys(project, container, port_address) if name != "image"]:
         yield f"gets the {' and '.join(edited)} of the files, which its container does not have"
     if proxies := plan.found.move.settings.proxies.get(key):
         yield f"keeps the proxy variables {', '.join(sorted(proxies))}, until the files set other values"

@@ -154,7 +154,9 @@ def _new_record(
         copied_paths=paths.copied,
         directory=directory,
         aliases=earlier.aliases or find_aliases(project, containers),
-        settings=find_kept_settings(project, containers, server.hostname),
+        settings=find_kept_settings(
+            project, containers, server.hostname, interrupted.settings if interrupted else None
+        ),
     )
 
 
