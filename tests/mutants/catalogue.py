@@ -40,6 +40,7 @@ import of_nat
 import of_operations
 import of_orchestrator
 import of_path_files
+import of_project_images
 import of_projects
 import of_provision
 import of_proxy_path
@@ -125,6 +126,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_proxy_process.MUTANTS,
     *of_proxy_requests.MUTANTS,
     *of_recovery_order.MUTANTS,
+    *of_project_images.MUTANTS,
     *of_start_waits.MUTANTS,
     *of_api_parity.MUTANTS,
     *of_undelete.MUTANTS,

@@ -1,0 +1,32 @@
+"""Safeguards against a newer release that runs on a project's data although nobody has pulled it."""
+
+from safeguard import Mutant, safeguard
+
+_TESTS = "component/cli/deploy/test_project_images.py"
+
+MUTANTS: tuple[Mutant, ...] = (
+    safeguard(
+        "new-service-asks-registry",
+        "a new service gets the image that the other services of its tag run",
+        "ProjectImages._held_image",
+        "else _by_tag(self._held).get(tag)",
+        "else None",
+        f"{_TESTS}::test_run_a_new_service_and_a_changed_service_get_the_image_that_runs",
+    ),
+    safeguard(
+        "run-takes-any-image-of-tag",
+        "the job of run gets the image of its own service",
+        "ProjectImages._held_image",
+        'spec["Labels"].get(ONE_OFF_LABEL)',
+        "None",
+        f"{_TESTS}::test_services_that_differ_already_keep_their_images_until_the_tag_moves",
+    ),
+    safeguard(
+        "down-forgets-images",
+        "up after down deploys the images that last ran",
+        "ProjectImages._known_image",
+        "if tag in self._recorded:",
+        "if False:",
+        f"{_TESTS}::test_the_image_outlasts_the_services",
+    ),
+)

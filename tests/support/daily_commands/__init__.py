@@ -1,0 +1,1 @@
+"""The comparison of daily commands under Docker Compose and under pyswarm."""
