@@ -5,6 +5,7 @@ volumes. Pure.
   run at once.
 - Within a group, the backups are restored first, one after the other. Then the cache volumes start empty, and the
   standbys take over together.
+- A move of a group to its new node is interrupted, and has to clean up there before a backup is restored.
 - If the lost node returns before any volume of a group has moved, the group stays on that node, unless its running
   part can no longer be cancelled.
 - If a group's new node is lost too while a part runs, the group is given up, because the user must confirm another
@@ -177,8 +178,9 @@ def next_step(view: View, op: Operation) -> Run | WaitForChange:
     for group in state.groups:
         if (step := _step_of(view, op, state, group, may_restore=may_restore)) is not None:
             return step
-    if running:
-        return WaitForChange(f"the {steps.title(running[0])}")
+    moves = (_move_in_the_way(view, group) for group in state.groups)
+    if awaited := [*running, *filter(None, moves)]:
+        return WaitForChange(f"the {steps.title(awaited[0])}")
     errors = list(state.errors[:_MAX_NAMED])
     if len(state.errors) > _MAX_NAMED:
         errors.append(f"and {len(state.errors) - _MAX_NAMED} more")
@@ -239,6 +241,9 @@ def _step_of(view: View, op: Operation, state: _State, group: _Group, *, may_res
         return _end_group(without, f"{op.spec.name} is back, and keeps it")
     if part is not None and part.state is not OperationState.COMPLETED:
         return _end_group(without, part.error or f"the {steps.title(part)} was cancelled")
+    if (move := _move_in_the_way(view, group)) is not None:
+        is_running = move.state is OperationState.RUNNING
+        return Run((), lambda tx, _results: _interrupt(tx, op, move.id)) if is_running else None
     volume = min(left, key=lambda volume: (not volume.backup_id, not volume.is_cache))
     if volume.is_cache:
         room = making_room(view, op, group.plan.node_id, [volume.name], without)
@@ -246,6 +251,26 @@ def _step_of(view: View, op: Operation, state: _State, group: _Group, *, may_res
     if volume.backup_id and not may_restore:
         return None
     return Run((), lambda tx, _results: _begin_part(tx, op, state, group, volume), on_error=without)
+
+
+def _move_in_the_way(view: View, group: _Group) -> Operation | None:
+    """Returns the unfinished move that was bringing one of a group's lost volumes to the node on which a backup of
+    that volume is to be restored. Returns None if there is no such move, or if that node is lost too.
+    """
+    node_id = group.plan.node_id
+    for volume in group.plan.volumes:
+        other = steps.running_on(view, volume.volume_id) if volume.backup_id else None
+        is_move_there = (
+            other and other.spec.kind == "move" and volume_id(node_id, volume.name) in other.spec.volumes
+        )
+        if is_move_there and not is_gone(view, node_id):
+            return other
+    return None
+
+
+def _interrupt(tx: Transaction, op: Operation, move_id: str) -> Operation:
+    tx.update(steps.aborted(tx.view.operations.find(move_id), f"it was interrupted by the {steps.title(op)}"))
+    return steps.advanced(op, _STEP)
 
 
 def _end_group(without: Callable[[str], Operation], error: str) -> Run:
