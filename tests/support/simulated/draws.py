@@ -192,6 +192,22 @@ UNDO_CHAINS = (
     (*_REMADE, *_REMADE, "undelete", "undelete", "lose_host", "fail_over_node"),
     ("create_service", "remove_service", "remove_volume", "create_service", "undelete"),
 )
+#: With a user who pastes the commands that the status suggests.
+REMEDY_WEIGHTS = {
+    "follow_status": 6,
+    **dict.fromkeys(("pass_time", "lose_host", "bring_back"), 2),
+    **dict.fromkeys(("up", "destroy_host", "delete_on_host", "remove_host", "back_up", "move", "drain"), 1),
+    **dict.fromkeys(("reinstall_host", "down", "pause", "protect", "turn_backups_off", "elect"), 0.5),
+}
+REMEDY_CHAINS = (
+    ("back_up", "lose_host", "fail_over_node", "bring_back", "follow_status"),
+    ("pass_time", "destroy_host", "follow_status"),
+    ("back_up", "delete_on_host", "pass_time", "follow_status"),
+    ("pass_time", "lose_host", "follow_status", "bring_back", "follow_status"),
+    ("back_up", "destroy_host", "reinstall_host", "follow_status"),
+    ("turn_backups_off", "destroy_host", "follow_status"),
+    ("protect", "pass_round", "delete_original", "pass_time", "follow_status"),
+)
 
 
 def draw(

@@ -13,6 +13,7 @@ from support.simulated.model import Model
 from support.simulated.steps.base import BACKUP_EVERY_S, Impossible, Setup
 from support.simulated.steps.managers import ManagerSteps
 from support.simulated.steps.paths import PathSteps
+from support.simulated.steps.remedies import RemedySteps
 from support.simulated.steps.removals import RemovalSteps
 from support.simulated.steps.services import ServiceSteps
 from support.simulated.steps.undoing import UndoingSteps
@@ -22,7 +23,7 @@ _MAX_REPAIRS, _REPAIR_S = 10, 20.0
 _DATABASE_STOP_S = 3.0
 
 
-class Walk(ManagerSteps, PathSteps, ServiceSteps, RemovalSteps, UndoingSteps):
+class Walk(ManagerSteps, PathSteps, ServiceSteps, RemedySteps, RemovalSteps, UndoingSteps):
     """Carries out the steps of a random walk, commands and faults, on a simulated swarm."""
 
     def begin(self, seed: int) -> None:

@@ -141,6 +141,8 @@ class World:
         self._leader = self._tasks()
         self._others = self._tasks()
         self._rig: Any = None
+        #: What the user types when a command asks.
+        self.answer = ""
         self._terms_of_backups: dict[bytes, int] = {}
 
     def _tasks(self) -> TaskGroupOwner:
@@ -284,7 +286,7 @@ class World:
             mock.patch("pyswarm.cli.commands.backup.recover.datetime", client_clock),
             mock.patch.object(UnixTransport, "open", connect),
         ):
-            result = CliRunner().invoke(root, ["-H", self._rig.host, *argv])
+            result = CliRunner().invoke(root, ["-H", self._rig.host, *argv], input=self.answer)
         error = result.exception
         if error is not None and not isinstance(error, CliError | SystemExit | _Killed):
             raise error

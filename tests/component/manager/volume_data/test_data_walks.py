@@ -16,6 +16,8 @@ from support.simulated.draws import (
     OUTAGE_CHAINS,
     OUTAGE_WEIGHTS,
     PATH_CHAINS,
+    REMEDY_CHAINS,
+    REMEDY_WEIGHTS,
     REMOVAL_CHAINS,
     REMOVAL_WEIGHTS,
     REPEATED_CHAINS,
@@ -146,6 +148,13 @@ def test_no_data_is_lost_when_removals_are_undone(tmp_path: Path, seed: int) -> 
             walk.take(*step)
 
 
+@pytest.mark.parametrize("seed", seeds(2, 42))
+def test_the_remedies_of_the_status_end_their_problems(tmp_path: Path, seed: int) -> None:
+    with walking(tmp_path, seed, db_volumes=1 + seed % 2, draws_paths=seed % 3 == 0) as walk:
+        for step in draw(seed, OUTAGE_STEPS, REMEDY_WEIGHTS, REMEDY_CHAINS):
+            walk.take(*step)
+
+
 def test_a_missing_volume_fails_over_without_those_that_have_no_standby(tmp_path: Path) -> None:
     model, log = Model(), list[str]()
     with simulated_swarm(tmp_path, 0, model) as world:
@@ -171,6 +180,25 @@ def test_a_missing_volume_fails_over_without_those_that_have_no_standby(tmp_path
         world.wait(10)
         assert target.containers
         assert {name: each.data for name, each in target.volumes.items()} == {"app_data": (1,), "app_files": (2,)}
+
+
+def test_a_failover_interrupts_a_move_from_the_lost_host_to_its_own_target(tmp_path: Path) -> None:
+    model = Model()
+    with simulated_swarm(tmp_path, 0, model, workers=2) as world:
+        model.hosts, admin = world.hosts, Admin(world, model, [])
+        world.write_project(
+            {"db": {"image": "db", "pull_policy": "never", "volumes": ["data:/data"]}}, {"data": {}}
+        )
+        assert admin.run("compose", "up", "-d")
+        world.wait(5)
+        target, host = sorted(world.hosts[1:], key=lambda host: len(host.containers))
+        model.write(host, *host.containers.values())
+        assert admin.run("volume", "backup", "app_data")
+        world.run(world.lose(host))
+        assert admin.run("volume", "move", "--detach", "app_data", target.name)
+        world.wait(15)
+        assert admin.fail_over_node(host.node_id), admin.output
+        assert target.volumes["app_data"].data == (1,)
 
 
 def test_a_swarm_restored_from_before_a_standby_keeps_it_if_the_volume_is_missing(tmp_path: Path) -> None:
