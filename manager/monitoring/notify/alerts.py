@@ -29,7 +29,7 @@ from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.monitoring.notify.hidden_problems import may_be_hidden
 from pyswarm.manager.monitoring.notify.reboot_effects import RebootEffects
 from pyswarm.manager.monitoring.status.report import MAX_PROBLEMS
-from pyswarm.manager.monitoring.status.unsent import fate_of_unsent
+from pyswarm.manager.monitoring.status.unsent import fate_of_unsent, lasting_remedy
 from pyswarm.manager.volume_data.roles.nodes import standby_id
 
 #: For how long a problem must last to be announced, and be gone to be resolved.
@@ -246,7 +246,7 @@ def _announcement(alert: Alert, problem: Problem, now: datetime) -> Notification
         time=problem.since or now,
         title=problem.title,
         text=_FLAPPING if alert.is_flapping else "",
-        remedy=problem.remedy,
+        remedy=lasting_remedy(problem),
         last_resort=problem.last_resort,
         commands=problem.commands,
         affected=problem.affected[:_MAX_AFFECTED],

@@ -25,6 +25,9 @@ from pyswarm.manager.volume_data.projects.unsent import (
     why_not_returnable,
 )
 
+#: Begins the advice on how to delete unsent data, with which a remedy ends.
+_ONCE_UNNEEDED = "Once you no longer need the data"
+
 
 def unsent_problems(
     view: View, listed: Mapping[str, Sequence[VolumeInfo]], reports: PathReports
@@ -78,8 +81,7 @@ def _problem(view: View, node: Node, sets: Sequence[UnsentSet]) -> Problem:
         cause="After a failover, the service has continued on another host from an older copy of the data. "
         f"Whatever was written on {node.display_name} after that copy is only there, and nothing merges it into "
         "the present data.",
-        remedy=f"{way_back} Once you no longer need the data on {node.display_name}, "
-        f"{_removal_advice(view, node, waiting)}.",
+        remedy=f"{way_back} {_ONCE_UNNEEDED} on {node.display_name}, {_removal_advice(view, node, waiting)}.",
         commands=commands,
     )
 
@@ -120,6 +122,15 @@ def _removal_advice(view: View, node: Node, copies: Sequence[UnsentCopy]) -> str
         exception = f", except for {spared}" if spared else ""
         ways.append(f"delete the files in {abridged(paths, MAX_NAMED)} on {node.display_name}{exception}")
     return " and ".join(ways)
+
+
+def lasting_remedy(problem: Problem) -> str:
+    """Returns a problem's remedy for a notification, without the advice on how to delete unsent data.
+
+    A notification may be read after another failover. The path that it names may then have the present data.
+    """
+    way_back, found, _ = problem.remedy.partition(_ONCE_UNNEEDED)
+    return f"{way_back}{found}, 'pyswarm status' shows how to delete it." if found else problem.remedy
 
 
 def fate_of_unsent(view: View, problem_id: str, node_ids: Sequence[str]) -> str:
