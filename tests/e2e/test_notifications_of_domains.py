@@ -9,7 +9,6 @@ import threading
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from itertools import cycle
 from typing import Any
 
@@ -18,6 +17,7 @@ from pyroute2 import netns
 from support.env import require_binary, require_root, wait_until
 from support.steps import step
 from support.usage import values
+from support.webhook_receiver import webhook_at
 from systemd.hosts import SWITCH, netns_of
 from systemd.laptop import Laptop, alias, laptop_and_servers
 from systemd.provider import INTERNET, PRIVATE_NETWORK, SUDO_USER, Debian12, Server, booting_again
@@ -65,26 +65,11 @@ def webhook() -> Iterator[tuple[str, list[tuple[str, str]]]]:
     """Yields a URL on the provider's gateway, and the event and title of each notification that it has got."""
     received: list[tuple[str, str]] = []
 
-    class Handler(BaseHTTPRequestHandler):
-        def do_POST(self) -> None:
-            message = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-            print(message["Text"], flush=True)
-            received.extend((entry["Event"], entry["Title"]) for entry in message["Notifications"])
-            self.send_response(204)
-            self.end_headers()
+    def receive(notification: Any) -> None:
+        received.append((notification["Event"], notification["Title"]))
 
-        def log_message(self, *_args: object) -> None:
-            pass
-
-    address = f"{PRIVATE_NETWORK}.1"
-    with netns_of(SWITCH):
-        server = ThreadingHTTPServer((address, 0), Handler)
-    with server:
-        threading.Thread(target=server.serve_forever, daemon=True).start()
-        try:
-            yield f"http://{address}:{server.server_port}/hook", received
-        finally:
-            server.shutdown()
+    with webhook_at(f"{PRIVATE_NETWORK}.1", netns_of(SWITCH), receive) as url:
+        yield url, received
 
 
 @contextmanager
