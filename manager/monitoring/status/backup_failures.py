@@ -13,6 +13,8 @@ def failure_remedy(error: str) -> str:
         return "Free some space in the place that the error names."
     if any(sign in error.lower() for sign in _SIGNS_OF_NO_ANSWER):
         return "Make sure that the node or backup store that the error names is up and can be reached."
+    if "no pause is allowed" in error:
+        return "Choose a time at which the volume's containers may be paused."
     if tells_of_damage(error):
         return "Files of the volume's backups are damaged or missing, so check the disk or bucket that has them."
     return "Correct what the error names."

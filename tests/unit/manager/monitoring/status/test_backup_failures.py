@@ -15,6 +15,7 @@ from pyswarm.manager.monitoring.status.backup_failures import failure_remedy
         ("h2: the node does not answer", "can be reached"),
         ("restic: config or key 9506e923 is damaged: ciphertext verification failed", "damaged or missing"),
         ("h1: a file of the backups is missing: config", "damaged or missing"),
+        ("h2: a container writes to volume data, and no pause is allowed", "may be paused"),
         ("cannot use the backup store on h2 (/backups): Read-only file system", "Correct what the error names"),
     ],
 )
