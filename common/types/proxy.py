@@ -22,6 +22,8 @@ class ProxySettings(Object, frozen=True):
     access_log: bool = False
     #: The thumbprint of the ACME account's key, with which the proxy answers challenges; empty without an account.
     acme_thumbprint: str = ""
+    #: The names whose HTTP-01 challenges go to their tasks. The proxy answers those of all other names.
+    delegated_names: tuple[str, ...] = ()
     #: For the ID of each secret that protects a domain: the hash of each user's password.
     passwords: dict[str, dict[str, str]] = {}
 

@@ -18,7 +18,7 @@ The rules:
 from collections.abc import Iterator, Sequence
 
 from pyswarm.common.types.proxy import ProxySettings
-from pyswarm.overlay.proxy import direct, grpc, hold, logins, options, uploads
+from pyswarm.overlay.proxy import challenges, direct, grpc, hold, logins, options, uploads
 from pyswarm.overlay.proxy.log_format import log_lines, task_log_lines
 from pyswarm.overlay.proxy.names import ADMIN_SOCKET, CONFIG_FILE, HTTP_BIND, HTTPS_BIND, SOCKETS_DIR
 from pyswarm.overlay.proxy.state import ProxyBackend, ProxyState, ServerKey, digest, holding
@@ -189,6 +189,7 @@ def maps(state: ProxyState) -> dict[str, dict[str, str]]:
     """
     routes, backends = route_map(state), with_inherited_paths(state.backends)
     return {
+        challenges.DELEGATED_FILE: challenges.delegated_map(state.settings),
         options.ALLOWED_FILE: options.allowed_map(backends.values()),
         options.STICKY_FILE: options.sticky_map({backend_name(number): backends[number] for number in backends}),
         direct.TASKS_FILE: direct.tasks_map(
@@ -356,17 +357,15 @@ def _web_frontend(settings: ProxySettings, can_abort: bool) -> Iterator[str]:
     yield "http-request deny deny_status 404 unless { var(txn.route) -m found }"
     yield f"acl no_service var(txn.route) -m str -- {_NO_SERVICE}"
     yield "http-request set-var(txn.service) var(txn.route),field(2,:) unless no_service"
-    if settings.acme_thumbprint:
-        yield (
-            "http-request return status 200 content-type text/plain"
-            f' lf-string "%[path,field(-1,/)].{settings.acme_thumbprint}"'
-            r" if { path_reg '^/\.well-known/acme-challenge/[A-Za-z0-9_-]+$' }"
-        )
+    yield from challenges.client_rules(settings)
     yield (
         "http-request redirect code 308 location https://%[var(txn.route),field(3,:)]%[pathq]"
         f" if {{ var(txn.route) -m beg -- {_NO_SERVICE}: }}"
     )
-    yield "http-request redirect code 308 location https://%[var(txn.host)]%[pathq] unless secure"
+    yield (
+        "http-request redirect code 308 location https://%[var(txn.host)]%[pathq]"
+        f" unless secure || {challenges.IS_FOR_TASK}"
+    )
     yield "http-request deny deny_status 404 if no_service"
     yield f"http-request deny deny_status 400 if {{ path_reg -i '{_PARENT_SEGMENT}' }}"
     yield from _FORWARDING_HEADERS

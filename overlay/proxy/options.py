@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from functools import lru_cache
 from ipaddress import ip_network
 
-from pyswarm.overlay.proxy import hold
+from pyswarm.overlay.proxy import challenges, hold
 from pyswarm.overlay.proxy.logins import LOGIN_RULES
 from pyswarm.overlay.proxy.state import ProxyBackend, digest
 
@@ -99,7 +99,7 @@ def task_rules() -> Iterator[str]:
     for field in _FIELDS:
         yield f"http-request set-var(txn.{field},ifnotempty) {option_of_route(field)} if has_options"
     yield "http-request set-var(txn.client) req.hdr_ip(x-real-ip) if has_options"
-    yield from (*_ALLOW, *LOGIN_RULES, *_STICKY)
+    yield from (*challenges.EXEMPTION_RULES, *_ALLOW, *LOGIN_RULES, *_STICKY)
 
 
 def route_options(backend: ProxyBackend, passwords: Mapping[str, Mapping[str, str]]) -> str:

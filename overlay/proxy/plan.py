@@ -13,7 +13,7 @@ The rules:
 - The commands add everything new before they remove anything, so that each request in between finds a certificate,
   a route and a task.
 - The runtime API cannot change the number of backends, the names excluded from a wildcard's certificate, or any
-  setting but the passwords. These changes need a reload.
+  setting but the passwords and the delegated names. These changes need a reload.
 - A route with text that haproxy could read as syntax is left out.
 """
 
@@ -90,7 +90,9 @@ def needs_reload(present: ProxyState, desired: ProxyState) -> bool:
     """
     if exclusions(present.certificates) != exclusions(desired.certificates):
         return True
-    settings = msgspec.structs.replace(present.settings, passwords=desired.settings.passwords)
+    settings = msgspec.structs.replace(
+        present.settings, passwords=desired.settings.passwords, delegated_names=desired.settings.delegated_names
+    )
     return (settings, present.backend_count) != (desired.settings, desired.backend_count)
 
 

@@ -45,9 +45,10 @@ def _is_network(text: str) -> bool:
 
 
 def plain_settings(settings: ProxySettings) -> ProxySettings:
-    """Returns the settings without any trusted proxy or ACME thumbprint that haproxy could read as syntax."""
+    """Returns the settings without the proxies, thumbprint and names that haproxy could read as syntax."""
     return msgspec.structs.replace(
         settings,
         trusted_proxies=tuple(filter(is_plain, settings.trusted_proxies)),
+        delegated_names=tuple(filter(is_plain, settings.delegated_names)),
         acme_thumbprint=settings.acme_thumbprint if is_plain(settings.acme_thumbprint) else "",
     )

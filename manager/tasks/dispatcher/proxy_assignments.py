@@ -12,6 +12,7 @@ from pyswarm.common.types import Node
 from pyswarm.common.types.domain_certificate import CertifiedKey
 from pyswarm.common.types.proxy import CERTIFICATE_KIND, SETTINGS_KIND, ProxyCertificate, ProxySettings
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.domains.delegation import delegated_names
 from pyswarm.manager.resources.domains.passwords import served_passwords
 from pyswarm.manager.resources.domains.served import acme_thumbprint, served_pem
 from pyswarm.manager.tasks.dispatcher.changes import AssignmentChange
@@ -81,5 +82,6 @@ def _settings_for(view: View, node_id: str) -> ProxySettings | None:
         trusted_proxies=https.trusted_proxies,
         access_log=https.access_log,
         acme_thumbprint=acme_thumbprint(view),
+        delegated_names=delegated_names(view),
         passwords=served_passwords(view),
     )

@@ -4,8 +4,9 @@ then works out what to send.
 
 from collections.abc import Callable, Iterator, Mapping
 
-from pyswarm.common.types import Cluster, Config, Endpoint, Network, Node, Secret, Service, Task, TaskState, Volume
+from pyswarm.common.types import Cluster, Config, Network, Node, Secret, Service, Task, TaskState, Volume
 from pyswarm.common.types.domain_certificate import DomainCertificate
+from pyswarm.common.types.zone import Zone
 from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.consensus.state import Event, Store, Watch
 from pyswarm.manager.consensus.state.references import protected_by
@@ -74,6 +75,8 @@ class Router:
         elif isinstance(subject, DomainCertificate):
             for feed in self._feeds():
                 feed.certificate_changed(subject.id)
+                if _challenge_fields(old) != _challenge_fields(new):
+                    feed.proxy_changed()
         elif isinstance(subject, Node):
             self._route_node(old if isinstance(old, Node) else None, new if isinstance(new, Node) else None)
         elif isinstance(subject, Volume):
@@ -133,9 +136,17 @@ def may_lack_label(obj: object) -> bool:
     return isinstance(obj, Volume) and not obj.is_labelled and not is_path(obj.spec.name)
 
 
-def _proxy_fields(obj: object) -> tuple[bool, str]:
-    """Returns what the HTTPS proxy's settings depend on in a service: whether it has a domain, and the ID of the
-    secret with its domains' passwords. Returns ``(False, "")`` for any other object.
+def _proxy_fields(obj: object) -> tuple[object, ...]:
+    """Returns what the HTTPS proxy's settings depend on in a service with domains, or in a DNS zone. Returns an
+    empty tuple for any other object.
     """
-    endpoint = obj.endpoint if isinstance(obj, Service) else Endpoint()
-    return bool(endpoint.domains), endpoint.domain_options.auth
+    if isinstance(obj, Service) and obj.endpoint.domains:
+        return obj.endpoint.domains, obj.endpoint.domain_options.auth, obj.endpoint.domain_certificate
+    if isinstance(obj, Zone):
+        return (bool(obj.error),)
+    return ()
+
+
+def _challenge_fields(obj: object) -> tuple[object, ...]:
+    """Returns the fields of a certificate's record that decide who answers the name's challenges."""
+    return (obj.order, obj.failure, obj.own) if isinstance(obj, DomainCertificate) else ()

@@ -26,14 +26,17 @@ from pyswarm.common.types import (
     SecretSpec,
     Service,
 )
-from pyswarm.common.types.domain_certificate import CertifiedKey, DomainCertificate
+from pyswarm.common.types.domain_certificate import AcmeFailure, AcmeOrder, CertifiedKey, DomainCertificate
 from pyswarm.common.types.proxy import ProxyCertificate, ProxySettings
+from pyswarm.common.types.zone import Zone
+from pyswarm.manager.resources.domains.backoff import TXT_REFUSED
 from pyswarm.manager.tasks.dispatcher.routing import Router
 from pyswarm.manager.tasks.dispatcher.session import AgentSession
 from pyswarm.manager.tasks.dispatcher.withdrawals import Withdrawals
 
 NAME = "shop.test"
-SERVED = {"": ProxySettings(), NAME: ProxyCertificate(name=NAME, pem="chain\nkey\n")}
+SETTINGS = ProxySettings(delegated_names=(NAME,))
+SERVED = {"": SETTINGS, NAME: ProxyCertificate(name=NAME, pem="chain\nkey\n")}
 WITHDRAWN = {"": None, NAME: None}
 
 
@@ -104,7 +107,7 @@ async def test_only_what_changed_is_sent(stream: Stream) -> None:
     spec = Cluster(id="").spec
     spec = replace(spec, pyswarm=replace(spec.pyswarm, https=HttpsSettings(trusted_proxies=("192.0.2.0/24",))))
     assert await stream.after("clusters", "swarm", spec=spec) == {
-        "": ProxySettings(trusted_proxies=("192.0.2.0/24",))
+        "": replace(SETTINGS, trusted_proxies=("192.0.2.0/24",))
     }
     assert await stream.after("domain_certificates", NAME, is_used=False) == {NAME: None}
 
@@ -120,7 +123,40 @@ async def test_passwords_follow_the_newest_version_of_their_secret(stream: Strea
     assert await after_version(1, f"ann:{BCRYPT}") == {}
     protected = Endpoint(domains=(Domain(name=NAME),), domain_options=DomainOptions(auth="users"))
     sent = await stream.after("services", "shop", endpoint=protected)
-    assert sent == {"": ProxySettings(passwords={"users": {"ann": BCRYPT}})}
+    assert sent == {"": replace(SETTINGS, passwords={"users": {"ann": BCRYPT}})}
     assert BCRYPT not in repr(sent)
-    assert await after_version(2, f"bob:{BCRYPT}") == {"": ProxySettings(passwords={"users": {"bob": BCRYPT}})}
-    assert await after_version(3, "unreadable") == {"": ProxySettings()}
+    assert await after_version(2, f"bob:{BCRYPT}") == {"": replace(SETTINGS, passwords={"users": {"bob": BCRYPT}})}
+    assert await after_version(3, "unreadable") == {"": SETTINGS}
+
+
+async def test_challenges_are_delegated_unless_the_swarm_validates_the_name_over_http(stream: Stream) -> None:
+    public, wildcard = "mail.example.org", "*.example.org"
+
+    async def after_creating(new: Any) -> dict[str, Any]:
+        await stream.store.update(lambda tx: tx.create(new))
+        return await stream.sent()
+
+    def with_acme(email: str) -> Any:
+        spec = Cluster(id="").spec
+        return replace(spec, pyswarm=replace(spec.pyswarm, https=HttpsSettings(acme_email=email)))
+
+    delegated = {"": ProxySettings(delegated_names=(wildcard, public, NAME))}
+    taken_back = {"": ProxySettings(delegated_names=(wildcard, NAME))}
+    await stream.after_adding_domain()
+    endpoint = Endpoint(domains=tuple(Domain(name=name) for name in (NAME, public, wildcard)))
+    assert await stream.after("services", "shop", endpoint=endpoint) == delegated
+    assert await stream.after("clusters", "swarm", spec=with_acme("admin@example.org")) == taken_back
+    record = DomainCertificate(id=public, name=public, issued=CertifiedKey(chain=b"chain", key=b"key"))
+    assert (await after_creating(record)).keys() == {public}
+    assert await after_creating(Zone(id="example.org", name="example.org")) == delegated
+    assert await stream.after("zones", "example.org", error="refused") == taken_back
+    # An order that has begun over HTTP keeps the name, although the zone works again.
+    assert await stream.after("domain_certificates", public, order=AcmeOrder()) == {}
+    assert await stream.after("zones", "example.org", error="") == {}
+    assert await stream.after("domain_certificates", public, order=None) == delegated
+    failure = AcmeFailure(problem=TXT_REFUSED)
+    assert await stream.after("domain_certificates", public, failure=failure) == taken_back
+    await after_creating(Secret(id="own", spec=SecretSpec(name="own")))
+    assert (
+        await stream.after("services", "shop", endpoint=replace(endpoint, domain_certificate="own")) == delegated
+    )
