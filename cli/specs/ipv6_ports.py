@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from ipaddress import ip_address
 from typing import TYPE_CHECKING, Any
 
 from pyswarm.common.command_lines import quoted_command
@@ -15,6 +16,7 @@ if TYPE_CHECKING:
 
 #: The command that turns the setting on, for use inside a sentence.
 TURN_ON_IPV6_PORTS = quoted_command("pyswarm swarm update --ipv6-ports")
+_SMTP_PORT = 25
 
 
 def apply_ipv6_ports(spec: dict[str, Any], is_on: bool | None) -> None:
@@ -28,13 +30,31 @@ def has_ipv6_ports(spec: Mapping[str, Any]) -> bool:
     return bool((spec.get("Pyswarm") or {}).get("IPv6Ports"))
 
 
+def relayed_smtp_ports(spec: Mapping[str, Any], *, is_on: bool) -> list[tuple[int, int]]:
+    """Returns the published number and the target of each port 25 in a service's spec that other hosts reach over
+    IPv6. ``is_on`` is the swarm's setting.
+    """
+    families, found = _families_of(spec), []
+    for port in spec.get("EndpointSpec", {}).get("Ports", ()):
+        published, target = port.get("PublishedPort", 0), port["TargetPort"]
+        if port.get("Protocol", "tcp") != "tcp" or not published or _SMTP_PORT not in (published, target):
+            continue
+        if port.get("PublishMode") == "host":
+            address = ip_address(port.get("HostIP") or "::")
+            is_relayed = address.version == 6 and not address.is_loopback
+        else:
+            is_relayed = is_on and families.has_ipv6("tcp", published, target)
+        if is_relayed:
+            found.append((published, target))
+    return found
+
+
 def is_ipv6_only(service: Service, port: PortConfig) -> bool:
     """Returns whether a port of the service's endpoint is published on ``[::]`` alone."""
-    return not _families_of(service).has_ipv4(port["Protocol"], port["PublishedPort"], port["TargetPort"])
+    return not _families_of(service["Spec"]).has_ipv4(port["Protocol"], port["PublishedPort"], port["TargetPort"])
 
 
-def _families_of(service: Service) -> PortFamilies:
-    spec = service["Spec"]
+def _families_of(spec: Mapping[str, Any]) -> PortFamilies:
     given = spec.get("EndpointSpec", {}).get("Ports", ())
     numbered = [(port.get("Protocol", "tcp"), port.get("PublishedPort", 0)) for port in given]
     return PortFamilies(spec.get("Labels") or {}, numbered)
@@ -46,7 +66,7 @@ def changed_port_lines(services: Iterable[Service], *, is_on: bool) -> list[str]
     """
     with_ipv6, without_ipv4 = [], []
     for service in sorted(services, key=lambda service: service["Spec"]["Name"]):
-        families = _families_of(service)
+        families = _families_of(service["Spec"])
         for port in service["Endpoint"].get("Ports", ()):
             if port["PublishMode"] != "ingress":
                 continue

@@ -22,6 +22,7 @@ import msgspec
 
 from pyswarm.common.compatibility import features
 from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL, SCHEDULE_LABEL
+from pyswarm.common.docker.port_pairs import has_address_pair
 from pyswarm.common.domains.labels import labels_of, protection_of
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import Object, ServiceSpec, Since
@@ -110,6 +111,9 @@ def encode_spec(spec: Object) -> bytes:
         number = max(number, features.DOMAIN_OPTIONS)
     if isinstance(spec, ServiceSpec) and labels_of(spec).get(PORTS_ALLOW_LABEL):
         number = max(number, features.RESTRICTED_PORTS)
+    # Earlier releases would call the second address a duplicate, instead of asking for an upgrade.
+    if isinstance(spec, ServiceSpec) and has_address_pair(spec):
+        number = max(number, features.PORT_PAIRS)
     # Release 0.3 would run this job at once.
     if isinstance(spec, ServiceSpec) and SCHEDULE_LABEL in spec.labels:
         number = max(number, features.SCHEDULED_JOBS)

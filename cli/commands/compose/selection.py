@@ -70,23 +70,28 @@ def selected(client: Client, options: dict[str, Any]) -> Selection:
     return selection
 
 
-def _print_ipv6_notice(client: "Client", translation: "Translation") -> None:
-    """Tells the user if the Compose files publish ports on ``[::]``, but the swarm's published ports do not answer
-    over IPv6.
+def _ipv6_notices(client: "Client", translation: "Translation") -> list[str]:
+    """Returns the notices that depend on whether the swarm's published ports answer over IPv6: for ports on
+    ``[::]`` if they do not, and for a relayed port 25.
     """
-    if not translation.ipv6_services:
-        return
+    from pyswarm.cli.composefile.cluster.ports import smtp_notices
+
+    # Most projects need no request for the setting.
+    if not translation.ipv6_services and not smtp_notices(translation.stack, has_ipv6_ports=True):
+        return []
     cluster = client.get("/info")["Swarm"].get("Cluster")
-    if cluster is not None and not has_ipv6_ports(cluster["Spec"]):
+    is_on = cluster is None or has_ipv6_ports(cluster["Spec"])
+    notices = smtp_notices(translation.stack, has_ipv6_ports=is_on)
+    if translation.ipv6_services and not is_on:
         notice = f"ports on [::] answer over IPv4 and not over IPv6, until an admin runs {TURN_ON_IPV6_PORTS}"
-        click.echo(escaped(f"{', '.join(translation.ipv6_services)}: {notice}"), err=True)
+        notices.append(f"{', '.join(translation.ipv6_services)}: {notice}")
+    return notices
 
 
 def print_notices(client: "Client", translation: "Translation") -> None:
     """Prints the notices about where the swarm treats the project differently from Docker Compose."""
-    for notice in translation.notices:
+    for notice in (*translation.notices, *_ipv6_notices(client, translation)):
         click.echo(escaped(notice), err=True)
-    _print_ipv6_notice(client, translation)
 
 
 def checked_project(options: dict[str, Any]) -> "Project":

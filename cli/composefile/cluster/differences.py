@@ -215,6 +215,15 @@ DIFFERENCES: dict[str, Difference] = {
         "ports on {address} answer only on the host where the task runs",
         "a placement constraint must choose the host with that address",
     ),
+    "port-beside-address": Difference(
+        "A port is published on a single address, and on all addresses of the other IP version",
+        "port {port} on {address} answers only on the host where the task runs, as it also has a single address",
+    ),
+    "smtp-over-ipv6": Difference(
+        "TCP port 25 is published over IPv6",
+        "IPv6 clients of port {port} are relayed and look like local clients, which a mail server may trust",
+        'publish the port on IPv4 alone, as in "0.0.0.0:{port}:{target}"',
+    ),
     "port-on-both-loopbacks": Difference(
         "A port is published on `127.0.0.1` and on `::1`", "port {port} is published on 127.0.0.1 only, not on ::1"
     ),

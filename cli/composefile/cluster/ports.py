@@ -6,14 +6,16 @@ from ipaddress import ip_address
 
 from pyswarm.cli.composefile.cluster.networks import BINDING_OPTION
 from pyswarm.cli.composefile.cluster.notices import Notices
+from pyswarm.cli.composefile.convert.stack import Stack
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.composefile.syntax.ports import check_port, check_target, port_range
 from pyswarm.cli.composefile.syntax.value import InvalidValue
+from pyswarm.cli.specs.ipv6_ports import relayed_smtp_ports
 from pyswarm.cli.specs.ports import MAX_PORTS
 from pyswarm.common.docker.labels import IPV4_ONLY_LABEL, IPV6_ONLY_LABEL
 from pyswarm.common.services.port_families import port_key
 
-_ALL_IPV4, _ALL_IPV6 = "0.0.0.0", "::"  # noqa: S104 - compared with what a file says
+ALL_IPV4, ALL_IPV6 = "0.0.0.0", "::"  # noqa: S104 - compared with what a file says
 #: A key of a translated port. Its value is the set of the unspecified addresses on which the file publishes the
 #: port, in which an empty text stands for a binding without an address.
 _WILDCARDS = "wildcards"
@@ -34,27 +36,33 @@ def ports(name: str, model: Config, network_mode: str, notices: Notices) -> list
     if networks and all(network.get("internal") and network.get("driver") != "overlay" for network in networks):
         notices.add("ports are ignored, as on one host, because all of the service's networks are internal", name)
         return []
-    bindings = (network.get("driver_opts", {}).get(BINDING_OPTION) for network in networks)
-    default_address = next(filter(None, bindings), "")
-    if default_address == _ALL_IPV4:
-        default_address = ""  # To the engine, this value of the option means both IP versions.
+    address = default_address(service, model)
     # The routing mesh leads to virtual IPs on overlay networks only.
     has_mesh = not network_mode and service.get("deploy", {}).get("endpoint_mode", "").lower() != "dnsrr"
-    found: dict[object, Config] = {}
+    by_number: dict[object, list[Config]] = {}
     for index, given in enumerate(service["ports"]):
         try:
-            port = _port(name, {"host_ip": default_address, **given}, has_mesh, notices)
+            port = _port(name, {"host_ip": address, **given}, has_mesh, notices)
             # A port without a published number never conflicts with another port.
             identity = (port["published"], port["protocol"]) if port["published"] else index
-            first = found.setdefault(identity, port)
-            if first != port:
-                found[identity] = _merged_bindings(name, first, port, notices)
+            by_number[identity] = _with_binding(name, by_number.get(identity, []), port, notices)
         except ValueError as exc:
             raise InvalidValue(str(exc), "services", name, "ports", str(index)) from exc
+    found = [port for bindings in by_number.values() for port in bindings]
     if len(found) > MAX_PORTS:
         text = f"{len(found)} ports are given, at most {MAX_PORTS} are allowed: use network_mode: host"
         raise InvalidValue(text, "services", name, "ports")
-    return [_with_engine_address(port) for port in found.values()]
+    return [_with_engine_address(port) for port in found]
+
+
+def default_address(service: Config, model: Config) -> str:
+    """Returns the address that a network of the service sets for ports which name none, or an empty text."""
+    for key in service.get("networks", {}):
+        address: str = model.get("networks", {}).get(key, {}).get("driver_opts", {}).get(BINDING_OPTION, "")
+        if address:
+            # To the engine, 0.0.0.0 in this option means both IP versions.
+            return "" if address == ALL_IPV4 else address
+    return ""
 
 
 def family_labels(translated_ports: list[Config]) -> dict[str, str]:
@@ -67,22 +75,34 @@ def family_labels(translated_ports: list[Config]) -> dict[str, str]:
             key = port_key(port["protocol"], port["published"], port["target"])
             wildcards.setdefault(key, set()).update(port[_WILDCARDS])
     labels = {}
-    for label, address in ((IPV4_ONLY_LABEL, _ALL_IPV4), (IPV6_ONLY_LABEL, _ALL_IPV6)):
+    for label, address in ((IPV4_ONLY_LABEL, ALL_IPV4), (IPV6_ONLY_LABEL, ALL_IPV6)):
         if keys := [key for key, addresses in wildcards.items() if addresses == {address}]:
             labels[label] = ",".join(sorted(keys))
     return labels
 
 
+def smtp_notices(stack: Stack, *, has_ipv6_ports: bool) -> list[str]:
+    """Returns the notices for the project's services whose port 25 is relayed over IPv6. ``has_ipv6_ports`` is the
+    swarm's setting.
+    """
+    notices = Notices()
+    for spec in stack.services:
+        name = spec["Name"].removeprefix(f"{stack.name}_")
+        for published, target in relayed_smtp_ports(spec, is_on=has_ipv6_ports):
+            notices.declare("smtp-over-ipv6", name, port=published, target=target)
+    return notices.lines()
+
+
 def asks_mesh_for_ipv6(translated_ports: list[Config]) -> bool:
     """Returns whether the file names the address ``[::]`` for any port of the routing mesh."""
-    return any(port["mode"] == "ingress" and _ALL_IPV6 in port[_WILDCARDS] for port in translated_ports)
+    return any(port["mode"] == "ingress" and ALL_IPV6 in port[_WILDCARDS] for port in translated_ports)
 
 
 def _with_engine_address(port: Config) -> Config:
     """Returns the port, with ``host_ip`` set to ``0.0.0.0`` or ``::`` if it is in mode ``host`` and published for
     only that IP version.
     """
-    if port["mode"] == "host" and port.get(_WILDCARDS) in ({_ALL_IPV4}, {_ALL_IPV6}):
+    if port["mode"] == "host" and port.get(_WILDCARDS) in ({ALL_IPV4}, {ALL_IPV6}):
         return {**port, "host_ip": min(port[_WILDCARDS])}
     return port
 
@@ -111,16 +131,39 @@ def _port(name: str, given: Config, has_mesh: bool, notices: Notices) -> Config:
     return {**port, "mode": "host", "host_ip": str(address)}
 
 
-def _merged_bindings(name: str, first: Config, second: Config, notices: Notices) -> Config:
-    """Merges two entries that publish the same port, because a service in a swarm publishes a port only once.
+def _with_binding(name: str, bindings: list[Config], port: Config, notices: Notices) -> list[Config]:
+    """Adds ``port`` to the ``bindings`` that have its number and protocol, and returns the result.
 
-    Raises ValueError unless they have the same target and mode, and either both are on wildcard addresses such as
-    ``0.0.0.0``, or one is on ``127.0.0.1`` and the other on ``::1``.
+    Entries on wildcard addresses, such as ``0.0.0.0``, are merged if they have the same target and mode. An entry
+    on a single address can have a second entry for the other IP version. Raises ValueError for any other entries.
     """
-    if _WILDCARDS in first and _WILDCARDS in second and first == {**second, _WILDCARDS: first[_WILDCARDS]}:
-        return {**first, _WILDCARDS: first[_WILDCARDS] | second[_WILDCARDS]}
-    addresses = {first.get("host_ip"), second.get("host_ip")}
-    if first["target"] != second["target"] or addresses != {"127.0.0.1", "::1"}:
-        raise ValueError(f"a service in a swarm publishes port {first['published']}/{first['protocol']} only once")
-    notices.declare("port-on-both-loopbacks", name, port=first["published"])
-    return {**first, "host_ip": "127.0.0.1"}
+    if not bindings or port in bindings:
+        return bindings or [port]
+    first = bindings[0]
+    if len(bindings) == 1:
+        if _WILDCARDS in first and _WILDCARDS in port:
+            if first == {**port, _WILDCARDS: first[_WILDCARDS]}:
+                return [{**first, _WILDCARDS: first[_WILDCARDS] | port[_WILDCARDS]}]
+        elif first["target"] == port["target"] and {_address(first), _address(port)} == {"127.0.0.1", "::1"}:
+            # Projects rely on this to start on hosts without IPv6, whose engines refuse a port on ::1.
+            notices.declare("port-on-both-loopbacks", name, port=port["published"])
+            return [{**first, "host_ip": "127.0.0.1"}]
+        elif _address(first) and _address(port) and (":" in _address(first)) != (":" in _address(port)):
+            return [_on_task_host(name, first, notices), _on_task_host(name, port, notices)]
+    raise ValueError(
+        f"a service in a swarm publishes port {port['published']}/{port['protocol']} only once, "
+        "or on one IPv4 address and one IPv6 address"
+    )
+
+
+def _address(port: Config) -> str:
+    """Returns the only address of a translated port, or an empty text if the port is for both IP versions."""
+    addresses = port.get(_WILDCARDS) or {port["host_ip"]}
+    return str(min(addresses)) if len(addresses) == 1 else ""
+
+
+def _on_task_host(name: str, port: Config, notices: Notices) -> Config:
+    """Returns one port of a pair in mode ``host``, as the routing mesh cannot share a number with that mode."""
+    if port["mode"] == "ingress":
+        notices.declare("port-beside-address", name, port=port["published"], address=_address(port))
+    return {**port, "mode": "host"}

@@ -8,6 +8,7 @@ when the swarm takes the project over. The *server* is the host on which Docker 
 - A service with ``host-gateway`` or ``devices`` uses the server's programs or hardware. It gets a placement
   constraint, which lasts while the files have such a key. It gets none if its data keeps it on the server anyway,
   or if the files give it constraints or spread it over several hosts.
+- The server's engine may publish ports on fewer addresses than the swarm would (``port_addresses.py``).
 
 A value in the files always wins over a kept one.
 """
@@ -21,6 +22,7 @@ from pyswarm.cli.composefile.cluster.sidecars import owner_of
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.deploy.move_in.old_container import ServiceContainer, environment_of, is_of_compose_1
+from pyswarm.cli.deploy.move_in.port_addresses import find_port_addresses, with_port_address
 from pyswarm.common.docker.engine_socket import ENGINE_SOCKETS
 from pyswarm.common.docker.image import with_tag
 
@@ -31,8 +33,7 @@ PROXY_VARIABLES = frozenset((*_PROXY_NAMES, *map(str.lower, _PROXY_NAMES)))
 
 class KeptSettings(msgspec.Struct, frozen=True):
     """The settings that a project keeps from its old containers of Docker Compose although its Compose files lack
-    them: proxy variables, image names and placement constraints. They are stored in the swarm when it takes the
-    project over.
+    them. They are stored in the swarm when it takes the project over.
     """
 
     #: The proxy variables of each service that had a container.
@@ -43,11 +44,15 @@ class KeptSettings(msgspec.Struct, frozen=True):
     images: dict[str, str] = {}
     #: The constraints that keep services without data on the server, by service.
     constraints: dict[str, str] = {}
+    #: The only address of the ports that name none, such as ``0.0.0.0``, by service.
+    port_addresses: dict[str, str] = {}
 
 
-def find_kept_settings(project: Project, containers: Sequence[ServiceContainer], hostname: str) -> KeptSettings:
-    """Returns the proxy variables, image names and placement constraints that the services need in order to behave
-    like Docker Compose's ``containers`` on the host ``hostname``, and that the Compose files lack.
+def find_kept_settings(
+    project: Project, containers: Sequence[ServiceContainer], hostname: str, earlier: KeptSettings | None = None
+) -> KeptSettings:
+    """Returns the settings that the services need in order to behave like Docker Compose's ``containers`` on the
+    host ``hostname``, and that the Compose files lack. ``earlier`` are the settings of an interrupted move.
     """
     proxies = {}
     default_proxies: dict[str, str] = {}
@@ -61,7 +66,9 @@ def find_kept_settings(project: Project, containers: Sequence[ServiceContainer],
         if not service.get("image") and _is_built_as(old_name, key, containers):
             images[key] = old_name
     constraints = dict.fromkeys(_needing_constraint(project, containers), f"node.hostname=={hostname}")
-    return KeptSettings(proxies if default_proxies else {}, default_proxies, images, constraints)
+    # An interrupted move may have stopped the containers, which then show no addresses.
+    addresses = find_port_addresses(project, containers) if earlier is None else earlier.port_addresses
+    return KeptSettings(proxies if default_proxies else {}, default_proxies, images, constraints, addresses)
 
 
 def _needing_constraint(project: Project, containers: Sequence[ServiceContainer]) -> list[str]:
@@ -117,18 +124,16 @@ def _is_built_as(image_name: str, service: str, containers: Sequence[ServiceCont
 
 
 def with_kept_settings(project: Project, settings: KeptSettings) -> Project:
-    """Returns the project with ``settings`` added to its services: the proxy variables, image names and placement
-    constraints that it has kept from its time under Docker Compose. Values in the Compose files win.
-    """
+    """Returns the project with ``settings`` added to its services. Values in the Compose files win."""
 
     def completed(services: Mapping[str, Config]) -> dict[str, Config]:
-        return {key: _completed_service(key, service, settings) for key, service in services.items()}
+        return {key: _completed_service(project, key, service, settings) for key, service in services.items()}
 
     model = {**project.model, "services": completed(project.model["services"])}
     return project._replace(model=model, disabled=completed(project.disabled))
 
 
-def _completed_service(key: str, service: Config, settings: KeptSettings) -> Config:
+def _completed_service(project: Project, key: str, service: Config, settings: KeptSettings) -> Config:
     completed = dict(service)
     if key in settings.images and not service.get("image"):
         completed["image"] = settings.images[key]
@@ -141,4 +146,6 @@ def _completed_service(key: str, service: Config, settings: KeptSettings) -> Con
         deploy = service.get("deploy", {})
         placement = {**deploy.get("placement", {}), "constraints": [settings.constraints[key]]}
         completed["deploy"] = {**deploy, "placement": placement}
+    if key in settings.port_addresses:
+        completed = with_port_address(project, completed, settings.port_addresses[key])
     return completed

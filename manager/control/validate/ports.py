@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from ipaddress import ip_address
 from typing import Final
 
+from pyswarm.common.docker.port_pairs import is_address_pair
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import PortConfig
@@ -19,17 +20,17 @@ def check_ports(ports: Sequence[PortConfig], mode: str) -> None:
     """Raises InvalidArgument unless a service with this endpoint mode may publish these ports."""
     if len(ports) > MAX_PORTS:
         raise InvalidArgument(f"EndpointSpec: {len(ports)} ports are given, at most {MAX_PORTS} are allowed")
-    published: set[tuple[str, int]] = set()
+    published: dict[tuple[str, int], list[PortConfig]] = {}
     for port in ports:
         _check_port(port)
         if mode == "dnsrr" and port.publish_mode == "ingress":
             raise InvalidArgument("EndpointSpec: port published with ingress mode can't be used with dnsrr mode")
-        key = (port.protocol, port.published_port)
-        if port.published_port and key in published:
+        same_number = published.setdefault((port.protocol, port.published_port), [])
+        if port.published_port and not all(is_address_pair(other, port) for other in same_number):
             raise InvalidArgument(
                 f"EndpointSpec: duplicate published ports provided: {port.published_port}/{port.protocol}"
             )
-        published.add(key)
+        same_number.append(port)
 
 
 def _check_port(port: PortConfig) -> None:

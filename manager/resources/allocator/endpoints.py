@@ -5,6 +5,7 @@ from msgspec.structs import replace
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import require_format
 from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL
+from pyswarm.common.docker.port_pairs import has_address_pair
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.services.published_ports import allowed_by
 from pyswarm.common.types import Endpoint, Service
@@ -30,6 +31,8 @@ def allocate_endpoint(view: View, service: Service, visible: View | None = None)
     allow, stored = allowed_by(service.spec), view.services.get(service.id)
     if allow and (stored is None or not stored.endpoint.ports_allow):
         require_format(view.nodes.values(), features.RESTRICTED_PORTS, f"the label {PORTS_ALLOW_LABEL}")
+    if has_address_pair(service.spec) and (stored is None or not has_address_pair(stored.spec)):
+        require_format(view.nodes.values(), features.PORT_PAIRS, "a port on an IPv4 and an IPv6 address")
     endpoint = Endpoint(ports=ports, virtual_ips=vips, mesh_network_id=mesh_network_id, ports_allow=allow)
     return allocate_domains(view, replace(service, endpoint=endpoint), visible)
 

@@ -43,12 +43,13 @@ def differing_variables(project: Project, container: ServiceContainer) -> list[s
     return differing
 
 
-def edited_keys(project: Project, container: ServiceContainer) -> list[str]:
+def edited_keys(project: Project, container: ServiceContainer, port_address: str = "") -> list[str]:
     """Returns those of the keys ``image``, ``command``, ``entrypoint``, ``user``, ``labels`` and ``ports`` that
     count as edited since the container was made: the Compose files have the key without any ``${...}``, and its
-    value differs from the container's.
+    value differs from the container's. ``port_address`` is the address that the move has given to the project's
+    ports without one.
     """
-    keys = _differing_keys(project, container)
+    keys = _differing_keys(project, container, port_address)
     return [key for key in keys if not _has_variables(project.position("services", container.service, key))]
 
 
@@ -76,7 +77,7 @@ def _changing_variables(project: Project, container: ServiceContainer) -> list[s
     return sorted(name for name in compared if wanted.get(name) != present.get(name))
 
 
-def _differing_keys(project: Project, container: ServiceContainer) -> list[str]:
+def _differing_keys(project: Project, container: ServiceContainer, port_address: str = "") -> list[str]:
     """Returns those of the keys ``image``, ``command``, ``entrypoint``, ``user``, ``labels`` and ``ports`` that
     the Compose files give the service, and whose values differ from the container's.
 
@@ -93,7 +94,7 @@ def _differing_keys(project: Project, container: ServiceContainer) -> list[str]:
         "entrypoint": (service.get("entrypoint") or []) == (config.get("Entrypoint") or []),
         "user": service.get("user", "") == config.get("User", ""),
         "labels": all(labels.get(name) == value for name, value in service.get("labels", {}).items()),
-        "ports": _bindings(service.get("ports", ())) == _bindings_of(container.inspected),
+        "ports": _bindings(service.get("ports", ())) == _bindings_of(container.inspected, port_address),
     }
     written = [key for key in is_same if project.source.get("services", container.service, key) is not None]
     return [key for key in written if not is_same[key]]
@@ -106,12 +107,14 @@ def _bindings(ports: Iterable[Mapping[str, Any]]) -> set[tuple[str, str]]:
     return {(port.get("host_ip") or _ANY_ADDRESS, str(port.get("published") or 0)) for port in ports}
 
 
-def _bindings_of(inspected: Mapping[str, Any]) -> set[tuple[str, str]]:
+def _bindings_of(inspected: Mapping[str, Any], default_address: str) -> set[tuple[str, str]]:
     """Returns the host's address and port for each port binding of an inspected container."""
     ports = []
     for bindings in (inspected["HostConfig"].get("PortBindings") or {}).values():
         for binding in bindings or ():
-            ports.append({"host_ip": binding.get("HostIp"), "published": binding.get("HostPort")})
+            ports.append(
+                {"host_ip": binding.get("HostIp") or default_address, "published": binding.get("HostPort")}
+            )
     return _bindings(ports)
 
 
