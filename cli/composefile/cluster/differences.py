@@ -11,6 +11,7 @@ Keys that a swarm ignores or refuses altogether are in ``keys.py``.
 from collections.abc import Callable
 from typing import NamedTuple
 
+from pyswarm.cli.composefile.cluster.values import CPU_PERIOD_US, has_health_check
 from pyswarm.cli.composefile.syntax.merge import Config
 
 
@@ -34,13 +35,22 @@ class Difference(NamedTuple):
 
 
 def _without_notice(_service: Config) -> bool:
-    """Returns False. It is for a difference that depends on the user's commands, and not on the files."""
+    """Returns False. It is for a difference that depends on the user's commands, or that every project has."""
     return False
 
 
 def _may_be_built_or_pulled(service: Config) -> bool:
     is_only_built = service.get("pull_policy") in ("build", "never")
     return "build" in service and "/" in service.get("image", "") and not is_only_built
+
+
+def _has_own_cpu_period(service: Config) -> bool:
+    return bool(service.get("cpu_quota")) and service.get("cpu_period", 0) not in (0, CPU_PERIOD_US)
+
+
+def _reserves_memory_without_soft_limit(service: Config) -> bool:
+    reservations = service.get("deploy", {}).get("resources", {}).get("reservations", {})
+    return bool(reservations.get("memory")) and not service.get("mem_reservation")
 
 
 #: All declared differences, by the names that the code and the comparisons use for them.
@@ -56,6 +66,17 @@ DIFFERENCES: dict[str, Difference] = {
         "gets a new container, with the same image",
         "keep files that must stay in a volume",
         affects=_without_notice,
+    ),
+    "restart-replaces": Difference(
+        "A container ends and is restarted (only in the plan of a move)",
+        "restarts in a new container, by default after 5 s",
+        "keep files that must stay in a volume",
+        affects=_without_notice,
+    ),
+    "unhealthy": Difference(
+        "`healthcheck`. The plan of a move also names services whose image has one",
+        "gets connections only while it is healthy, and is replaced when it turns unhealthy",
+        affects=has_health_check,
     ),
     "awaited-job": Difference(
         "Another service waits with `service_completed_successfully`",
@@ -138,6 +159,38 @@ DIFFERENCES: dict[str, Difference] = {
     "privileged": Difference(
         "`privileged` with `cap_drop` or `security_opt`", "{key} is ignored: the service is privileged"
     ),
+    "log-rotation": Difference(
+        "No `logging`, on an engine whose default is `json-file` without `max-size` (only in the plan of a move)",
+        "keeps 30 MB of each container's log, unless its logging or the engine says otherwise",
+        affects=_without_notice,
+    ),
+    "cpu-period": Difference(
+        "`cpu_quota` with a `cpu_period` other than 100000",
+        "gets its share of cpu_quota in periods of 100 ms, whatever its cpu_period",
+        "cpus sets the same limit",
+        affects=_has_own_cpu_period,
+    ),
+    "memory-reservation": Difference(
+        "`deploy.resources.reservations.memory` without `mem_reservation`",
+        "reserves memory on its host, but gets no soft limit from that",
+        "mem_reservation sets one",
+        affects=_reserves_memory_without_soft_limit,
+    ),
+    "source-file-mode": Difference(
+        "A secret or config has a `file` that is executable or that not everybody may read, and no `mode`",
+        "the file at {target} has the mode 0444, and not the {mode} of its source",
+        "set mode, uid and gid in the service's {kind}",
+    ),
+    "read-only-file": Difference(
+        "A secret or config has `content` or `environment`, and the service is not `read_only`",
+        "the file at {target} becomes a read-only mount",
+        "a program that changes it needs a copy",
+    ),
+    "file-owner": Difference(
+        "Such a secret or config has a `uid` or `gid`, and the service has another `user`",
+        "the file at {target} gets its own uid and gid, and not those of the service's user",
+        "write that user's IDs there",
+    ),
     "template": Difference(
         "A variable or `hostname` has a swarm's template",
         "templates such as {{{{.Task.Slot}}}} are filled in for each task",
@@ -151,6 +204,12 @@ DIFFERENCES: dict[str, Difference] = {
     # Names
     "container-name": Difference(
         "`container_name`", "container_name becomes a network alias; the swarm names containers itself"
+    ),
+    "numbered-name": Difference(
+        "A service has a container's name such as `shop-db-1` as a host in its command, variables or health "
+        "check, and the project has not moved in",
+        "the name {name} does not resolve, as the swarm names containers itself",
+        "write {service}, or {service}.1 for the first replica",
     ),
     "links": Difference(
         "`links` with an alias, or any link of a project that has moved in",

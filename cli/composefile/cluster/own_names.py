@@ -7,6 +7,7 @@ cannot listen on, and which leads to healthy tasks only: a health check that use
 import re
 
 from pyswarm.cli.composefile.cluster.notices import Notices
+from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.syntax.merge import Config
 
 # Matches a host name after ``://``, ``@`` or an option for a host. In ``postgres://postgres:5secret@db``, the name
@@ -27,9 +28,7 @@ def resolve_own_names(name: str, service: Config, notices: Notices) -> None:
     if not service["networks"]:
         return
     names = sorted({name, *(alias for network in service["networks"].values() for alias in network["aliases"])})
-    check = " ".join(service.get("healthcheck", {}).get("test", ()))
-    variables = (f"{variable}={value}" for variable, value in service["environment"].items())
-    settings = " ".join((*service.get("entrypoint", ()), *service.get("command", ()), *variables))
+    settings, check = _settings_and_check(service)
     in_check = _hosts_in(check, names)
     used = _hosts_in(settings, names) + in_check
     if used and not service.get("hostname"):
@@ -41,6 +40,36 @@ def resolve_own_names(name: str, service: Config, notices: Notices) -> None:
         if own_name not in mapped:
             service["extra_hosts"].append(f"{own_name}:127.0.0.1")
             notices.declare("own-name-in-check", name, name=own_name)
+
+
+def declare_numbered_names(project: Project, name: str, service: Config, notices: Notices) -> None:
+    """Adds a notice for each name such as ``shop-db-1`` that the translated ``service`` uses as a host. Docker
+    Compose gives such names to containers, and a swarm does not.
+    """
+    text = " ".join(_settings_and_check(service))
+    candidates = re.findall(rf"{re.escape(project.name)}-([\w.-]+)-([0-9]+)", text)
+    for other, number in candidates:
+        numbered = f"{project.name}-{other}-{number}"
+        if other in project.all_services and _hosts_in(text, [numbered]) and not _is_written(project, numbered):
+            notices.declare("numbered-name", name, name=numbered, service=other)
+
+
+def _is_written(project: Project, host: str) -> bool:
+    """Returns whether the files give a service this name, so that the name resolves in a swarm too."""
+    for key, service in project.all_services.items():
+        aliases = [
+            alias for each in service.get("networks", {}).values() for alias in (each or {}).get("aliases", ())
+        ]
+        if host in (key, service.get("container_name"), service.get("hostname"), *aliases):
+            return True
+    return False
+
+
+def _settings_and_check(service: Config) -> tuple[str, str]:
+    """Returns a translated service's command and variables as one text, and its health check as another."""
+    variables = (f"{variable}={value}" for variable, value in service["environment"].items())
+    settings = " ".join((*service.get("entrypoint", ()), *service.get("command", ()), *variables))
+    return settings, " ".join(service.get("healthcheck", {}).get("test", ()))
 
 
 def _hosts_in(text: str, names: list[str]) -> list[str]:

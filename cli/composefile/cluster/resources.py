@@ -3,12 +3,10 @@
 """
 
 from pyswarm.cli.composefile.cluster.notices import Notices
-from pyswarm.cli.composefile.cluster.values import picked
+from pyswarm.cli.composefile.cluster.values import CPU_PERIOD_US, picked
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.composefile.syntax.value import InvalidValue
 
-#: The kernel's default for ``cpu_period``.
-_CPU_PERIOD_US = 100_000
 _RATES = ("device_read_bps", "device_write_bps", "device_read_iops", "device_write_iops")
 _GPU_CAPABILITIES = {"gpu", "nvidia", "compute", "compat32", "graphics", "utility", "video", "display"}
 
@@ -34,7 +32,7 @@ def resources(name: str, service: Config, notices: Notices) -> Config:
     """
     given = service.get("deploy", {}).get("resources", {})
     limits, reserved = given.get("limits", {}), given.get("reservations", {})
-    quota_cpus = service.get("cpu_quota", 0) / (service.get("cpu_period") or _CPU_PERIOD_US)
+    quota_cpus = service.get("cpu_quota", 0) / (service.get("cpu_period") or CPU_PERIOD_US)
     memory_bytes = max(int(limits.get("memory") or service.get("mem_limit", 0)), 0)
     found: Config = {
         "limits": {

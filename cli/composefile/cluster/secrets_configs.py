@@ -1,11 +1,18 @@
 """Translates a Compose project's secrets and configs, and the services' references to them, into their form for a
-stack. Pure.
+stack.
 """
 
+import os
+import posixpath
+import stat
+from contextlib import suppress
+
+from pyswarm.cli.composefile.cluster.notices import Notices
 from pyswarm.cli.composefile.cluster.values import check_at, picked
 from pyswarm.cli.composefile.convert.domains import domain_secrets
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.syntax.merge import Config
+from pyswarm.common.docker.file_limits import SECRETS_FOLDER
 from pyswarm.common.docker.object_names import check_file_name
 
 KINDS = ("secrets", "configs")
@@ -13,11 +20,54 @@ KINDS = ("secrets", "configs")
 
 def references(service: Config) -> Config:
     """Returns the ``secrets`` and ``configs`` of a service, with each octal ``mode`` converted to a number."""
-    return {kind: list(map(_with_numeric_mode, given)) for kind, given in picked(service, KINDS).items()}
+    return {
+        kind: [_with_numeric_mode(_without_parent_steps(kind, reference)) for reference in given]
+        for kind, given in picked(service, KINDS).items()
+    }
+
+
+def _without_parent_steps(kind: str, reference: Config) -> Config:
+    """Resolves ``..`` in the reference's target, as the managers refuse it. Other targets keep their spelling,
+    because a new spelling would replace the service's tasks.
+    """
+    if ".." in reference.get("target", "").split("/"):
+        return {**reference, "target": target_of(kind, reference)}
+    return reference
 
 
 def _with_numeric_mode(reference: Config) -> Config:
     return {**reference, "mode": int(reference["mode"], 8)} if "mode" in reference else reference
+
+
+def target_of(kind: str, reference: Config) -> str:
+    """Returns the path in the container of a service's reference to one of its secrets or configs (``kind``)."""
+    folder = SECRETS_FOLDER if kind == "secrets" else "/"
+    return posixpath.normpath(posixpath.join(folder, reference.get("target", reference["source"])))
+
+
+def declare_differences(project: Project, name: str, notices: Notices) -> None:
+    """Adds a notice for each way in which a secret or config of the service ``name`` differs in its containers.
+
+    Docker Compose mounts a ``file`` with the owner and mode that it has. It copies other content into the
+    container, and gives a copy with a ``uid`` or ``gid`` to the container's user instead.
+    """
+    service = project.model["services"][name]
+    user = service.get("user", "").partition(":")[0]
+    for kind in KINDS:
+        for reference in service.get(kind, ()):
+            given, target = project.model[kind][reference["source"]], target_of(kind, reference)
+            if given.get("file"):
+                # A missing file is reported when its content is read.
+                with suppress(OSError):
+                    mode = stat.S_IMODE(os.stat(given["file"]).st_mode)
+                    # The permission to write does not count, as both mounts are read-only.
+                    if "mode" not in reference and mode & 0o555 != 0o444:
+                        notices.declare("source-file-mode", name, target=target, mode=f"{mode:04o}", kind=kind)
+            elif not given.get("external"):
+                if not service.get("read_only"):
+                    notices.declare("read-only-file", name, target=target)
+                if user and reference.keys() & {"uid", "gid"} and reference.get("uid") != user:
+                    notices.declare("file-owner", name, target=target)
 
 
 def objects(kind: str, project: Project) -> dict[str, Config]:

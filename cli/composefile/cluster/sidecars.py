@@ -40,12 +40,6 @@ def _named_by_network_mode(service: Config, services: dict[str, Config]) -> str:
     return name if kind == "service" else ""
 
 
-def has_health_check(service: Config) -> bool:
-    """Returns whether the Compose files give the service a health check."""
-    check = service.get("healthcheck", {})
-    return not check.get("disable") and check.get("test", ["NONE"]) not in (["NONE"], [])
-
-
 def check_sidecar(name: str, owner: str, services: dict[str, Config], jobs: Collection[str]) -> None:
     """Raises InvalidValue if the service ``name`` cannot run in the network namespace of the service ``owner``,
     because it has keys such as ``ports``, or because the deploy modes or replica counts of the two do not fit.

@@ -3,7 +3,7 @@ Pure.
 """
 
 from pyswarm.cli.composefile.cluster.notices import Notices
-from pyswarm.cli.composefile.cluster.sidecars import has_health_check
+from pyswarm.cli.composefile.cluster.values import has_health_check
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.common.services.start_times import MAX_EXTRA_WAIT
 

@@ -12,13 +12,13 @@ from pyswarm.cli.composefile.cluster.mounts.storage import ProjectStorage
 from pyswarm.cli.composefile.cluster.mounts.translate import add_mounts
 from pyswarm.cli.composefile.cluster.notices import Notices
 from pyswarm.cli.composefile.cluster.old_names import add_replica_names, old_names_of
-from pyswarm.cli.composefile.cluster.own_names import resolve_own_names
+from pyswarm.cli.composefile.cluster.own_names import declare_numbered_names, resolve_own_names
 from pyswarm.cli.composefile.cluster.ports import asks_mesh_for_ipv6, family_labels, ports
 from pyswarm.cli.composefile.cluster.process import process
 from pyswarm.cli.composefile.cluster.resources import host_limits, resources
 from pyswarm.cli.composefile.cluster.start_order import declare_waits
 from pyswarm.cli.composefile.cluster.updates import update_labels
-from pyswarm.cli.composefile.cluster.values import picked
+from pyswarm.cli.composefile.cluster.values import has_health_check, picked
 from pyswarm.cli.composefile.convert.clashes import check_ports
 from pyswarm.cli.composefile.convert.host import NeededPermission, needs
 from pyswarm.cli.composefile.convert.names import service_name
@@ -148,6 +148,9 @@ def _service(project: Project, name: str, jobs: set[str], linked: networks.Links
     }
     translated["deploy"]["labels"] |= family_labels(translated["ports"])
     declare_waits(name, translated["depends_on"], owner, services, notices)
+    secrets_configs.declare_differences(project, name, notices)
+    if project.moved_in is None:
+        declare_numbered_names(project, name, translated, notices)
     resolve_own_names(name, translated, notices)
     add_replica_names(name, service, translated, old_names.replica_names, notices)
     return translated
@@ -167,7 +170,7 @@ def _network_mode(project: Project, name: str, jobs: set[str], notices: Notices)
     if services[owner].get("network_mode") == "host":
         notices.declare("sidecar-on-host-network", name, owner=owner)
         return "host", ""
-    if not sidecars.has_health_check(services[owner]):
+    if not has_health_check(services[owner]):
         notices.declare("unchecked-sidecar-owner", owner)
     return "none", owner
 

@@ -9,6 +9,9 @@ from pyswarm.cli.composefile.syntax.value import InvalidValue
 from pyswarm.cli.shared.units import parse_duration
 from pyswarm.common.errors import InvalidArgument
 
+#: The kernel's default for ``cpu_period``.
+CPU_PERIOD_US = 100_000
+
 
 def picked(given: Config, keys: Collection[str]) -> Config:
     """Returns the entries of ``given`` that are among ``keys`` and are not None."""
@@ -28,3 +31,9 @@ def check_at(check: Callable[[str], None], name: str, *keys: str) -> None:
 def with_nanoseconds(given: Config, *keys: str) -> Config:
     """Returns a copy of ``given`` in which the durations under ``keys`` are converted from text to nanoseconds."""
     return {**given, **{key: parse_duration(text) for key, text in picked(given, keys).items()}}
+
+
+def has_health_check(service: Config) -> bool:
+    """Returns whether the Compose files give the service a health check."""
+    check = service.get("healthcheck", {})
+    return not check.get("disable") and check.get("test", ["NONE"]) not in (["NONE"], [])

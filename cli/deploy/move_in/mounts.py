@@ -9,10 +9,10 @@ from typing import NamedTuple
 
 from pyswarm.cli.composefile.cluster.mounts.declared import Declared, declared_mounts
 from pyswarm.cli.composefile.cluster.mounts.paths import ClientPaths
+from pyswarm.cli.composefile.cluster.secrets_configs import KINDS, target_of
 from pyswarm.cli.composefile.project.model import MovedIn, Project
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.composefile.syntax.value import InvalidValue
-from pyswarm.common.docker.file_limits import SECRETS_FOLDER
 from pyswarm.common.docker.foreign import ForeignContainer, ForeignMount
 from pyswarm.common.docker.recorded_paths import is_within
 from pyswarm.common.types.volume import is_anonymous
@@ -105,10 +105,9 @@ def file_references(project: Project, service: str) -> Iterator[tuple[str, str, 
     """Yields a tuple for each of the service's secrets and configs: its path in the container, ``secrets`` or
     ``configs``, and its name in the Compose files.
     """
-    for kind, folder in (("secrets", SECRETS_FOLDER), ("configs", "/")):
+    for kind in KINDS:
         for reference in project.all_services[service].get(kind, ()):
-            target = posixpath.join(folder, reference.get("target", reference["source"]))
-            yield posixpath.normpath(target), kind, reference["source"]
+            yield target_of(kind, reference), kind, reference["source"]
 
 
 def portable_of(project: Project, source: str) -> str:

@@ -9,11 +9,13 @@ observes a difference that has no line.
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
+from pyswarm.cli.composefile.cluster.differences import DIFFERENCES
 from pyswarm.cli.composefile.cluster.mounts.sharing import is_spread
 from pyswarm.cli.composefile.cluster.notices import Notices
 from pyswarm.cli.composefile.cluster.ports import smtp_notices
 from pyswarm.cli.composefile.cluster.scheduling import replicas
 from pyswarm.cli.composefile.cluster.sidecars import owner_of
+from pyswarm.cli.composefile.cluster.values import has_health_check
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.deploy.move_in.guard import MAX_NAMED
@@ -171,6 +173,8 @@ def _changes_of_every_project(lacking_commands: Iterable[str]) -> Iterator[str]:
     yield "Scripts with 'docker exec NAME' or 'docker compose' need 'pyswarm compose' instead."
     yield f"'pyswarm compose' names a substitute for these commands: {', '.join(lacking_commands)}."
     yield "The containers' logs, and the files outside their mounts, are lost."
+    for difference in (DIFFERENCES["restart-replaces"], DIFFERENCES["log-rotation"]):
+        yield f"Every service {difference.notice()}."
 
 
 def _replica_changes(
@@ -230,8 +234,9 @@ def _container_changes(plan: MovePlan, container: ServiceContainer) -> Iterator[
         yield f"gets the {' and '.join(edited)} of the files, which its container does not have"
     if proxies := plan.found.move.settings.proxies.get(key):
         yield f"keeps the proxy variables {', '.join(sorted(proxies))}, until the files set other values"
-    if container.inspected["State"].get("Health"):
-        yield "gets connections only while it is healthy, and is replaced when it turns unhealthy"
+    # The translation has the notice for a health check in the files.
+    if container.inspected["State"].get("Health") and not has_health_check(service):
+        yield DIFFERENCES["unhealthy"].notice()
     if networks := service.get("networks"):
         in_files = {project.model["networks"][network]["name"] for network in networks}
         for name in sorted(container.endpoints.keys() - in_files):
@@ -239,10 +244,6 @@ def _container_changes(plan: MovePlan, container: ServiceContainer) -> Iterator[
         # An internal bridge still leads to its own host.
         if all(project.model["networks"][network].get("internal") for network in networks):
             yield "is on internal networks only, and can no longer connect to programs of its host"
-    for target, kind, name in file_references(project, key):
-        # Docker Compose copies these into the container.
-        if not project.model.get(kind, {}).get(name, {}).get("file"):
-            yield f"the file at {target} becomes a read-only mount"
     for target in sorted({*container.mounts.anonymous, *container.mounts.of_image}):
         yield f"to go back to Docker Compose later, the anonymous volume at {target} has to be saved and unpacked"
 

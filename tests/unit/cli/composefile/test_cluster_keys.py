@@ -193,6 +193,13 @@ def outcome(text: str) -> Outcome:
     return (specs_of(made), made.stack._replace(services=[]), made.resolve_image), made.notices
 
 
+#: The applied keys whose sample meets a row of the table of declared differences.
+WITH_DECLARED_DIFFERENCE = {
+    "services.*": ("configs", "cpu_period", "healthcheck"),
+    "services.*.deploy.resources.reservations": ("memory",),
+}
+
+
 @pytest.mark.parametrize(("pattern", "key"), [(pattern, key) for pattern in SAMPLES for key in SAMPLES[pattern]])
 def test_a_key_has_the_effect_that_the_table_states(base: Outcome, pattern: str, key: str) -> None:
     effect, text = KEYS[pattern][key].effect, with_sample(pattern, key)
@@ -203,7 +210,8 @@ def test_a_key_has_the_effect_that_the_table_states(base: Outcome, pattern: str,
     (before, said_before), (after, said) = base, outcome(text)
     new = [line for line in said if line not in said_before]
     if effect == "applied":
-        assert (after != before, new) == (True, [])
+        assert after != before
+        assert len(new) == (key in WITH_DECLARED_DIFFERENCE.get(pattern, ()))
     elif effect == "adapted":
         assert after != before or new
     else:
