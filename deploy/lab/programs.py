@@ -50,6 +50,8 @@ ETCD = Program("etcd", "etcd", ("etcd-server",), {"3.5": "trixie"})
 CLIENT = Program("client", "docker", ("docker-cli",), {"28": "sid"})
 #: The oldest stock client that is tested. Debian 12 has it in the engine's package.
 OLDEST_CLIENT = Program("client", "docker", ("docker.io",), {"20": "bookworm"})
+#: The client's plugin for builds with BuildKit, which Debian 12 lacks.
+BUILDX = Program("buildx", "docker-buildx", ("docker-buildx",), {"0": "sid"})
 #: Debian 12's Docker Compose, with the Python packages that it imports. The system's Python runs it.
 COMPOSE = Program(
     "compose",

@@ -1,40 +1,48 @@
-"""Safeguards of the translation of Compose projects: a swarm exposes no more than one host would."""
+"""Applied keys of a Compose file, each broken in a way that the comparison with Docker Compose has to notice."""
 
 from safeguard import Mutant, safeguard
 
-_TESTS = "unit/cli/composefile/test_cluster.py"
+COMPARISON = "e2e/test_compose_keys.py::test_each_key_does_what_it_does_with_docker_compose"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
-        "loopback-port-opened",
-        "a port on one address is not published through the routing mesh",
-        "_port",
-        "    if address.is_unspecified:\n",
-        "    if True:\n",
-        f"{_TESTS}::test_a_port_on_one_address_is_opened_on_no_other",
+        "key-cap-drop-lost",
+        "cap_drop takes capabilities from the process",
+        "kernel_settings",
+        "list(spec.capability_drop)",
+        "[]",
+        COMPARISON,
     ),
     safeguard(
-        "binding-address-ignored",
-        "a bridge's default address holds for ports that name none",
-        "ports",
-        '{"host_ip": default_address, **given}',
-        '{"host_ip": "", **given}',
-        f"{_TESTS}::test_the_default_address_of_a_bridge_holds_for_its_ports",
+        "key-stop-signal-lost",
+        "a container is stopped with its stop_signal",
+        "container_config",
+        '        ("StopSignal", spec.stop_signal),\n',
+        "",
+        COMPARISON,
     ),
     safeguard(
-        "internal-port-opened",
-        "a service that is on internal bridges only publishes no port",
-        "ports",
-        "    if networks and all(",
-        "    if False and all(",
-        f"{_TESTS}::test_an_internal_bridge_publishes_nothing",
+        "key-mode-not-octal",
+        "the mode of a secret or config is an octal number",
+        "_with_numeric_mode",
+        'int(reference["mode"], 8)',
+        'int(reference["mode"]) % 0o1000',
+        COMPARISON,
     ),
     safeguard(
-        "build-secret-stored",
-        "a secret that only builds use is not stored in the swarm",
-        "objects",
-        "if key in used",
-        "if True",
-        f"{_TESTS}::test_contents_come_from_the_file_and_from_variables_but_not_from_builds",
+        "key-memswap-limit-without-memory",
+        "memswap_limit counts memory and swap together",
+        "resources",
+        "max(total_bytes - memory_bytes, -1)",
+        "max(total_bytes, -1)",
+        COMPARISON,
+    ),
+    safeguard(
+        "key-max-attempts-lost",
+        "a service is restarted at most max_attempts times",
+        "_restart_policy",
+        '"max_attempts": "MaxAttempts", ',
+        "",
+        COMPARISON,
     ),
 )

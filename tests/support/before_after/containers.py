@@ -58,7 +58,9 @@ def running_containers(lab: Lab, hosts: Sequence[str], project: str, services: S
                 service = in_swarm[labels["com.docker.swarm.service.name"]]
                 number = labels["com.docker.swarm.task.name"].split(".")[1]
             elif (
-                labels.get("com.docker.compose.project") == project and "com.docker.compose.config-hash" in labels
+                labels.get("com.docker.compose.project") == project
+                and "com.docker.compose.config-hash" in labels
+                and labels["com.docker.compose.service"] in services
             ):
                 service, number = (
                     labels["com.docker.compose.service"],

@@ -1,0 +1,4 @@
+FROM busybox
+COPY Dockerfile /built
+HEALTHCHECK CMD false
+ENTRYPOINT ["false"]

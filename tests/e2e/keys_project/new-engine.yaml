@@ -1,0 +1,8 @@
+# Keys that Docker Compose refuses or drops on engine 20.10.
+services:
+  after-job:
+    healthcheck: {start_interval: 1s}
+  back:
+    networks:
+      closed:
+        driver_opts: {com.docker.network.endpoint.sysctls: net.ipv4.conf.IFNAME.log_martians=1}
