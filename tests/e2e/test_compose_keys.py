@@ -41,6 +41,8 @@ DECLARED = (
     Declared("memory-reservation", "limited", "engine MemoryReservation", None),
     Declared("source-file-mode", "long", "file /etc/private", "0:0 -r--r--r--"),
     Declared("file-owner", "long", "file /etc/only-uid", "103:0 -r--r--r--"),
+    Declared("empty-config", "corners", "content /etc/empty.conf", "\n"),
+    Declared("empty-config", "corners", "file /etc/empty.conf", "0:0 -r--r--r--"),
     Declared("read-only-file", "*", "mount /*", "ro"),
 )
 

@@ -191,6 +191,9 @@ DIFFERENCES: dict[str, Difference] = {
         "the file at {target} gets its own uid and gid, and not those of the service's user",
         "write that user's IDs there",
     ),
+    "empty-config": Difference(
+        "A config's `content` is empty", "the file at {target} has a blank line, as a config cannot be empty"
+    ),
     "template": Difference(
         "A variable or `hostname` has a swarm's template",
         "templates such as {{{{.Task.Slot}}}} are filled in for each task",

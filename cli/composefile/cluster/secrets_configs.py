@@ -64,6 +64,8 @@ def declare_differences(project: Project, name: str, notices: Notices) -> None:
                     if "mode" not in reference and mode & 0o555 != 0o444:
                         notices.declare("source-file-mode", name, target=target, mode=f"{mode:04o}", kind=kind)
             elif not given.get("external"):
+                if not given.get("content") and "environment" not in given:
+                    notices.declare("empty-config", name, target=target)
                 if not service.get("read_only"):
                     notices.declare("read-only-file", name, target=target)
                 if user and reference.keys() & {"uid", "gid"} and reference.get("uid") != user:

@@ -74,7 +74,7 @@ def _given_to_engine(inspected: dict[str, Any]) -> Iterator[tuple[str, str]]:
     for name, value in users_labels(given["Labels"]).items():
         yield f"label {name}", value
     period_us = given["CpuPeriod"] or _DEFAULT_CPU_PERIOD_US
-    yield "cpus", f"{given['NanoCpus'] / 1e9 or given['CpuQuota'] / period_us:g}"
+    yield "cpus", f"{given['NanoCpus'] / 1e9 or max(given['CpuQuota'], 0) / period_us:g}"
     yield "cpu period", str(period_us)
 
 

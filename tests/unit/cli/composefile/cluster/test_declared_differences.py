@@ -30,6 +30,7 @@ def test_each_row_is_reported_and_each_report_has_a_row() -> None:
         ("memory-reservation", RESERVES, f"{RESERVES}, mem_reservation: 8m"),
         ("source-file-mode", "secrets: [private]", "secrets: [public, {source: private, mode: 0400}]"),
         ("read-only-file", "configs: [text]", "configs: [text], read_only: true"),
+        ("empty-config", "configs: [empty]", "configs: [text]"),
         ("file-owner", f"user: app, {OWNED}", f"user: '5:6', {OWNED}"),
         ("numbered-name", "environment: [URL=http://app-b-1/]", "command: [ping, 'app-c-1:80', 'app-b-2:80']"),
     ],
@@ -43,7 +44,10 @@ def test_a_row_is_printed_only_for_the_affected_service(
         Path(name).chmod(mode)
     alias = "networks: {default: {aliases: [app-b-2]}}"
     services = f"a: {{image: x, {affected}}}, b: {{image: x, {alias}, {unaffected}}}"
-    objects = "secrets: {public: {file: public}, private: {file: private}}\nconfigs: {text: {content: text}}"
+    objects = (
+        "secrets: {public: {file: public}, private: {file: private}}\n"
+        "configs: {text: {content: text}, empty: {content: ''}}"
+    )
 
     notices = translated(f"services: {{{services}}}\n{objects}").notices
 
