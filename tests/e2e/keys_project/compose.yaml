@@ -119,7 +119,6 @@ services:
   scaled-to-zero: {<<: *idle, scale: 0}
   unconfined:
     <<: *idle
-    privileged: true
     pid: host
     ipc: host
     init: false

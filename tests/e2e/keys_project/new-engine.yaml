@@ -2,6 +2,9 @@
 services:
   after-job:
     healthcheck: {start_interval: 1s}
+  # Engine 20.10 cannot start a privileged container on a machine that lacks a capability, as a container for CI does.
+  unconfined:
+    privileged: true
   back:
     networks:
       closed:
