@@ -50,6 +50,8 @@ class SetAside(Object, frozen=True):
     reason: SetAsideReason = SetAsideReason.UNSENT
     #: When the data stopped being current. For unsent data that is the failover, and not the host's return.
     at: datetime = EPOCH
+    #: For unsent data, until when its host is known to have run before the failover. None if it is not known.
+    seen_at: datetime | None = None
     #: The operation that the user has started, such as a node's failover or a project's restore. Copies with the
     #: same ID belong together. Empty if it is not known, or if no operation was involved.
     operation_id: str = ""

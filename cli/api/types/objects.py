@@ -354,6 +354,7 @@ class SetAside(TypedDict, total=False):
     UID: str
     Name: str
     IsReturned: bool
+    SeenAt: str
 
 
 class Provenance(TypedDict, total=False):
