@@ -35,6 +35,8 @@ NODE_TOO_SMALL: Final = "node no longer has the resources"
 VOLUME_ADOPTED: Final = "another copy of its volume was adopted"
 #: Follows the kind of an operation, as in "move of its volume".
 OF_ITS_VOLUME: Final = " of its volume"
+#: The count of restarts begins again with a task that was created for this reason.
+DEPENDENCY_RECOVERED: Final = "recovery of a dependency"
 SCALED_DOWN: Final = "scaled down"
 NEXT_RUN: Final = "the job runs again"
 COMPLETED: Final = "another task of this slot completed"

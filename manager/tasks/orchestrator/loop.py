@@ -33,7 +33,7 @@ from pyswarm.manager.tasks.orchestrator.plan_dependencies import (
 from pyswarm.manager.tasks.orchestrator.plan_rollback import is_active
 from pyswarm.manager.tasks.orchestrator.plan_sidecar import plan_sidecar
 from pyswarm.manager.tasks.orchestrator.plan_slots import NONE_OMITTED, OmittedSlots
-from pyswarm.manager.tasks.orchestrator.recovery_order import waits_for_recovery
+from pyswarm.manager.tasks.orchestrator.recovery_order import renewal_steps, waits_for_recovery
 from pyswarm.manager.tasks.orchestrator.timers import PlanTimers
 from pyswarm.manager.tasks.orchestrator.update_progress import GROUP_WAIT_S, UpdateProgress
 from pyswarm.manager.tasks.orchestrator.version_order import dependency_gone_back, waits_for_versions
@@ -260,6 +260,8 @@ class Orchestrator(StoreLoop):
                 (Step(service, (RollBack(f"update rolled back: its dependency {dependency} went back"),)),)
             )
         if waits_after_recovery(service):
+            if renewals := renewal_steps(view, service, timestamp(now_s)):
+                return Plan(tuple(renewals))
             waiting = waits_for_recovery(view, service, timestamp(now_s))
         else:
             waiting = waits_for(service, partial(self._find, service), timestamp(now_s))

@@ -652,9 +652,11 @@ class PlannedSlot:
 
     def _restarts(self, window_s: float = 0.0) -> int:
         """Returns how often the slot was restarted with the current spec, within the last ``window_s`` if that is
-        given.
+        given. Restarts before the recovery of a dependency do not count.
         """
         clean = [t for t in self.tasks if self._planning.is_clean(t)]
+        first = max((i for i, t in enumerate(clean) if t.reason == act.DEPENDENCY_RECOVERED), default=0)
+        clean = clean[first:]
         restarted = [t for t in clean if t.reason == act.RESTART]
         if window_s:
             # If a clock was set back, it is not known how long ago the restarts from the future were.

@@ -9,9 +9,12 @@ Running tasks are left alone.
    condition.
 3. It does not wait for a dependency that is stopped, whose tasks are no longer restarted, or that has had
    ``MAX_START`` to start.
+4. A service without data that depends on a recovered service, and has no serving task, is brought back too. Its
+   replicas get new tasks with a fresh count of restarts. Stopped services, jobs, and completed or paused tasks are
+   left alone.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from datetime import datetime, timedelta
 
 from msgspec.structs import replace
@@ -21,14 +24,24 @@ from pyswarm.common.types import Dependency, Service, Task, TaskState, Volume
 from pyswarm.common.types.operation import RECOVERY_KINDS, OperationState
 from pyswarm.common.types.service import ServiceRecovery
 from pyswarm.manager.access.users.isolation import find_dependency
-from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.consensus.state import MAX_CHANGES, Transaction, View
 from pyswarm.manager.resources.volume_records.copies import has_current_standby, is_lost
-from pyswarm.manager.tasks.orchestrator.actions import OF_ITS_VOLUME, ChangeTask, CreateTask, Step
+from pyswarm.manager.resources.volume_records.mounts import named_volumes
+from pyswarm.manager.tasks.orchestrator.actions import (
+    DEPENDENCY_RECOVERED,
+    NOT_RESTARTED,
+    OF_ITS_VOLUME,
+    ChangeTask,
+    CreateTask,
+    Step,
+)
 from pyswarm.manager.tasks.orchestrator.commit import carry_out
 from pyswarm.manager.tasks.orchestrator.plan_dependencies import describe_unmet, waits_after_recovery
 
 #: For how long a recovered service may try to start before the services that depend on it start without it.
 MAX_START = timedelta(minutes=10)
+#: How many services without data one recovery brings back. More could make its transaction too large to commit.
+_MAX_DEPENDENTS = MAX_CHANGES // 4
 
 
 def start_in_order(tx: Transaction, service_ids: Iterable[str]) -> None:
@@ -37,7 +50,10 @@ def start_in_order(tx: Transaction, service_ids: Iterable[str]) -> None:
     """
     if not tx.can_store(features.RECOVERY_ORDER):
         return
-    for service_id in sorted(set(service_ids)):
+    recovered_ids = set(service_ids)
+    for dependent in _failing_dependents(tx.view, recovered_ids)[:_MAX_DEPENDENTS]:
+        tx.update(replace(dependent, recovery=ServiceRecovery(at=tx.now, is_waiting=True)))
+    for service_id in sorted(recovered_ids):
         service = tx.view.services.get(service_id)
         if service is None or service.spec.mode.is_job:
             continue
@@ -59,6 +75,65 @@ def _hold(tx: Transaction, task: Task) -> None:
         task.slot, TaskState.READY, task.reason, node_id, held_for="its dependencies", restarts=task.restarts
     )
     carry_out(tx, Step(tx.view.services.find(task.service_id), (stop, start)))
+
+
+def _failing_dependents(view: View, recovered_ids: Collection[str]) -> list[Service]:
+    """Returns the other services that need a recovered service, and whose tasks have to be renewed."""
+    found = []
+    for service in view.services.values():
+        if service.id in recovered_ids or service.dependencies_met is None:
+            continue
+        dependencies = (needed for _, needed in _all_dependencies(view, service) if needed.stopped is None)
+        if any(needed.id in recovered_ids for needed in dependencies) and _tasks_to_renew(view, service):
+            found.append(service)
+    return found
+
+
+def _tasks_to_renew(view: View, service: Service) -> list[Task]:
+    """Returns the newest task of each replica that rule 4 brings back, if a dependency is recovered."""
+    # A sidecar gets new tasks together with its owner.
+    is_sidecar = bool(service.spec.task_template.pyswarm.network_service)
+    if service.stopped is not None or service.spec.mode.is_job or is_sidecar:
+        return []
+    tasks = view.tasks.by_service(service.id)
+    if any(task.is_serving or (task.is_wanted and task.status.is_paused) for task in tasks):
+        return []
+    newest = _newest_tasks(tasks)
+    if any(named_volumes(task) for task in newest):
+        return []
+    unfinished = (task for task in newest if task.status.state is not TaskState.COMPLETE)
+    return [task for task in unfinished if task.is_wanted or _is_given_up(task)]
+
+
+def renewal_steps(view: View, service: Service, now: datetime) -> list[Step]:
+    """Returns the steps that replace the tasks which a gated service without data had before the recovery by held
+    tasks with a fresh count of restarts.
+    """
+    # While the clock is behind, the new tasks would seem to be older than the recovery too.
+    if service.recovery is None or now < service.recovery.at:
+        return []
+    steps = []
+    for task in _tasks_to_renew(view, service):
+        is_fresh = task.desired_state is TaskState.READY and not task.restarts
+        if is_fresh or task.created_at >= service.recovery.at:
+            continue
+        in_slot = view.tasks.by_slot(service.id, task.slot_key)
+        old = (other for other in in_slot if other.is_wanted or other.id == task.id)
+        stops = [ChangeTask(other, TaskState.SHUTDOWN, DEPENDENCY_RECOVERED) for other in old]
+        node_id = "" if task.slot else task.node_id
+        start = CreateTask(task.slot, TaskState.READY, DEPENDENCY_RECOVERED, node_id, held_for="its dependencies")
+        steps.append(Step(service, (*stops, start)))
+    return steps
+
+
+def _newest_tasks(tasks: Iterable[Task]) -> list[Task]:
+    """Returns the newest task of each replica."""
+    ordered = sorted(tasks, key=lambda task: (task.created_at, task.is_wanted, task.id))
+    return list({task.slot_key: task for task in ordered}.values())
+
+
+def _is_given_up(task: Task) -> bool:
+    return task.desired_state is TaskState.SHUTDOWN and task.stop_reason.startswith(NOT_RESTARTED)
 
 
 def waits_for_recovery(view: View, service: Service, now: datetime) -> str:
@@ -117,10 +192,13 @@ def _has_running_recovery(view: View, volume: Volume) -> bool:
     return False
 
 
-def _is_starting(service: Service, tasks: Iterable[Task], now: datetime) -> bool:
+def _is_starting(service: Service, tasks: Sequence[Task], now: datetime) -> bool:
     """Returns whether a recovery has brought the service back, and one of its tasks may still come up."""
     if not waits_after_recovery(service) and not _is_recent(service, now):
         return False
+    if not any(task.is_wanted for task in tasks):
+        # A service that a restore has just started gets its tasks a moment later.
+        return not any(_is_given_up(task) for task in _newest_tasks(tasks))
     return any(task.is_wanted and not task.is_serving for task in tasks)
 
 

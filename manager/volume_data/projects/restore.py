@@ -18,6 +18,7 @@ import msgspec
 from msgspec.structs import replace
 
 from pyswarm.common.command_lines import command_line, option, quoted_command
+from pyswarm.common.compatibility import features
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Service
@@ -28,6 +29,7 @@ from pyswarm.manager.consensus.state import MAX_CHANGES, Transaction, View
 from pyswarm.manager.consensus.state.statuses import is_on_live_node
 from pyswarm.manager.resources.volume_records.path_stacks import NO_STACK, stacks_in, stacks_label
 from pyswarm.manager.tasks.orchestrator.plan_stopped import started
+from pyswarm.manager.tasks.orchestrator.recovery_order import start_in_order
 from pyswarm.manager.tasks.orchestrator.schedule import resumed
 from pyswarm.manager.volume_data.backups import replacement
 from pyswarm.manager.volume_data.backups.replacement_plan import ReplacementPlan
@@ -38,6 +40,8 @@ from pyswarm.manager.volume_data.projects import data
 KIND = "project-restore"
 _RESTORING, _STOPPING, _CHECKING = "restoring beside the data", "stopping the services", "checking the volumes"
 _SWAPPING, _STARTING = "swapping", "starting the services"
+#: How many services one transaction starts. It also needs room for the changes that put their starts in order.
+_MAX_STARTED = MAX_CHANGES // 4
 
 
 class _State(msgspec.Struct, frozen=True, kw_only=True):
@@ -324,10 +328,16 @@ def _start(tx: Transaction, op: Operation, state: _State) -> Operation:
     the operation, which ends after the last service. Dependencies start first, or the services that need them
     would not wait for them.
     """
-    left = list(state.stopped_ids)
-    for _ in range(min(len(left), MAX_CHANGES - 1)):
+    left, started_ids = list(state.stopped_ids), []
+    for _ in range(min(len(left), _MAX_STARTED)):
         if (service := tx.view.services.get(left.pop())) is not None and service.stopped is not None:
-            tx.update(started(resumed(service, tx.now), tx.view.services.by_name))
+            changed = started(resumed(service, tx.now), tx.view.services.by_name)
+            if tx.can_store(features.RECOVERY_ORDER) and not service.spec.mode.is_job:
+                # The wait of a first start has no time limit, so the service waits as after any recovery.
+                changed = replace(changed, dependencies_met=service.dependencies_met or changed.dependencies_met)
+            tx.update(changed)
+            started_ids.append(service.id)
+    start_in_order(tx, started_ids)
     if left:
         return steps.advanced(op, _STARTING, replace(state, stopped_ids=tuple(left)))
     return steps.aborted(op, state.error) if state.error else steps.completed(op, op.result)

@@ -169,3 +169,51 @@ def test_a_database_that_never_starts_holds_the_application_for_a_limited_time(
         assert "waiting for app_db to be started" in world.pyswarm("service", "why", "app_web").output
         world.wait(MAX_START.total_seconds())
         assert starts.names == ["web"]
+
+
+def test_a_project_s_restore_keeps_the_order_beside_a_stopped_dependency(world: World, starts: Starts) -> None:
+    deploy_on_h1(world, starts, {"db": DB, "mail": IMAGE, "web": {**IMAGE, "depends_on": ["db", "mail"]}})
+    run(world, "compose", "stop", "mail")
+    with slow_database_start(world, 30):
+        run(world, "compose", "restore", "--force")
+    assert starts.names == ["db", "web"]
+
+
+def test_a_dependency_without_a_host_holds_a_restored_project_for_a_limited_time(
+    world: World, starts: Starts
+) -> None:
+    mail = {**IMAGE, "deploy": {"placement": {"constraints": ["node.labels.mail==1"]}}}
+    run(world, "node", "update", "--label-add", "mail=1", "h1")
+    deploy_on_h1(world, starts, {"db": DB, "mail": mail, "web": {**WEB, "depends_on": ["db", "mail"]}})
+    run(world, "node", "update", "--label-rm", "mail", "h1")
+    world.pyswarm("compose", "restore", "--force")
+    world.wait(MAX_START.total_seconds())
+    assert starts.names == ["db", "web"]
+
+
+def crash(world: World, service_name: str) -> None:
+    for host in world.hosts:
+        for task_id, container in list(host.containers.items()):
+            if host.is_up and container.task.service_name == service_name:
+                del host.containers[task_id]
+    world.wait(15)
+
+
+@pytest.mark.parametrize("is_stopped", [False, True], ids=["restarts used up", "stopped"])
+def test_an_application_without_data_that_has_given_up_starts_after_its_database(
+    world: World, starts: Starts, is_stopped: bool
+) -> None:
+    web = {**IMAGE, "depends_on": ["db"], "restart": "on-failure:1"}
+    deploy_on_h1(world, starts, {"db": DB, "web": web})
+    lose_h1(world)
+    for _ in range(2):
+        crash(world, "app_web")
+    assert not any(task.is_wanted for task in world.store.view.tasks.values() if task.service_name == "app_web")
+    if is_stopped:
+        run(world, "compose", "stop", "web")
+    starts.names.clear()
+    with slow_database_start(world, 30):
+        run(world, "node", "failover", "--force", "h1")
+    assert starts.names == (["db"] if is_stopped else ["db", "web"])
+    crash(world, "app_web")
+    assert starts.names == (["db"] if is_stopped else ["db", "web", "web"])
