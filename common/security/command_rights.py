@@ -9,7 +9,7 @@ import re
 from collections.abc import Collection
 from typing import NamedTuple
 
-from pyswarm.common.command_lines import QUOTED_COMMAND
+from pyswarm.common.command_lines import QUOTED_COMMAND, in_quotes
 
 _RANKS = ("viewer", "operator", "admin")
 #: The lowest role that may run a command, by the command's first words. The longest match counts, and every user
@@ -74,6 +74,10 @@ class Rights(NamedTuple):
         if command in _WRITING and ":/" in line and "bind" not in self.allowed:
             return False
         return _RANKS.index(self.role) >= _RANKS.index(ROLES[command])
+
+    def offered(self, line: str) -> str:
+        """Returns a suggested command line if the user may run it, or a sentence that leaves it to an admin."""
+        return line if self.may_run(line) else f"An admin has to run {in_quotes(line)}."
 
     def reworded(self, text: str) -> str:
         """Returns a message with a note after each quoted command that the user may not run. A message that

@@ -71,9 +71,12 @@ class Part(Object, frozen=True):
     unsent: str = ""
     #: The recorded paths that lie in that unsent data, and must not be deleted with it.
     spared: tuple[str, ...] = ()
+    #: Until when that host is known to have run before the failover, if that is known.
+    seen_at: datetime | None = None
     #: The host on which the volume is restored, if its own host is gone.
     new_host: str = ""
-    #: What a restore's plan says about the backups of the removed volumes whose place the volume has taken.
+    #: What a restore's plan says about the backups of the removed volumes whose place the volume has taken, or
+    #: about the unsent data.
     note: str = ""
 
 

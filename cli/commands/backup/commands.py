@@ -13,6 +13,7 @@ from urllib.parse import quote
 import click
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.rights import rights_of
 from pyswarm.cli.commands.backup.single_file import unwrapping
 from pyswarm.cli.deploy.storage import transfer
 from pyswarm.cli.parsing.base import command, is_confirmed, may_be_stale, pass_client
@@ -21,6 +22,7 @@ from pyswarm.cli.shared.output import Row, each, emit, emit_lines, list_rows, wa
 from pyswarm.cli.shared.units import ago, parse_time
 from pyswarm.cli.tasks.progress.operation import follow
 from pyswarm.common.command_lines import command_line
+from pyswarm.common.security.command_rights import Rights
 from pyswarm.common.text import escaped
 from pyswarm.common.values.sizes import human_bytes
 from pyswarm.common.volumes.archive import HEADER_BYTES, read_header
@@ -104,7 +106,7 @@ def restore(client: Client, source: str, name: str, node: str, replace: bool, de
     if finished is None or not (result := finished["Result"]):
         return
     if finished["Kind"] == "replacement":
-        _print_kept_data(result, finished["Name"], is_host_path=is_path(name))
+        _print_kept_data(result, finished["Name"], rights_of(client), is_host_path=is_path(name))
     emit(result)
 
 
@@ -125,12 +127,12 @@ def _restore_archive(
         return transfer.upload(client, client.post(path, settings, **query), start, read)
 
 
-def _print_kept_data(kept: str, volume: str, *, is_host_path: bool) -> None:
+def _print_kept_data(kept: str, volume: str, rights: Rights, *, is_host_path: bool) -> None:
     """Tells the user that the data of ``volume`` which a restore has replaced is kept under the name ``kept``, and
     how to bring it back or remove it.
     """
     way_back = command_line("pyswarm volume restore --replace", kept, volume)
-    removal = "delete it on that host" if is_host_path else command_line("pyswarm volume rm", kept)
+    removal = "delete it on that host" if is_host_path else rights.offered(command_line("pyswarm volume rm", kept))
     notice = (
         f"The replaced data is kept as volume {kept}.",
         f"  Bring it back: {way_back}",

@@ -11,6 +11,7 @@ import click
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.outages import read_with_retries
+from pyswarm.cli.api.rights import rights_of
 from pyswarm.cli.deploy.history.lock import project_lock
 from pyswarm.cli.deploy.project_data.requests import ask_until_begun, operation
 from pyswarm.cli.deploy.project_data.restore import show_replaced, show_stop, wait_until_restarted
@@ -20,6 +21,7 @@ from pyswarm.cli.shared.output import emit, note, table, truncated_id
 from pyswarm.cli.shared.units import parse_time
 from pyswarm.cli.tasks.progress.operation import follow
 from pyswarm.common.command_lines import command_line
+from pyswarm.common.security.command_rights import Rights
 from pyswarm.common.text import escaped
 from pyswarm.common.volumes.names import is_path, split_ref
 
@@ -56,20 +58,22 @@ def restore_unsent(client: Client, refs: tuple[str, ...], force: bool) -> None:
         show_replaced(project, time)
     else:
         note(f"The replaced data is kept beside each volume, under a name that ends with {time}.")
-    _show_removal(plan["Parts"], backup_ids)
+    _show_removal(plan["Parts"], backup_ids, rights_of(client))
     if project:
         wait_until_restarted(client, project)
 
 
 def _show_plan(parts: Sequence[Any]) -> None:
-    rows = [["VOLUME", "GETS", "DATA FROM"]]
+    rows = [["VOLUME", "GETS", "HOST LAST SEEN", "FAILED OVER"]]
     for part in parts:
-        date = _date(part["At"]) if part.get("At") else "its failover"
-        rows.append([escaped(part["Volume"]), escaped(part["Unsent"]), date])
+        dates = [_date(part[key]) if part.get(key) else "unknown" for key in ("SeenAt", "At")]
+        rows.append([escaped(part["Volume"]), escaped(part["Unsent"]), *dates])
     emit(table(rows))
     times = [part["At"] for part in parts if part.get("At")]
     period = f", from {_date(min(times, key=parse_time))} until now" if times else ""
     emit(f"This undoes all writes since the failover{period}.")
+    for caution in dict.fromkeys(part["Note"] for part in parts if part.get("Note")):
+        emit(escaped(caution))
 
 
 def _date(text: str) -> str:
@@ -88,7 +92,7 @@ def _back_up(client: Client, ref: str) -> str:
     return str(follow(client, started)["Result"])
 
 
-def _show_removal(parts: Sequence[Any], backup_ids: Sequence[str]) -> None:
+def _show_removal(parts: Sequence[Any], backup_ids: Sequence[str], rights: Rights) -> None:
     """Prints how to delete, once they are no longer needed, the data that a failover had left on the former host
     (``parts``) and the backups that were made of it.
     """
@@ -102,5 +106,5 @@ def _show_removal(parts: Sequence[Any], backup_ids: Sequence[str]) -> None:
         else:
             volumes.append(part["Unsent"])
     if volumes:
-        note(escaped(f"  {command_line('pyswarm volume rm', *volumes)}"))
+        note(escaped(f"  {rights.offered(command_line('pyswarm volume rm', *volumes))}"))
     note(f"  {command_line('pyswarm backup rm', *map(truncated_id, backup_ids))}")

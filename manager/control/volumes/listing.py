@@ -130,7 +130,8 @@ class VolumeControl:
                 shown = replace(volume, node_id=node_id, hostname=hostname, claims=claims, stored=stored)
                 shown = with_provenance(view, with_state(view, node_id, shown), node)
                 if stored is not None and stored.restore is RestoreState.FAILED:
-                    shown = replace(shown, usage=VolumeUsage(problem=restore_problem(stored, hostname)))
+                    problem = restore_problem(stored, view.nodes.ref_of(node_id))
+                    shown = replace(shown, usage=VolumeUsage(problem=problem))
                 elif stored is not None and stored.removed_node is not None:
                     problem = f"volume {volume.name} is on {hostname}, which was removed: {remedies(view, stored)}"
                     shown = replace(shown, usage=replace(shown.usage or VolumeUsage(), problem=problem))
@@ -160,7 +161,7 @@ class VolumeControl:
         if info.driver != "local" or "device" in info.options:
             raise InvalidArgument(f"the files of volume {name} are kept by its driver, not by {info.hostname}")
         if info.stored is not None and info.stored.restore.is_incomplete:
-            raise FailedPrecondition(restore_problem(info.stored, info.hostname))
+            raise FailedPrecondition(restore_problem(info.stored, self._store.view.nodes.ref_of(info.node_id)))
         if info.stored is not None and is_path(name):
             return info.stored
         uid = new_id()

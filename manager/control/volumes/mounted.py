@@ -32,7 +32,7 @@ from pyswarm.manager.access.users.volumes import (
     require_no_adoption,
     require_own_volumes,
 )
-from pyswarm.manager.consensus.state import Store
+from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.control.validate.new_values import check_new_values
 from pyswarm.manager.control.validate.thread import run_check
 from pyswarm.manager.nodes.queries import QueryBroker
@@ -114,7 +114,7 @@ class MountedVolumes:
                 self._require_rights(caller, change.spec, change.present, volumes)
             except (AlreadyExists, PermissionDenied) as exc:
                 return change.spec, exc
-            if conflict := _first_conflict(change, listed):
+            if conflict := _first_conflict(self._store.view, change, listed):
                 return change.spec, InvalidArgument(conflict)
         return None
 
@@ -144,19 +144,19 @@ class MountedVolumes:
             require_bind(caller, f"volume {excerpt(source)}, which is a bind mount,")
 
 
-def _first_conflict(change: _MountChange, listed: Iterable[tuple[Node, VolumeInfo]]) -> str:
+def _first_conflict(view: View, change: _MountChange, listed: Iterable[tuple[Node, VolumeInfo]]) -> str:
     """Returns the error message for the first listed volume that has other options than a new mount asks for, on a
     node where the service may run. Returns an empty string if there is none."""
     for node, volume in listed:
         is_mounted = volume.name in change.options and volume.driver in ("", "local")
         if not is_mounted or not fits(change.constraints, node):
             continue
-        if conflict := _conflict(volume, change.options[volume.name], node.display_name):
+        if conflict := _conflict(volume, change.options[volume.name], view.nodes.ref_of(node.id)):
             return conflict
     return ""
 
 
-def _conflict(volume: VolumeInfo, asked: Mapping[str, str], hostname: str) -> str:
+def _conflict(volume: VolumeInfo, asked: Mapping[str, str], node_ref: str) -> str:
     """Returns why an existing volume cannot be mounted with the options ``asked``, or an empty string if it
     can.
     """
@@ -168,14 +168,14 @@ def _conflict(volume: VolumeInfo, asked: Mapping[str, str], hostname: str) -> st
             wanted |= {"fs": asked["fs"].strip().lower()}
     elif "size" in asked and not present and not wanted:
         size = option("--size", excerpt(asked["size"]))
-        update = quoted_command("pyswarm volume update", on_host(hostname, name), size)
-        return f"volume {name} is on {hostname} without a size: give it one with {update}"
+        update = quoted_command("pyswarm volume update", on_host(node_ref, name), size)
+        return f"volume {name} is on {node_ref} without a size: give it one with {update}"
     elif "size" in asked:
         wanted["size"] = asked["size"]
     if present == wanted:
         return ""
     return (
-        f"volume {name} is on {hostname} with other options: {_difference(present, wanted)}; "
+        f"volume {name} is on {node_ref} with other options: {_difference(present, wanted)}; "
         "remove it, or give the new one another name"
     )
 

@@ -29,9 +29,10 @@ from pyswarm.manager.control.volumes.foreign_users import require_no_foreign_use
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.copies import volume_ref
 from pyswarm.manager.resources.volume_records.presence import ask_before_restore, by_volume_id, inspect_paths
-from pyswarm.manager.resources.volume_records.unsent_copies import UnsentCopy, paths_in_place
+from pyswarm.manager.resources.volume_records.unsent_copies import EARLIER_FAILOVERS, UnsentCopy, paths_in_place
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.replacement_plan import ReplacementPlan
+from pyswarm.manager.volume_data.backups.sets import by_writers
 from pyswarm.manager.volume_data.operations.restorability import PathReports
 from pyswarm.manager.volume_data.projects import choice, data, restore, unsent
 from pyswarm.manager.volume_data.projects.unsent import UnsentSet
@@ -72,6 +73,8 @@ class UnsentData:
                         at=unsent.failed_over_at([copy]),
                         unsent=volume_ref(view, copy.source),
                         spared=unsent.spared_paths(view, copy),
+                        seen_at=copy.mark.seen_at,
+                        note=_caution(view, copy, copies),
                     )
                     for copy in copies
                 ),
@@ -177,6 +180,9 @@ def _choose(view: View, sets: Sequence[UnsentSet], wanted: UnsentRestoreRequest)
             raise NotFound(f"{excerpt(ref)} is no data that a failover has left: 'pyswarm status' names that data")
     if len({by_name[name][0].failover_id for name in names}) > 1:
         raise InvalidArgument("these copies are from different failovers: 'pyswarm status' names those of each")
+    first_set, _ = by_name[names[0]]
+    if first_set.failover_id == EARLIER_FAILOVERS and any(by_name[name][0] is not first_set for name in names):
+        raise InvalidArgument("these copies may be from different failovers: return those of one task at a time")
     caller, chosen = require_caller(view, ORIGIN.get()), [by_name[name][1] for name in names]
     for name in names:
         found, _ = by_name[name]
@@ -190,6 +196,17 @@ def _choose(view: View, sets: Sequence[UnsentSet], wanted: UnsentRestoreRequest)
         if not unsent.is_whole(found.volumes, (copy for copy in chosen if copy in found.copies)):
             raise InvalidArgument(f"the data of one task returns together: {_how_to_name_all(view, found)}")
     return chosen
+
+
+def _caution(view: View, copy: UnsentCopy, chosen: Sequence[UnsentCopy]) -> str:
+    """Returns what a user should know before ``copy`` returns as one of the ``chosen``, or an empty text."""
+    ref = volume_ref(view, copy.source)
+    if copy.mark.is_returned:
+        return f"The data of {ref} was returned before. Returning it again also undoes all writes since then."
+    is_unknown = copy.mark.operation_id in ("", EARLIER_FAILOVERS)
+    if is_unknown and len(by_writers(view, [other.volume for other in chosen])) > 1:
+        return "These copies may be from different failovers."
+    return ""
 
 
 def _how_to_name_all(view: View, found: UnsentSet) -> str:

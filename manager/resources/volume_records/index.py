@@ -304,14 +304,14 @@ def _host_name(volume: Volume, find: Callable[[str], Node | None]) -> str:
     return volume.node_id
 
 
-def restore_problem(volume: Volume, hostname: str) -> str:
+def restore_problem(volume: Volume, node_ref: str) -> str:
     """Returns the message for a volume that cannot be used because its restore is still running or has failed."""
     name = volume.spec.name
     if volume.restore is RestoreState.RUNNING:
         return f"volume {name} is being restored"
     return (
         f"the restore of volume {name} has failed: restore it again, or give it up with "
-        f"{quoted_command('pyswarm volume rm', on_host(hostname, name))}"
+        f"{quoted_command('pyswarm volume rm', on_host(node_ref, name))}"
     )
 
 

@@ -45,7 +45,7 @@ def with_own_copy(tx: Transaction, lost: Volume, failover: Operation | None = No
 
 
 def _unsent_mark(tx: Transaction, lost: Volume, own: OutdatedCopy, failover: Operation) -> SetAside:
-    mark = SetAside(at=tx.now, uid=lost.uid, name=lost.spec.name)
+    mark = SetAside(at=tx.now, seen_at=own.seen_at, uid=lost.uid, name=lost.spec.name)
     node = tx.view.nodes.get(own.node_id)
     if node is not None and read_by(node.description) < features.DATA_IDENTITY:
         return mark  # Such a host keeps no marks, so its paths and volumes would seem to be of two failovers.

@@ -19,9 +19,7 @@ from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.mounts import mounts_of_volume, stand_in
 from pyswarm.manager.resources.volume_records.outdated import removed_volumes
-from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.tasks.deployments.history import history_of
-from pyswarm.manager.volume_data.projects import data
 
 #: Backups by the identity of their volume, the oldest first.
 BackupsByUid = Mapping[str, Sequence[Backup]]
@@ -123,12 +121,12 @@ def require_volumes(view: View, project: str, unused: Iterable[Backup], volumes:
         name, mount = backup.spec.name, backup.spec.image_mount
         in_place = [v for v in volumes if v.spec.name == name or (mount and v.spec.image_mount == mount)]
         if in_place:
-            target = data.shown(view, in_place[0])
+            target = on_host(view.nodes.ref_of(in_place[0].node_id), in_place[0].spec.name)
             command = quoted_command("pyswarm volume restore --replace", short_id(backup), target)
         else:
             # A service needs all its volumes on one host.
             beside = (v for v in volumes if any(claim.service_name in users for claim in v.claims))
-            target = next((on_host(hostname_of(view, volume), name) for volume in beside), name)
+            target = next((on_host(view.nodes.ref_of(volume.node_id), name) for volume in beside), name)
             command = quoted_command("pyswarm volume restore", short_id(backup), target)
         raise FailedPrecondition(
             f"volume {name} was removed after its backup {short_id(backup)} was made, and the other data would "

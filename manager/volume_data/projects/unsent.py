@@ -44,6 +44,11 @@ class UnsentSet(NamedTuple):
         """The operation that the marks of all the copies name."""
         return self.copies[0].mark.operation_id
 
+    @property
+    def has_known_failover(self) -> bool:
+        """Whether the marks name a real operation, so that other sets with the same ID are of the same moment."""
+        return self.failover_id not in ("", EARLIER_FAILOVERS)
+
 
 def unsent_sets(view: View, node_id: str, listed: Iterable[VolumeInfo], reports: PathReports) -> list[UnsentSet]:
     """Returns the data that failovers have left on a node, divided by the tasks that write it and by failover.
