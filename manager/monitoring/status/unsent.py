@@ -1,7 +1,8 @@
 """Finds unsent data for the status: the writes that stayed on a host when its volumes failed over from an older
 copy. Pure.
 
-The data that one failover has left of a project shares one problem, so that one command returns all of it.
+The data that one failover has left of a project shares one problem, so that one command returns all of it. Copies
+whose failover is not known, such as those of release 0.6, have a problem for each task.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -48,7 +49,8 @@ def unsent_problems(
         for unsent in unsent_sets(view, node.id, listed.get(node.id, ()), reports):
             if all(copy.mark.is_returned for copy in unsent.copies):
                 continue
-            if is_offered(view, unsent) and (project := only_project(view, unsent.volumes)):
+            can_share = unsent.has_known_failover and is_offered(view, unsent)
+            if can_share and (project := only_project(view, unsent.volumes)):
                 by_project.setdefault((project, unsent.failover_id), []).append(unsent)
             else:
                 yield _problem(view, node, [unsent])
