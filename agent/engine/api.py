@@ -9,6 +9,7 @@ from typing import Protocol
 import msgspec
 
 from pyswarm.agent.engine.imagestore import ImageStore, LocalImage, Otherwise
+from pyswarm.common.services.start_times import DEFAULT_CHECK_RETRIES
 from pyswarm.common.types import NodeDescription, PortConfig, RegistryAuth, Task, VolumeInfo
 from pyswarm.overlay.api import LocalNetwork
 
@@ -76,6 +77,7 @@ class HealthCheck(msgspec.Struct, frozen=True, kw_only=True):
     timeout_s: float
     start_period_s: float = 0.0
     start_interval_s: float = 0.0
+    retries: int = DEFAULT_CHECK_RETRIES
 
 
 class ContainerInfo(msgspec.Struct, frozen=True, kw_only=True):

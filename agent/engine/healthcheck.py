@@ -45,6 +45,7 @@ def health_check_of(config: Mapping[str, Any]) -> HealthCheck | None:
         timeout_s=check.get("Timeout", 0) / SECOND_NS or _DEFAULT_TIMEOUT_S,
         start_period_s=check.get("StartPeriod", 0) / SECOND_NS,
         start_interval_s=check.get("StartInterval", 0) / SECOND_NS,
+        retries=check.get("Retries") or DEFAULT_CHECK_RETRIES,
     )
 
 

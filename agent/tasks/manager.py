@@ -23,11 +23,11 @@ from pyswarm.agent.tasks.creation import create_container
 from pyswarm.agent.tasks.db import DropTask, TaskRecord
 from pyswarm.agent.tasks.disk_limit import EVICTION_GRACE_S, DiskLimit
 from pyswarm.agent.tasks.driver import TaskDriver
-from pyswarm.agent.tasks.early_checks import EarlyChecks, needs_early_checks
+from pyswarm.agent.tasks.early_checks import EarlyChecks, early_check_of
 from pyswarm.agent.tasks.image_volumes import ImageVolumes
 from pyswarm.agent.tasks.lost_networks import lost_networks
 from pyswarm.agent.tasks.port_readiness import AwaitedPorts, PortReadiness
-from pyswarm.agent.tasks.sidecars import NetworkState, network_state
+from pyswarm.agent.tasks.sidecars import NetworkState, health_wait_s, network_state
 from pyswarm.agent.tasks.traits import traits_of
 from pyswarm.agent.tasks.transitions import HEALTHY, STARTING, UNHEALTHY, Situation, StepKind, TaskStep
 from pyswarm.common.docker.update_order import awaited_ports
@@ -70,7 +70,8 @@ class TaskManager(TaskDriver):
         self._retry = Backoff(RETRY_FIRST_S, RETRY_MAX_S)
         self._logged_error = ""
         self._readiness = PortReadiness(context.clock)
-        self._early_checks = EarlyChecks(context.engine, context.clock)
+        self._early_checks = EarlyChecks(context.engine, context.clock, record.task)
+        self._awaits_health_since_s: float | None = None
         self._deferred_until_s: float | None = None
         limit_bytes = record.task.spec.pyswarm.disk_limit_bytes
         self._disk = DiskLimit(context.engine, context.clock, record.task.container_name, limit_bytes)
@@ -175,7 +176,9 @@ class TaskManager(TaskDriver):
         while True:
             self._changed.clear()
             situation = self._situation()
-            self._context.shared_networks.offer(self.task.id, network_state(situation, self._seen))
+            health_wait_left_s = self._health_wait_left_s()
+            network = network_state(situation, self._seen, is_wait_over=health_wait_left_s == 0)
+            self._context.shared_networks.offer(self.task.id, network)
             if self._is_started_by_others and not self._may_run:
                 await self._guarded(None, self._kill())
                 continue
@@ -190,7 +193,7 @@ class TaskManager(TaskDriver):
                 self._context.on_forgotten(self.task.id)
                 return
             if step.kind is StepKind.WAIT:
-                await self._wait()
+                await self._wait(health_wait_left_s)
             elif step.kind is StepKind.DEFER:
                 await self._defer()
             else:
@@ -216,10 +219,20 @@ class TaskManager(TaskDriver):
             awaits_network=self._network is not NetworkState.UP,
         )
 
-    async def _wait(self) -> None:
+    def _health_wait_left_s(self) -> float | None:
+        """Returns for how much longer the task's sidecars wait for its health, or None if no such time runs."""
+        if self._seen is None or (wait_s := health_wait_s(self._seen)) is None:
+            return None
+        now_s = self._context.clock.monotonic()
+        if self._awaits_health_since_s is None:
+            self._awaits_health_since_s = now_s
+        return max(0.0, self._awaits_health_since_s + wait_s - now_s)
+
+    async def _wait(self, health_wait_left_s: float | None) -> None:
         """Waits until the task's loop is woken, as by a new version of the task or an event of the engine. It also
         returns when the running container begins to listen on the awaited ports, passes an early health check,
-        exceeds its disk limit, or first writes to a volume for a ``VOLUME`` line of its image.
+        exceeds its disk limit, or first writes to a volume for a ``VOLUME`` line of its image, and when its
+        sidecars' wait for its health is over.
         """
         seen, watches = self._seen, []
         if seen is not None and seen.running and not self.state.ended:
@@ -229,6 +242,8 @@ class TaskManager(TaskDriver):
                 watches.append(asyncio.ensure_future(self._inspect_once_ready(seen.pid, ports)))
             if check := self._early_check(seen):
                 watches.append(asyncio.ensure_future(self._inspect_once_passed(seen, check)))
+            if health_wait_left_s:
+                watches.append(asyncio.ensure_future(self._context.clock.sleep(health_wait_left_s)))
             if self.image_volumes.needs_watch(self.task):
                 report = partial(self._context.on_status, self.task.id)
                 watches.append(asyncio.ensure_future(self.image_volumes.until_written(report)))
@@ -262,9 +277,8 @@ class TaskManager(TaskDriver):
 
     def _early_check(self, container: ContainerInfo) -> HealthCheck | None:
         """Returns the health check that the agent has to run until its first success, or None."""
-        check = container.health_check
         is_awaited = self.state is TaskState.STARTING and container.health == STARTING and not container.paused
-        return check if is_awaited and check is not None and needs_early_checks(check) else None
+        return early_check_of(container, self.task) if is_awaited else None
 
     async def _inspect_once_passed(self, container: ContainerInfo, check: HealthCheck) -> None:
         await self._early_checks.until_passed(container, check)

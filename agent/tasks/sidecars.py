@@ -2,6 +2,11 @@
 be reached.
 
 A sidecar is a task that runs in the network namespace of another task, which is its owner.
+
+- A sidecar waits for its owner's first successful health check only briefly, because the check may need the
+  sidecar.
+- If the owner has the capability NET_ADMIN, that wait has no limit. Such an owner may be a VPN client, and the
+  sidecar's traffic must not bypass its tunnel.
 """
 
 import asyncio
@@ -10,6 +15,7 @@ from enum import Enum, auto
 
 from pyswarm.agent.engine import ContainerInfo
 from pyswarm.agent.tasks.transitions import STARTING, UNHEALTHY, Situation, must_end
+from pyswarm.common.services.start_times import extra_wait_s
 from pyswarm.common.types import Task
 
 
@@ -23,18 +29,32 @@ class NetworkState(Enum):
     ENDING = auto()
 
 
-def network_state(situation: Situation, container: ContainerInfo | None) -> NetworkState:
+def health_wait_s(container: ContainerInfo) -> float | None:
+    """Returns for how long sidecars wait for the container's first successful health check. Returns None if they
+    wait without a limit, or if the container does not await such a check.
+    """
+    check = container.health_check
+    is_starting = container.running and container.health == STARTING and not container.paused
+    if check is None or not is_starting or container.net_admin is not False:
+        return None
+    return extra_wait_s(check.start_period_s, check.interval_s, check.retries)
+
+
+def network_state(
+    situation: Situation, container: ContainerInfo | None, *, is_wait_over: bool = False
+) -> NetworkState:
     """Returns the state of a task's network namespace for its sidecars, the tasks that run in that namespace.
 
     It is ENDING if the task has ended, is unhealthy, has exceeded its disk limit or was told to end. Otherwise it
-    is UP if the container runs and is neither unhealthy nor awaiting its first successful health check, and else
-    PENDING. The task's ports are not waited for, because it may be a sidecar that listens on them.
+    is UP if the container runs and is neither unhealthy nor awaiting its first successful health check, or if
+    the wait for that check is over. Else it is PENDING. The task's ports are not waited for, because it may be a
+    sidecar that listens on them.
     """
     is_unwanted = situation.allowed and must_end(situation.desired, dropped=situation.dropped)
     if situation.state.ended or situation.unhealthy or situation.evicted or is_unwanted:
         return NetworkState.ENDING
     is_up = container is not None and container.running and container.health not in (STARTING, UNHEALTHY)
-    return NetworkState.UP if is_up else NetworkState.PENDING
+    return NetworkState.UP if is_up or is_wait_over else NetworkState.PENDING
 
 
 class SharedNetworks:

@@ -9,10 +9,10 @@ from support.agents import a_task
 from support.fake_engine import FakeEngine
 from support.worker_bench import NODE, WorkerBench, bench
 
-from pyswarm.agent.engine import HealthCheck
+from pyswarm.agent.engine import ContainerInfo, HealthCheck
 from pyswarm.agent.engine.healthcheck import health_check_of
 from pyswarm.agent.tasks import early_checks
-from pyswarm.common.types import Task, TaskState
+from pyswarm.common.types import SECOND_NS, HealthConfig, Task, TaskState
 
 RARE = HealthCheck(command=("check",), interval_s=300, timeout_s=30)
 
@@ -102,3 +102,56 @@ def test_the_command_is_the_one_that_the_engine_runs() -> None:
     direct = {"Healthcheck": {"Test": ["CMD", "check"], "Interval": 300 * 10**9}}
     assert health_check_of(direct) == RARE
     assert health_check_of({"Healthcheck": {"Test": ["NONE"]}}) is None
+
+
+@pytest.mark.parametrize(
+    ("script", "is_early"),
+    [("curl -f x || kill 1", False), ("x || /bin/pkill app", False), ("curl x/skills", True)],
+)
+def test_a_command_that_can_end_the_container_is_not_run_early(script: str, is_early: bool) -> None:
+    container = ContainerInfo(
+        id="c", name="c", task_id="t", health_check=replace(RARE, command=("sh", "-c", script))
+    )
+    assert (early_checks.early_check_of(container, a_task(NODE)) is not None) is is_early
+
+
+def test_the_start_interval_of_the_task_counts_although_the_engine_does_not_show_it() -> None:
+    task = a_task(NODE)
+    given = replace(task.spec.container_spec, healthcheck=HealthConfig(start_interval_ns=300 * SECOND_NS))
+    task = replace(task, spec=replace(task.spec, container_spec=given))
+    assert (
+        early_checks.early_check_of(ContainerInfo(id="c", name="c", task_id="t", health_check=RARE), task) is None
+    )
+
+
+async def test_only_the_engine_checks_during_the_start_period(tmp_path: Path) -> None:
+    engine, task = engine_with(replace(RARE, start_period_s=20), 0), a_task(NODE)
+    async with bench(tmp_path, engine) as node:
+        engine.add(task.container_name, task.id, NODE, started_s=node.clock.now())
+        await node.worker.complete([task])
+        await started(node, task)
+        await pass_time(node, 10)
+        assert engine.count("exec") == 0
+        await node.reaches(task, TaskState.RUNNING)
+
+
+async def test_a_container_that_never_listens_is_checked_after_a_while(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(early_checks, "reachable_ports", lambda *_: set())
+    engine, task = engine_with(RARE, 0), a_task(NODE)
+    engine.add(task.container_name, task.id, NODE, exposed_ports=frozenset({"80/tcp"}))
+    async with bench(tmp_path, engine, assigned=[task]) as node:
+        await started(node, task)
+        await pass_time(node, 40)
+        assert engine.count("exec") == 1
+
+
+@pytest.mark.parametrize(("port", "is_ready"), [(22, False), (5432, True)])
+async def test_only_exposed_ports_count_in_a_shared_namespace(
+    port: int, is_ready: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(early_checks, "reachable_ports", lambda *_: {("tcp", port)})
+    container = ContainerInfo(id="c", name="c", task_id="t", exposed_ports=frozenset({"5432/tcp"}))
+    sidecar = replace(a_task(NODE), network_container="owner")
+    assert await early_checks._may_be_ready(container, sidecar) is is_ready

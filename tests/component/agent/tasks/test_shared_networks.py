@@ -8,6 +8,7 @@ from support.agents import a_task, until
 from support.fake_engine import BlockedEngine, FakeEngine
 from support.worker_bench import NODE, bench, wanted
 
+from pyswarm.agent.engine import HealthCheck
 from pyswarm.common.types import HostOptions, Task, TaskState
 
 
@@ -64,3 +65,23 @@ async def test_a_restart_of_the_agent_ends_neither(tmp_path: Path) -> None:
         assert (again.state(sidecar), again.engine.count("stop")) == (TaskState.RUNNING, 0)
         again.engine.exit(owner.container_name, 1)
         await again.reaches(sidecar, TaskState.SHUTDOWN)
+
+
+@pytest.mark.parametrize("net_admin", [False, True])
+async def test_it_waits_long_only_for_the_health_of_a_possible_vpn(tmp_path: Path, net_admin: bool) -> None:
+    owner, sidecar = pair()
+    engine = FakeEngine()
+    engine.health[owner.name], engine.health_check = (
+        "starting",
+        HealthCheck(command=("c",), interval_s=2, timeout_s=1),
+    )
+    engine.add(owner.container_name, owner.id, NODE, net_admin=net_admin)
+    async with bench(tmp_path, engine, assigned=[sidecar, owner]) as b:
+        await b.reaches(sidecar, TaskState.PREPARING)
+        await until(lambda: b.worker.statuses[owner.id].has_process, "the owner's container runs")
+        if net_admin:
+            await b.clock.advance(60)
+            assert b.state(sidecar) is TaskState.PREPARING
+        else:
+            await b.reaches(sidecar, TaskState.RUNNING)
+        assert b.state(owner) is TaskState.STARTING
