@@ -9,8 +9,8 @@
   that job often prepares the update. A rollback does not wait.
 - ``started`` asks only that containers have started. Their tasks are still awaited until they run, because only
   then do they get traffic. But a task may need the waiting service to become healthy or to listen. So this extra
-  wait ends at most ``MAX_EXTRA_WAIT`` after the first container has started. A container that has crashed has
-  started too.
+  wait ends at most ``MAX_EXTRA_WAIT`` after the first container has started or crashed. It also ends at the third
+  crash in a row, because the first crash will soon be gone from the task history.
 - ``healthy`` waits for all replicas. Replicas for which no node has room get the same extra wait, from when the
   first replica is healthy.
 """
@@ -18,13 +18,14 @@
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime, timedelta
 
-from pyswarm.common.services.start_times import DEFAULT_CHECK_INTERVAL_NS, DEFAULT_CHECK_RETRIES, MAX_EXTRA_WAIT
+from pyswarm.common.services.start_times import MAX_EXTRA_WAIT, extra_wait_s
 from pyswarm.common.types import SECOND_NS, Dependency, HealthConfig, Service, Task, TaskState
 from pyswarm.common.types.service import ScheduleStatus
 from pyswarm.manager.tasks.orchestrator.plan_rollback import is_active, is_going_back
 
 #: A function that returns the service with a name and all its stored tasks, or None if there is no such service.
 Find = Callable[[str], tuple[Service, Sequence[Task]] | None]
+_CRASH_LOOP = 3
 
 
 def is_gated(service: Service) -> bool:
@@ -53,8 +54,8 @@ def waits_for(service: Service, find: Find, now: datetime) -> str:
     waits for none of its dependencies.
 
     Until the dependencies have been met once, each of them counts. Later only jobs that must complete count,
-    because an update waits for them to run again. The service whose network namespace this service uses never
-    counts. ``find`` returns a service and its tasks by name.
+    because an update waits for them to run again. The service whose network namespace this service uses
+    counts only if it has to be healthy. ``find`` returns a service and its tasks by name.
     """
     dependencies = service.spec.pyswarm.depends_on
     if not is_gated(service):
@@ -63,7 +64,7 @@ def waits_for(service: Service, find: Find, now: datetime) -> str:
     owner = service.spec.task_template.pyswarm.network_service
     missing = []
     for dependency in dependencies:
-        if dependency.service == owner:
+        if dependency.service == owner and dependency.condition != "healthy":
             continue
         if (found := find(dependency.service)) is None:
             missing.append(f"{dependency.service}, which does not exist")
@@ -131,26 +132,20 @@ def _extra_wait_end(dependency: Dependency, service: Service, tasks: Sequence[Ta
     """Returns when the wait for more than the dependency asks is over, or None if that wait has not begun."""
     if dependency.condition == "started":
         begun = [task for task in tasks if task.is_wanted and task.status.has_process]
-        # The waiting service must start while the dependency's health check still has retries left.
-        longest = min(MAX_EXTRA_WAIT, _time_until_unhealthy(service) / 2)
+        for crashes in _latest_crashes(tasks).values():
+            begun += crashes
+        # The engine's defaults stand in for the image's settings, which the managers do not know.
+        check = service.spec.task_template.container_spec.healthcheck or HealthConfig()
+        wait_s = extra_wait_s(check.start_period_ns / SECOND_NS, check.interval_ns / SECOND_NS, check.retries)
+        longest = timedelta(seconds=wait_s)
     elif dependency.condition == "healthy":
         begun, longest = [task for task in tasks if task.is_serving], MAX_EXTRA_WAIT
     else:
         return None
     if not begun:
         return None
-    # The report of its process is usually the last change of a task that does not run yet.
+    # The report of its process or of its crash is usually the last change of a task that does not run.
     return min(task.status.running_since or task.updated_at for task in begun) + longest
-
-
-def _time_until_unhealthy(service: Service) -> timedelta:
-    """Returns how long a container of the service survives if all its health checks fail. The engine's defaults
-    stand in for the image's settings, which the managers do not know.
-    """
-    check = service.spec.task_template.container_spec.healthcheck or HealthConfig()
-    retries_ns = (check.interval_ns or DEFAULT_CHECK_INTERVAL_NS) * (check.retries or DEFAULT_CHECK_RETRIES)
-    # The limit keeps a huge number of retries within the range of a timedelta.
-    return timedelta(seconds=min(check.start_period_ns + retries_ns, 2**63) / SECOND_NS)
 
 
 def _unplaced_slots(tasks: Sequence[Task]) -> set[int | str]:
@@ -159,17 +154,18 @@ def _unplaced_slots(tasks: Sequence[Task]) -> set[int | str]:
     return _slots(wanted) - _slots(task for task in wanted if task.is_placed)
 
 
-def _crashed_slots(tasks: Sequence[Task]) -> set[int | str]:
-    """Returns the slots whose latest container has exited with an error."""
-    latest = {}
+def _latest_crashes(tasks: Sequence[Task]) -> dict[int | str, list[Task]]:
+    """Returns, by slot, the tasks whose containers have exited with an error since the slot last had a task that
+    runs, has completed or was stopped.
+    """
+    crashes: dict[int | str, list[Task]] = {}
     for task in sorted(tasks, key=lambda task: task.created_at):
-        if task.status.state.rank >= TaskState.STARTING.rank:
-            latest[task.slot_key] = task.status
-    return {
-        slot
-        for slot, status in latest.items()
-        if status.state is TaskState.FAILED and status.container_status and status.container_status.exit_code
-    }
+        status = task.status
+        if status.state is TaskState.FAILED and status.container_status and status.container_status.exit_code:
+            crashes.setdefault(task.slot_key, []).append(task)
+        elif status.state.rank > TaskState.STARTING.rank:
+            crashes.pop(task.slot_key, None)
+    return crashes
 
 
 def _count(dependency: Dependency, service: Service, tasks: Sequence[Task]) -> tuple[int, int]:
@@ -188,7 +184,7 @@ def _count(dependency: Dependency, service: Service, tasks: Sequence[Task]) -> t
         reached = _slots(t for t in tasks if t.is_serving)
     else:
         reached = _slots(t for t in tasks if t.status.state in (TaskState.RUNNING, TaskState.COMPLETE))
-        reached |= _crashed_slots(tasks)
+        reached |= {slot for slot, crashes in _latest_crashes(tasks).items() if len(crashes) >= _CRASH_LOOP}
     if service.spec.mode.is_global:
         # A global service's slots are known only from its tasks. If it has no task yet, one task is awaited.
         known = {t.slot_key for t in tasks if t.is_wanted or t.status.state is TaskState.COMPLETE}

@@ -11,6 +11,7 @@ from pyswarm.common.types import (
     ContainerStatus,
     Dependency,
     HealthConfig,
+    HostOptions,
     Service,
     ServiceExtras,
     ServiceMode,
@@ -22,7 +23,7 @@ from pyswarm.common.types import (
     timestamp,
 )
 from pyswarm.common.types.service import ReplicatedMode
-from pyswarm.manager.tasks.orchestrator.plan_dependencies import describe_unmet
+from pyswarm.manager.tasks.orchestrator.plan_dependencies import describe_unmet, waits_for
 
 STARTING = TaskStatus(state=TaskState.STARTING, container_status=ContainerStatus(pid=7))
 CRASHED = TaskStatus(state=TaskState.FAILED, container_status=ContainerStatus(exit_code=1))
@@ -38,6 +39,7 @@ def task(slot: int, status: TaskStatus, created_s: float = 0.0) -> Task:
         status=status,
         desired_state=TaskState.SHUTDOWN if status.state.ended else TaskState.RUNNING,
         created_at=timestamp(created_s),
+        updated_at=timestamp(created_s),
     )
 
 
@@ -73,8 +75,11 @@ def test_the_wait_ends_before_the_dependency_is_found_unhealthy() -> None:
     assert is_met("started", [task(1, STARTING)], 10, check)
 
 
-def test_a_crash_counts_as_a_start_unless_the_service_was_stopped_since() -> None:
-    assert is_met("started", [task(1, CRASHED), task(1, PENDING, 1)], 1)
+def test_a_crash_begins_the_wait_unless_the_service_was_stopped_since() -> None:
+    for successor in (PENDING, STARTING):
+        assert not is_met("started", [task(1, CRASHED), task(1, successor, 5)], 29)
+        assert is_met("started", [task(1, CRASHED), task(1, successor, 5)], 30)
+    assert is_met("started", [task(1, CRASHED, created_s) for created_s in (0, 5, 10)], 11)
     stopped = task(1, TaskStatus(state=TaskState.SHUTDOWN), 1)
     assert not is_met("started", [task(1, CRASHED), stopped, task(1, PENDING, 2)], 99)
 
@@ -90,3 +95,14 @@ async def test_a_service_starts_although_its_started_dependency_never_runs(swarm
     assert user.service("web").dependencies_met is None
     await swarm.clock.advance(2)
     assert user.service("web").dependencies_met is not None
+
+
+@pytest.mark.parametrize(("condition", "is_held"), [("started", False), ("healthy", True)])
+def test_a_sidecar_is_held_for_its_owner_only_if_it_asks_for_health(condition: str, is_held: bool) -> None:
+    db = Service(id="db", spec=ServiceSpec(name="db", mode=ServiceMode(replicated=ReplicatedMode(replicas=1))))
+    extras = ServiceExtras(depends_on=(Dependency(service="db", condition=condition),))
+    spec = ServiceSpec(
+        name="web", task_template=TaskSpec(pyswarm=HostOptions(network_service="db")), pyswarm=extras
+    )
+    text = waits_for(Service(id="web", spec=spec), lambda _: (db, [task(1, STARTING)]), timestamp(1))
+    assert bool(text) is is_held
