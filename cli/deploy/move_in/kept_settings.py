@@ -66,8 +66,7 @@ def find_kept_settings(
         if not service.get("image") and _is_built_as(old_name, key, containers):
             images[key] = old_name
     constraints = dict.fromkeys(_needing_constraint(project, containers), f"node.hostname=={hostname}")
-    # An interrupted move may have stopped the containers, which then show no addresses.
-    addresses = find_port_addresses(project, containers) if earlier is None else earlier.port_addresses
+    addresses = find_port_addresses(project, containers, None if earlier is None else earlier.port_addresses)
     return KeptSettings(proxies if default_proxies else {}, default_proxies, images, constraints, addresses)
 
 

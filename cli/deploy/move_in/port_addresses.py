@@ -5,7 +5,9 @@ move opens no port further. Pure.
 - With ``"userland-proxy": false`` it may use ``0.0.0.0`` alone, and with its setting ``ip`` another address. The
   service keeps that address for all of its ports that name none, also for those that are added later.
 - A stopped container shows no addresses, so the project's running containers decide. If they show none either, the
-  stopped container's ports stay closed over IPv6.
+  stopped container's ports are closed over IPv6. That is a guess, as the engine's API does not show these
+  settings.
+- A resumed move keeps what it saw before it stopped the containers, and makes no guess.
 - A network's own default address wins, as it is in the files.
 """
 
@@ -18,8 +20,12 @@ from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.deploy.move_in.old_container import ServiceContainer
 
 
-def find_port_addresses(project: Project, containers: Sequence[ServiceContainer]) -> dict[str, str]:
-    """Returns the address that each service has to keep for its ports without an address."""
+def find_port_addresses(
+    project: Project, containers: Sequence[ServiceContainer], earlier: Mapping[str, str] | None
+) -> dict[str, str]:
+    """Returns the address that each service has to keep for its ports without an address. ``earlier`` is the
+    result for an interrupted move.
+    """
     services = {key: service for key, service in project.all_services.items() if _lacks_address(project, service)}
     shown: dict[str, set[str]] = {key: set() for key in services}
     stopped = set()
@@ -31,10 +37,26 @@ def find_port_addresses(project: Project, containers: Sequence[ServiceContainer]
     in_project = set().union(*shown.values())
     kept = {}
     for key in services:
-        addresses = shown[key] or in_project or ({ALL_IPV4} if key in stopped else set())
+        addresses = shown[key] or in_project
+        if earlier and key in earlier and not shown[key]:
+            addresses = {earlier[key]}
+        elif earlier is None and key in stopped and not addresses:
+            addresses = {ALL_IPV4}
         if addresses and ALL_IPV6 not in addresses:
             kept[key] = min(addresses)
     return kept
+
+
+def describe_port_address(address: str, containers: Sequence[ServiceContainer]) -> str:
+    """Returns what the plan of a move says about a service that keeps ``address``. ``containers`` are those of the
+    whole project.
+    """
+    if address != ALL_IPV4 or any(_chosen_addresses(container.inspected) for container in containers):
+        return f"ports without an address stay on {address} alone; an entry with [::] adds IPv6"
+    return (
+        f"ports without an address get {address} alone, which is a guess, as stopped containers show no "
+        "addresses; start the containers before the move, or add IPv6 with an entry with [::]"
+    )
 
 
 def with_port_address(project: Project, service: Config, address: str) -> Config:

@@ -11,6 +11,7 @@ from pyswarm.cli.composefile.cluster.translate import translate
 from pyswarm.cli.deploy.move_in.kept_settings import KeptSettings, find_kept_settings, with_kept_settings
 from pyswarm.cli.deploy.move_in.mounts import MatchedMounts
 from pyswarm.cli.deploy.move_in.old_container import ServiceContainer
+from pyswarm.cli.deploy.move_in.port_addresses import describe_port_address
 from pyswarm.cli.deploy.move_in.survey.variables import edited_keys
 from pyswarm.common.docker.foreign import ForeignContainer
 from pyswarm.common.docker.labels import IPV4_ONLY_LABEL
@@ -78,3 +79,13 @@ def test_running_containers_decide_for_a_stopped_container() -> None:
 def test_a_resumed_move_keeps_what_it_saw_before_the_stop(addresses: tuple[str, ...]) -> None:
     earlier = kept(container(*addresses))
     assert find_kept_settings(loaded({"compose.yaml": MAIL_PORT}), [container()], "h2", earlier) == earlier
+
+
+def test_a_move_that_an_earlier_release_began_reads_the_running_containers() -> None:
+    found = find_kept_settings(loaded({"compose.yaml": MAIL_PORT}), [container("0.0.0.0")], "h2", KeptSettings())
+    assert found.port_addresses == {"web": "0.0.0.0"}
+
+
+def test_the_plan_calls_the_address_of_a_stopped_project_a_guess() -> None:
+    assert "is a guess" in describe_port_address("0.0.0.0", [container()])
+    assert "stay on 0.0.0.0" in describe_port_address("0.0.0.0", [container(), container("0.0.0.0")])
