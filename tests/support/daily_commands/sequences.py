@@ -65,6 +65,18 @@ SEQUENCES: dict[str, list[Step]] = {
         Write({"new": {}, "web": {}}),
         Command("up", "new=1* web=1"),
     ],
+    "pull-option": [
+        Publish(1),
+        _TWO,
+        Command("up", "web=1* worker=1*"),
+        Publish(2),
+        Command("up --force-recreate web", "web=1* worker=1"),
+        Command("up --pull always web", "web=2* worker=1"),
+        Publish(3),
+        Command("up", "web=2 worker=2*"),
+        Command("up --pull always --no-recreate", "web=2 worker=2"),
+        Command("up --pull never", "web=3* worker=3*"),
+    ],
 }
 
 LONG_SEQUENCES: dict[str, list[Step]] = {
@@ -94,18 +106,6 @@ LONG_SEQUENCES: dict[str, list[Step]] = {
         # On these engines, Docker Compose does not wait for the interval either.
         Write({"web": {"pull_policy": "daily"}}),
         Command("up", "web=3*"),
-    ],
-    "pull-option": [
-        Publish(1),
-        _TWO,
-        Command("up", "web=1* worker=1*"),
-        Publish(2),
-        Command("up --force-recreate web", "web=1* worker=1"),
-        Command("up --pull always web", "web=2* worker=1"),
-        Publish(3),
-        Command("up", "web=2 worker=2*"),
-        Command("up --pull always --no-recreate", "web=2 worker=2"),
-        Command("up --pull never", "web=3* worker=3*"),
     ],
     "removals": [
         Publish(1),
