@@ -16,8 +16,8 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "run-takes-any-image-of-tag",
         "the job of run gets the image of its own service",
-        "ProjectImages._held_image",
-        'spec["Labels"].get(ONE_OFF_LABEL)',
+        "ProjectImages._known_image",
+        'service.spec["Labels"].get(ONE_OFF_LABEL)',
         "None",
         f"{_TESTS}::test_services_that_differ_already_keep_their_images_until_the_tag_moves",
     ),
@@ -25,8 +25,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "down-forgets-images",
         "up after down deploys the images that last ran",
         "ProjectImages._known_image",
-        "if tag in self._recorded:",
-        "if False:",
+        "self._recorded_image(name, tag)",
+        "None",
         f"{_TESTS}::test_the_image_outlasts_the_services",
     ),
 )

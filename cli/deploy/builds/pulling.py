@@ -5,7 +5,7 @@
 2. With ``--no-build``, ``--pull always`` or a ``pull_policy`` that looks for newer images takes the registry's
    image, if a service names the image with ``image``. All services with that image follow.
 3. A later command with ``--no-build`` stays with the registry's image, because a build that a host still has may
-   be an earlier release. ``--pull never`` returns to the build.
+   be an earlier release. That holds after ``down`` too. ``--pull never`` returns to the build.
 4. ``compose pull`` looks for a newer image only if the selected services with that image run the registry's image
    already. If the ``pull_policy`` of one of these services allows the pull, the others follow.
 """
@@ -26,15 +26,19 @@ if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
 
 
-def policies_without_build(project: Project, deployed: Iterable[Service], pull: str | None) -> dict[str, str]:
+def policies_without_build(
+    project: Project, deployed: Iterable[Service], recorded: Iterable[str], pull: str | None
+) -> dict[str, str]:
     """Returns, by image with its tag, when a command with ``--no-build`` asks the registry for an image that the
     project builds, as a value of ``--resolve-image``. An image that is missing in the result comes from its build.
 
-    ``pull`` is the value that the command line gives for all services, if any.
+    ``recorded`` are the images in the project's record. ``pull`` is the value that the command line gives for all
+    services, if any.
     """
     if pull == "never":
         return {}
-    policies = dict.fromkeys(_marked_images(deployed), "changed")
+    pulled = _marked_images(deployed) | {image.partition("@")[0] for image in recorded if "@" in image}
+    policies = dict.fromkeys(pulled, "changed")
     for service in project.model["services"].values():
         if service.get("image") and (pull == "always" or (pull is None and always_pulls(service))):
             policies[with_tag(service["image"])] = "always"

@@ -1,4 +1,4 @@
-"""Stores the digests of a project's image tags that no service holds, for example between ``down`` and ``up``.
+"""Stores the images of a project's tags that no service holds, for example between ``down`` and ``up``.
 
 The record is a config with the stack's label, so whoever may deploy the project may change it. It exists only
 while it has an entry. ``planning/images.py`` has the rules for its use.
@@ -8,26 +8,38 @@ import base64
 import re
 from collections.abc import Callable
 from http import HTTPStatus
-from typing import Any
+from typing import Any, NamedTuple
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import filters_of
 from pyswarm.cli.composefile.cluster.mounts.paths import derived_name
 from pyswarm.cli.shared.errors import DaemonError
+from pyswarm.common.docker.image import without_moved_in_suffix
 from pyswarm.common.docker.labels import IMAGE_RECORD_LABEL, STACK_LABEL
 from pyswarm.common.docker.object_names import MAX_FILE_NAME_CHARS
 
-#: Each line of the record is a tag with its digest.
-_LINE = re.compile(r"^([^@\s]+)@\w+:[0-9a-f]+$", re.MULTILINE)
+#: Each line of the record is an image, followed by a service's name if the image is that of a removed service.
+_LINE = re.compile(r"^(?P<image>(?P<name>[^@\s]+)(?:@\w+:[0-9a-f]+)?)(?: (?P<service>\S+))?$", re.MULTILINE)
 _ATTEMPTS = 5
 
 
-def load_images(client: Client, project: str) -> dict[str, str]:
-    """Returns the project's recorded images, as ``NAME:TAG@DIGEST`` by ``NAME:TAG``."""
+class RecordKey(NamedTuple):
+    """Names the image that a removed ``service`` had for a ``tag``, or without a service, the tag's last pull."""
+
+    tag: str
+    service: str = ""
+
+
+#: Each image is a tag with its digest, or a tag that ``--move-in`` has made.
+ImageRecord = dict[RecordKey, str]
+
+
+def load_images(client: Client, project: str) -> ImageRecord:
+    """Returns the project's recorded images."""
     return _decode(_find_config(client, project))
 
 
-def change_images(client: Client, project: str, change: Callable[[dict[str, str]], dict[str, str]]) -> None:
+def change_images(client: Client, project: str, change: Callable[[ImageRecord], ImageRecord]) -> None:
     """Replaces the project's recorded images by what ``change`` returns for them. It starts again if another
     command changes the record meanwhile, as ``run`` and ``pull`` do not take the project's lock.
     """
@@ -45,11 +57,12 @@ def change_images(client: Client, project: str, change: Callable[[dict[str, str]
             return
 
 
-def _store(client: Client, project: str, config: Any, images: dict[str, str]) -> None:
+def _store(client: Client, project: str, config: Any, images: ImageRecord) -> None:
     """Creates, updates or deletes the record's ``config``, which is None if it does not exist."""
     if images == _decode(config):
         return
-    data = base64.b64encode("".join(f"{image}\n" for image in sorted(images.values())).encode()).decode()
+    lines = [f"{image} {key.service}".rstrip() for key, image in images.items()]
+    data = base64.b64encode("".join(f"{line}\n" for line in lines).encode()).decode()
     if config is None:
         name = derived_name(project, "images", max_chars=MAX_FILE_NAME_CHARS, unique=IMAGE_RECORD_LABEL)
         labels = {STACK_LABEL: project, IMAGE_RECORD_LABEL: "true"}
@@ -65,6 +78,9 @@ def _find_config(client: Client, project: str) -> Any:
     return next(iter(client.listed("configs", filters_of(project, {"label": [IMAGE_RECORD_LABEL]}))), None)
 
 
-def _decode(config: Any) -> dict[str, str]:
+def _decode(config: Any) -> ImageRecord:
     text = "" if config is None else base64.b64decode(config["Spec"]["Data"]).decode(errors="replace")
-    return {line[1]: line[0] for line in _LINE.finditer(text)}
+    return {
+        RecordKey(without_moved_in_suffix(line["name"]), line["service"] or ""): line["image"]
+        for line in _LINE.finditer(text)
+    }

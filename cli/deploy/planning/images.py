@@ -5,10 +5,11 @@ for each tag.
    images. All services with the tag follow, those that the command does not deploy at their next ``up``.
 2. Otherwise a service keeps its image, even if a rollback or an earlier release has left the services of a tag on
    different images. The job of ``run`` takes the image of its service, and a new service that of the others.
-3. While no service holds a tag's digest, as after ``down``, the project's record holds it (``image_record.py``).
-4. The registry is asked for a tag that the project does not know, or whose recorded digest it no longer serves.
-5. The tag that ``--move-in`` has made for an image stays until a pull. If no registry has the original tag, the
-   service returns to that tag instead, and so takes the images that are built or loaded under it.
+3. The project's record (``image_record.py``) holds the image of each removed service, as after ``down``, and a
+   pull that no service can hold. Rules 1 and 2 apply as if the services were still there.
+4. The registry is asked for a tag that the project does not know, or whose recorded image is gone.
+5. The tag that ``--move-in`` has made for an image stays until a pull. The service returns to the original tag
+   only if no registry offers that tag and a host has a newer image under it, as after a build or a load.
 
 The leader chooses the image for a name without a digest. ``builds/pulling.py`` says when a registry's image
 replaces an image that the project builds.
@@ -18,6 +19,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 from copy import deepcopy
+from functools import cached_property
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -27,7 +29,7 @@ from pyswarm.cli.composefile.cluster.differences import DIFFERENCES
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.convert.stack import IMAGE_LABEL
 from pyswarm.cli.composefile.project.model import Project
-from pyswarm.cli.deploy.current.image_record import change_images, load_images
+from pyswarm.cli.deploy.current.image_record import ImageRecord, RecordKey, change_images, load_images
 from pyswarm.cli.deploy.stack.service_request import ServiceRequest, image_of
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import warn
@@ -78,11 +80,16 @@ class WantedService(NamedTuple):
 class ProjectImages:
     """Chooses the images for the services of one deployment. All methods raise CliError."""
 
-    def __init__(self, client: Client, project: Project, deployed: Mapping[str, Service]) -> None:
-        """``deployed`` has the project's services by their names in the swarm."""
+    def __init__(
+        self, client: Client, project: Project, deployed: Mapping[str, Service], *, is_pull: bool
+    ) -> None:
+        """``deployed`` has the project's services by their names in the swarm. ``is_pull`` says that the command
+        has ``--pull always``.
+        """
+        self._is_pull = is_pull
         self._client, self._project, self._deployed = client, project, deployed
         self._resolver = ImageResolver(client)
-        self._recorded = load_images(client, project.name)
+        self.recorded = load_images(client, project.name)
         self._held = held_images(deployed.values())
         #: By tag, the images that this command has pulled, and those that ``--move-in`` keeps.
         self._pulled: dict[str, TagImage] = {}
@@ -103,7 +110,7 @@ class ProjectImages:
         """Passes the images that this command has pulled on to the services that it has not deployed, and brings
         the project's record up to date. Call it after the deployment.
         """
-        if self._pulled or self._recorded:
+        if self._pulled or self.recorded:
             # A digest from before a move must not replace the images that Docker Compose has run since.
             forgotten = [TagImage(tag, tag) for tag in self._pins]
             record_pulls(self._client, self._project, [*self._pulled.values(), *forgotten])
@@ -121,10 +128,13 @@ class ProjectImages:
         if known is None or service.policy == "always":
             unresolved = self._resolver.put(template, tag, service.auth, ask=service.policy != "never")
             found = TagImage(tag, image_of(spec), _platforms(spec))
-            if found.name != tag and all(found.name != held.name for held in self._held.values()):
-                self._pulled.setdefault(tag, found)
-        elif known.is_moved_in:
-            spec["Labels"][IMAGE_LABEL] = known.name
+            if found.name != tag and self._resolver.find(tag, service.auth) is not None:
+                # A pull policy applies at each ``up``, and must not undo a rollback until the tag moves.
+                if self._is_pull or all(found.name != held.name for held in self._held.values()):
+                    self._pulled.setdefault(tag, found)
+                known = found
+        if known is not None and known.is_moved_in:
+            template["ContainerSpec"]["Image"] = spec["Labels"][IMAGE_LABEL] = known.name
         return ServiceRequest(spec, service.auth, takes_new_build=True, unresolved=unresolved)
 
     def _known_image(self, service: WantedService, tag: str) -> TagImage | None:
@@ -135,16 +145,16 @@ class ProjectImages:
             return self._same_image(service.spec["Name"], tag)
         if new := self._pins.get(tag) or self._pulled.get(tag):
             return new
-        held = self._held_image(service.spec, tag)
-        if held is not None and not held.is_moved_in:
-            return held
-        if service.is_built:
+        key = service.spec["Labels"].get(ONE_OFF_LABEL)
+        name = service.spec["Name"] if key is None else service_name(self._project.name, key)
+        image = self._held_image(name, tag)
+        if image is None or (image.is_moved_in and RecordKey(tag) in self.recorded):
+            image = self._recorded_image(name, tag)
+            if image is not None:
+                image = self._if_available(service, image)
+        if image is not None and image.is_moved_in and (service.is_built or self._is_superseded(service, image)):
             return None
-        if tag in self._recorded:
-            return self._recorded_image(service, tag)
-        if held is not None and service.policy == "changed" and self._resolver.find(tag, service.auth) is not None:
-            return held
-        return None
+        return image
 
     def _same_image(self, name: str, image: str) -> TagImage | None:
         """Returns ``image``, which means one exact image, with its platforms if the service ``name`` runs it."""
@@ -153,27 +163,66 @@ class ProjectImages:
             return None
         return TagImage(image, image, _platforms(dict(deployed["Spec"])))
 
-    def _held_image(self, spec: Spec, tag: str) -> TagImage | None:
-        """Returns the image that the service holds for the tag, or else the image that other services hold."""
-        key = spec["Labels"].get(ONE_OFF_LABEL)
-        own = self._held.get(spec["Name"] if key is None else service_name(self._project.name, key))
-        return own if own is not None and own.tag == tag else _by_tag(self._held).get(tag)
-
-    def _recorded_image(self, service: WantedService, tag: str) -> TagImage | None:
-        """Returns the recorded image of the tag. Returns None if the registry has the tag but no longer that
-        image, which the hosts may have deleted too.
+    def _held_image(self, name: str, tag: str) -> TagImage | None:
+        """Returns the image that the service ``name`` holds for the tag, or else the image that other services
+        hold. Returns None if the record has the service's own image.
         """
-        name = self._recorded[tag]
+        own = self._held.get(name)
+        if own is not None and own.tag == tag:
+            return own
+        return None if RecordKey(tag, name) in self.recorded else _by_tag(self._held).get(tag)
+
+    def _recorded_image(self, name: str, tag: str) -> TagImage | None:
+        """Returns the recorded image of the service ``name``, or else that of a pull or of another service."""
+        images = {key.service: TagImage(tag, image) for key, image in self.recorded.items() if key.tag == tag}
+        return images.get(name) or images.get("") or _by_tag(images).get(tag)
+
+    def _if_available(self, service: WantedService, recorded: TagImage) -> TagImage | None:
+        """Returns a ``recorded`` image with its platforms. Returns None, and adds a notice, if the image is gone:
+        no host has an image of ``--move-in``, or the registry has the tag but no longer the digest.
+        """
+        tag, name = recorded.tag, recorded.name
         template: Spec = {"ContainerSpec": {"Image": name}}
-        asks = service.policy == "changed"
-        self._resolver.put(template, name, service.auth, ask=asks)
-        if asks and self._resolver.find(name, service.auth) is None:
-            newest = self._resolver.find(tag, service.auth)
-            if newest is not None and f"{tag}@{newest['Descriptor']['digest']}" != name:
-                notice = DIFFERENCES["forgotten-image"].notice()
-                self.notices.append(f"{service.spec['Name']}: {notice}")
-                return None
+        is_gone = False
+        if recorded.is_moved_in:
+            is_gone = (
+                self._host_images is not None and not self._host_images["Warnings"] and not self._tagged(name)
+            )
+        elif service.policy == "changed":
+            self._resolver.put(template, name, service.auth, ask=True)
+            if self._resolver.find(name, service.auth) is None:
+                newest = self._resolver.find(tag, service.auth)
+                is_gone = newest is not None and f"{tag}@{newest['Descriptor']['digest']}" != name
+        if is_gone:
+            self.notices.append(f"{service.spec['Name']}: {DIFFERENCES['forgotten-image'].notice()}")
+            return None
         return TagImage(tag, name, _platforms({"TaskTemplate": template}))
+
+    def _is_superseded(self, service: WantedService, pin: TagImage) -> bool:
+        """Returns whether the service leaves the image that ``--move-in`` has tagged, by rule 5."""
+        if not (pinned := self._tagged(pin.name)):
+            return False
+        # The times are whole seconds, and the same for all reproducible builds.
+        has_newer = any(
+            image["Pyswarm"]["Key"] != pinned[0]["Pyswarm"]["Key"] and image["Created"] >= pinned[0]["Created"]
+            for image in self._tagged(pin.tag)
+        )
+        return has_newer and (service.policy == "never" or self._resolver.find(pin.tag, service.auth) is None)
+
+    def _tagged(self, tag: str) -> list[Any]:
+        """Returns the hosts' images that are known to have the tag."""
+        images = [] if self._host_images is None else self._host_images["Images"]
+        return [image for image in images if tag in map(with_tag, image["RepoTags"])]
+
+    @cached_property
+    def _host_images(self) -> Any:
+        """The swarm's list of the images of all hosts, or None if the user may not read that list."""
+        try:
+            return self._client.get("/pyswarm/images")
+        except DaemonError as exc:
+            if exc.status != HTTPStatus.FORBIDDEN:
+                raise
+            return None
 
 
 def held_images(services: Iterable[Service]) -> dict[str, TagImage]:
@@ -193,7 +242,8 @@ def record_pulls(
     client: Client, project: Project, pulled: Iterable[TagImage], named: Collection[str] = ()
 ) -> None:
     """Makes the ``pulled`` images those of their tags for the project's next commands. The record keeps only the
-    tags of the Compose files that no service holds, or whose services cannot hold a digest.
+    images of the Compose files' removed services, of their tags that no service holds, and the pulls for services
+    that cannot hold a digest.
 
     If the user may not change a service, that is an error for the services ``named``, and else a warning.
     """
@@ -212,22 +262,34 @@ def record_pulls(
                 if exc.status != HTTPStatus.FORBIDDEN or name in named:
                     raise
                 warn(None, [f"{name} keeps its image, and does not follow the pull of {old.tag}: {exc}"])
-    needed = {with_tag(project.image_of(key)) for key in project.all_services} - built - _by_tag(held).keys()
-    needed |= {image.tag for image in held.values() if image.is_moved_in} - built
+    tags = {service_name(project.name, key): with_tag(project.image_of(key)) for key in project.all_services}
+    unheld = set(tags.values()) - built - _by_tag(held).keys()
+    needed = {RecordKey(tag, name) for name, tag in tags.items() if name not in held}
+    needed |= {RecordKey(image.tag) for image in held.values() if image.is_moved_in and image.tag not in built}
 
-    def change(recorded: dict[str, str]) -> dict[str, str]:
-        names = recorded | {tag: image.name for tag, image in images.items()}
-        return {tag: name for tag, name in names.items() if tag in needed and "@" in name}
+    def change(recorded: ImageRecord) -> ImageRecord:
+        entries = {key: name for key, name in recorded.items() if key.tag not in images}
+        entries |= {RecordKey(tag): image.name for tag, image in images.items() if image.has_digest}
+        return {key: name for key, name in entries.items() if key in needed or key.tag in unheld}
 
     change_images(client, project.name, change)
 
 
 def keep_images(client: Client, project: str, services: Iterable[Service]) -> None:
-    """Adds the digests that ``services`` hold to the project's record. Call it before they are removed."""
-    kept = {tag: image.name for tag, image in _by_tag(held_images(services)).items() if image.has_digest}
+    """Adds the images that ``services`` hold to the project's record. Call it before they are removed."""
+    kept = {name: image for name, image in held_images(services).items() if image.name != image.tag}
+
+    def change(recorded: ImageRecord) -> ImageRecord:
+        entries = dict(recorded)
+        for name, image in kept.items():
+            # A pull that waits in the record replaces the image of a move.
+            if image.has_digest or RecordKey(image.tag) not in recorded:
+                entries[RecordKey(image.tag, name)] = image.name
+        return entries
+
     try:
         if kept:
-            change_images(client, project, lambda recorded: recorded | kept)
+            change_images(client, project, change)
     except DaemonError as exc:
         # The removal must go on, as it may be what makes room in a store that is full.
         warn(None, [f"the next 'up' may get newer images than those that {project} has now: {exc}"])

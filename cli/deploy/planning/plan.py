@@ -200,7 +200,7 @@ class Planner:
         specs = {spec["Name"]: spec for spec in self._stack.services}
         self._volumes, notices = check_image_data(client, [specs[n] for n in specs if n not in skipped], present)
         self._notices += notices
-        self._images = ProjectImages(client, project, present)
+        self._images = ProjectImages(client, project, present, is_pull=choices.resolve_image == "always")
         self._requests = self._service_requests(specs, translation.resolve_image)
         self._notices += self._images.notices
         #: By service, what has become of the data at paths that its image no longer uses.
@@ -413,7 +413,8 @@ class Planner:
                 built.add(with_tag(image_of(specs[name])))
         pulled = {}
         if choices.may_pull_builds:
-            pulled = policies_without_build(project, self._deployment.services.values(), choices.resolve_image)
+            deployed, recorded = self._deployment.services.values(), self._images.recorded.values()
+            pulled = policies_without_build(project, deployed, recorded, choices.resolve_image)
         absent = choices.left_out - self._deployment.services.keys()
         joined = owners(self._deployment.services)
         # A service that stays as it is still pulls, for the next ``up``.

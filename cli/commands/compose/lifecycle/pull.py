@@ -47,7 +47,7 @@ def pull(
     project = moved_project(client, current_project(services))
     deployed = {service["Spec"]["Name"]: service for service in listed(client, "services", project.name)}
     known_tags = {image.tag for image in held_images(deployed.values()).values()}.union(
-        load_images(client, project.name)
+        entry.tag for entry in load_images(client, project.name)
     )
     built = {with_tag(project.image_of(key)) for key, given in project.all_services.items() if "build" in given}
     images = {

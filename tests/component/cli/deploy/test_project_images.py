@@ -28,6 +28,8 @@ class Project:
 
     def __init__(self, world: World) -> None:
         self.world, self.releases = world, [1]
+        #: The hosts' images: for each tag, the number of its build.
+        self.host_images = {MOVED_IN: 1}
 
     def write(self, **services: dict[str, Any]) -> None:
         self.world.write_project(services, {})
@@ -65,6 +67,12 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Project
     request = Client.request
 
     def with_registry(client: Client, method: str, path: str, *args: Any, **kwargs: Any) -> Any:
+        if path == "/pyswarm/images":
+            images = [
+                {"RepoTags": [tag], "RepoDigests": [], "Created": build, "Pyswarm": {"Key": str(build)}}
+                for tag, build in made.host_images.items()
+            ]
+            return {"Images": images, "Warnings": []}
         if not path.startswith("/distribution/"):
             return request(client, method, path, *args, **kwargs)
         for image in map(release, reversed(made.releases)):
@@ -190,11 +198,78 @@ def test_a_move_leaves_each_service_on_its_own_image(project: Project) -> None:
     assert "is up to date" in project.type("compose up -d")
 
 
-def test_a_moved_image_from_no_registry_returns_to_its_tag(project: Project) -> None:
+@pytest.mark.parametrize(("build", "image"), [(0, MOVED_IN), (1, MOVED_IN), (2, TAG)])
+def test_a_moved_image_from_no_registry_gives_way_only_to_a_newer_build(
+    project: Project, build: int, image: str
+) -> None:
     project.releases.clear()
     project.move_in(web=MOVED_IN, worker=MOVED_IN)
+    project.host_images[TAG] = build
     project.type("compose up -d")
-    assert set(project.images().values()) == {TAG}
+    assert set(project.images().values()) == {image}
+
+
+def test_a_moved_image_stays_while_the_registry_is_down(project: Project) -> None:
+    project.move_in(web=MOVED_IN, worker=MOVED_IN)
+    project.releases.clear()
+    for pull in ("policy", "always", "never"):
+        assert "is up to date" in project.type(f"compose up -d --pull {pull}")
+
+
+def test_a_moved_image_outlasts_down_until_a_pull(project: Project) -> None:
+    project.releases.append(2)
+    project.move_in(web=MOVED_IN, worker=MOVED_IN)
+    project.type("compose down", "compose up -d")
+    assert set(project.images().values()) == {MOVED_IN}
+    assert not project.configs()
+    project.type("compose pull", "compose down", "compose up -d")
+    assert set(project.images().values()) == {release(2)}
+
+
+def test_a_moved_image_that_the_hosts_have_deleted_is_replaced_with_a_notice(project: Project) -> None:
+    project.move_in(web=MOVED_IN, worker=MOVED_IN)
+    project.type("compose down")
+    project.host_images.clear()
+    assert DIFFERENCES["forgotten-image"].notice() in project.type("compose up -d")
+    assert set(project.images().values()) == {release(1)}
+
+
+def roll_back_worker(project: Project) -> None:
+    """Leaves ``web`` on release 2, and ``worker`` on release 1."""
+    project.type("compose up -d")
+    project.releases.append(2)
+    project.type("compose up -d --pull always", "service rollback -d app_worker")
+
+
+@pytest.mark.parametrize("removal", ["down", "down web"])
+def test_services_that_differ_get_their_own_images_after_down(project: Project, removal: str) -> None:
+    roll_back_worker(project)
+    project.type(f"compose {removal}", "compose up -d worker", "compose up -d")
+    assert project.images() == {"web": release(2), "worker": release(1)}
+    assert not project.configs()
+
+
+def test_the_pull_option_reaches_a_service_that_was_rolled_back(project: Project) -> None:
+    roll_back_worker(project)
+    project.type("compose up -d --pull always web", "compose up -d")
+    assert project.images() == {"web": release(2), "worker": release(2)}
+
+
+def test_a_failed_pull_passes_no_image_on(project: Project) -> None:
+    roll_back_worker(project)
+    project.releases.clear()
+    project.type("compose up -d --pull always worker", "compose up -d")
+    assert project.images() == {"web": release(2), "worker": release(1)}
+
+
+def test_the_registrys_image_of_a_built_service_outlasts_down(project: Project) -> None:
+    project.write(web={**SERVICE, "build": "."})
+    project.type("compose up -d --no-build --pull always")
+    project.releases.append(2)
+    project.type("compose down", "compose up -d --no-build")
+    assert project.images() == {"web": release(1)}
+    project.type("compose down", "compose up -d", "compose down", "compose up -d --no-build")
+    assert project.images() == {"web": TAG}
 
 
 def test_run_does_not_build_while_the_service_runs_the_registrys_image(project: Project) -> None:
