@@ -42,7 +42,8 @@ def _with_numeric_mode(reference: Config) -> Config:
 def target_of(kind: str, reference: Config) -> str:
     """Returns the path in the container of a service's reference to one of its secrets or configs (``kind``)."""
     folder = SECRETS_FOLDER if kind == "secrets" else "/"
-    return posixpath.normpath(posixpath.join(folder, reference.get("target", reference["source"])))
+    target = str(reference.get("target", reference["source"]))
+    return posixpath.normpath(posixpath.join(folder, target))
 
 
 def declare_differences(project: Project, name: str, notices: Notices) -> None:
