@@ -168,6 +168,12 @@ def _latest_crashes(tasks: Sequence[Task]) -> dict[int | str, list[Task]]:
     return crashes
 
 
+def _is_crash_loop(crashes: Sequence[Task]) -> bool:
+    """Returns whether a slot with these latest crashes keeps crashing."""
+    # A short task history holds fewer crashes than the slot has had.
+    return max(len(crashes), crashes[-1].restarts + 1) >= _CRASH_LOOP
+
+
 def _count(dependency: Dependency, service: Service, tasks: Sequence[Task]) -> tuple[int, int]:
     """Returns how many replicas of ``service`` meet the condition of a dependency on it (started, healthy or
     completed), and how many must meet it.
@@ -184,7 +190,7 @@ def _count(dependency: Dependency, service: Service, tasks: Sequence[Task]) -> t
         reached = _slots(t for t in tasks if t.is_serving)
     else:
         reached = _slots(t for t in tasks if t.status.state in (TaskState.RUNNING, TaskState.COMPLETE))
-        reached |= {slot for slot, crashes in _latest_crashes(tasks).items() if len(crashes) >= _CRASH_LOOP}
+        reached |= {slot for slot, crashes in _latest_crashes(tasks).items() if _is_crash_loop(crashes)}
     if service.spec.mode.is_global:
         # A global service's slots are known only from its tasks. If it has no task yet, one task is awaited.
         known = {t.slot_key for t in tasks if t.is_wanted or t.status.state is TaskState.COMPLETE}

@@ -80,6 +80,7 @@ def test_a_crash_begins_the_wait_unless_the_service_was_stopped_since() -> None:
         assert not is_met("started", [task(1, CRASHED), task(1, successor, 5)], 29)
         assert is_met("started", [task(1, CRASHED), task(1, successor, 5)], 30)
     assert is_met("started", [task(1, CRASHED, created_s) for created_s in (0, 5, 10)], 11)
+    assert is_met("started", [replace(task(1, CRASHED, 10), restarts=2)], 11)
     stopped = task(1, TaskStatus(state=TaskState.SHUTDOWN), 1)
     assert not is_met("started", [task(1, CRASHED), stopped, task(1, PENDING, 2)], 99)
 
