@@ -96,8 +96,13 @@ DIFFERENCES: dict[str, Difference] = {
         "cannot resolve the name {service} until {service} is healthy",
         "with endpoint_mode: vip, the name resolves from the start",
     ),
-    "checked-sidecar-owner": Difference(
+    "started-sidecar-owner": Difference(
         "`network_mode: service:NAME` without `service_healthy`, and that service has a `healthcheck`",
+        "waits up to {seconds} s for {owner} to be healthy",
+        "condition: service_healthy waits for as long as that takes",
+    ),
+    "checked-sidecar-owner": Difference(
+        "The same, and that service has `NET_ADMIN` or is privileged",
         "starts only once {owner} is healthy, so that no traffic bypasses a VPN's tunnel",
         "if the health check of {owner} needs this service, move the check here",
     ),

@@ -23,6 +23,7 @@ from pyswarm.cli.deploy.move_in.mounts import file_references, portable_of
 from pyswarm.cli.deploy.move_in.old_container import ServiceContainer
 from pyswarm.cli.deploy.move_in.old_project.replacement import loses_mac_address, network_owner_id
 from pyswarm.cli.deploy.move_in.plan.move_plan import MovePlan, leading_containers
+from pyswarm.cli.deploy.move_in.port_addresses import describe_port_address
 from pyswarm.cli.deploy.move_in.survey.names import lost_names
 from pyswarm.cli.deploy.move_in.survey.variables import edited_keys, variables_of_new_image
 from pyswarm.cli.specs.ipv6_ports import TURN_ON_IPV6_PORTS
@@ -140,7 +141,7 @@ def difference_lines(plan: MovePlan, placed_specs: Sequence[Spec], lacking_comma
         for container in containers:
             texts += _port_changes(plan, container, spec)
         if address := plan.found.move.settings.port_addresses.get(key):
-            texts.append(f"ports without an address stay on {address} alone; an entry with [::] adds IPv6")
+            texts.append(describe_port_address(address, plan.found.containers))
         for text in texts:
             notices.add(text, key)
     for key, name in lost_names(project, plan.found.containers):

@@ -16,7 +16,8 @@ WITHOUT_VIP = {**CHECKED, "deploy": {"endpoint_mode": "dnsrr"}}
         ({}, "service_started", "", []),
         (CHECKED, "service_healthy", "", []),
         (CHECKED, "service_started", "", ["started-dependency"]),
-        (CHECKED, "service_started", "db", ["checked-sidecar-owner"]),
+        (CHECKED, "service_started", "db", ["started-sidecar-owner"]),
+        ({**CHECKED, "cap_add": ["NET_ADMIN"]}, "service_started", "db", ["checked-sidecar-owner"]),
         (WITHOUT_VIP, "service_started", "", ["started-dependency", "started-dependency-name"]),
     ],
 )
@@ -27,3 +28,11 @@ def test_only_a_wait_for_more_than_the_file_asks_is_declared(
     monkeypatch.setattr(Notices, "declare", lambda _self, row, _name, **_fields: declared.append(row))
     declare_waits("web", {"db": {"condition": condition}}, owner, {"db": db}, Notices())
     assert declared == rows
+
+
+def test_the_notice_has_the_real_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    limits: list[str] = []
+    monkeypatch.setattr(Notices, "declare", lambda _self, _row, _name, **fields: limits.append(fields["seconds"]))
+    db = {"healthcheck": {"test": ["CMD", "true"], "interval": "2s", "retries": 5}}
+    declare_waits("web", {"db": {}}, "", {"db": db}, Notices())
+    assert limits == ["5"]
