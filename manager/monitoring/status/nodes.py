@@ -20,6 +20,7 @@ from pyswarm.manager.consensus.state.clock_skew import MAX_SKEW_S, usual_offset_
 from pyswarm.manager.monitoring.status.wording import MAX_NAMED, sentence
 from pyswarm.manager.resources.volume_records.copies import newest_copy, removal_command
 from pyswarm.manager.resources.volume_records.index import why_closed
+from pyswarm.manager.resources.volume_records.losses import last_copies_on
 from pyswarm.manager.resources.volume_records.stranded import down_since, is_needed, rejoined_as
 from pyswarm.manager.tasks.dispatcher.liveness import LEFT_MESSAGE, SILENT_MESSAGE, is_down_on_purpose
 from pyswarm.manager.volume_data.backups import records, redundancy
@@ -174,10 +175,13 @@ def _advice_if_gone(
     if advice is not None and advice.commands:
         return advice
     demote = (command_line("pyswarm node demote", ref),) if is_manager else ()
-    text = "remove the node; its data has no backup elsewhere" if stranded else "remove the node"
-    if backups := redundancy.only_on(view, view.nodes.find(ref).id):
+    text = "remove the node; its data has no backup within reach" if stranded else "remove the node"
+    node_id = view.nodes.find(ref).id
+    if backups := redundancy.only_on(view, node_id):
         text += f"; it has the only copy of {records.summary(backups)}"
-    removal = command_line("pyswarm node rm --force" if stranded or backups else "pyswarm node rm", ref)
+    if lost := last_copies_on(view, node_id, of_lost=True):
+        text += f"; it has the last standby or backup of the lost volume {lost}"
+    removal = command_line("pyswarm node rm --force" if stranded or backups or lost else "pyswarm node rm", ref)
     # Services wait for their volumes also after the node is removed.
     needed = [removal_command(view, volume) for volume in stranded if is_needed(view, volume)][:MAX_NAMED]
     if needed:

@@ -6,7 +6,16 @@ from typing import NamedTuple
 
 from pyswarm.common.command_lines import command_line, option, quoted_command
 from pyswarm.common.docker.image_volumes import without_volumes
-from pyswarm.common.types import EPOCH, Service, ServiceStatus, Task, TaskDiagnosis, TaskState, UpdateStatus
+from pyswarm.common.types import (
+    EPOCH,
+    Service,
+    ServiceSpec,
+    ServiceStatus,
+    Task,
+    TaskDiagnosis,
+    TaskState,
+    UpdateStatus,
+)
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.access.users.isolation import find_dependency
 from pyswarm.manager.consensus.state import View
@@ -91,7 +100,8 @@ def service_problem(
         is_site_down = bool(service.endpoint.domains) and not health.counts.running_tasks
         if rollback.is_halted(service) or is_site_down:
             severity = Severity.ERROR
-        explanation = _with_context(health, trouble.task, _explain(view, service, trouble, placement, now))
+        explanation = _explain(view, service, trouble, placement, now)
+        explanation = _with_context(health, trouble.task, explanation, placement)
         if not acute:
             explanation = explanation._replace(what="runs again after repeated failures")
         return _problem(service, explanation, trouble.since, next(iter(trouble.failures), None), severity)
@@ -230,7 +240,9 @@ def _explain_no_node(view: View, service: Service, why: str) -> Explanation:
     return Explanation("has no node to run on", sentence(why), remedy, (command_line("pyswarm node ls"),))
 
 
-def _with_context(health: ServiceHealth, task: Task, explanation: Explanation) -> Explanation:
+def _with_context(
+    health: ServiceHealth, task: Task, explanation: Explanation, placement: TaskDiagnosis | None
+) -> Explanation:
     """Returns the explanation of a service's problem with added context: whether the task was restarted several
     times or will not be restarted, how many tasks still run, and whether an update is paused or can be undone.
     """
@@ -248,12 +260,27 @@ def _with_context(health: ServiceHealth, task: Task, explanation: Explanation) -
         facts.append(f"Tasks running: {counts.running_tasks} of {counts.desired_tasks}.")
     if rollback.is_halted(service):
         facts.append(f"The {_update_or_rollback(service)} is paused.")
-    if service.previous_spec is not None and _update_state(service) in (rollback.UPDATING, rollback.PAUSED):
+    if _may_rollback_help(service, placement):
         back = command_line("pyswarm service rollback", name)
         explanation = explanation._replace(
             remedy=f"{explanation.remedy} Or undo the update.", commands=(*explanation.commands, back)
         )
     return explanation._replace(cause=" ".join(facts))
+
+
+def _may_rollback_help(service: Service, placement: TaskDiagnosis | None) -> bool:
+    """Returns whether the service has an unfinished update that may have caused its problem. The update has not
+    caused a wait for volumes that the previous spec mounts too.
+    """
+    before = service.previous_spec
+    if before is None or _update_state(service) not in (rollback.UPDATING, rollback.PAUSED):
+        return False
+    filters = {rejection.filter for rejection in placement.rejections} if placement is not None else set()
+    return filters != {"volumes"} or _mount_sources(service.spec) != _mount_sources(before)
+
+
+def _mount_sources(spec: ServiceSpec) -> set[str]:
+    return {mount.source for mount in spec.task_template.container_spec.mounts}
 
 
 def _update_state(service: Service) -> str:

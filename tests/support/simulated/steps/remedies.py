@@ -1,6 +1,7 @@
 """The step that runs the remedy of a problem in the status, as a user who pastes its commands does.
 
-- A suggested command succeeds as it is printed.
+- A suggested command succeeds as it is printed, except that a failover fails if the problem has said that some
+  services cannot continue.
 - The problem then ends, or the status suggests the next command.
 - A task loses writes only if the problem has named that volume, and has spoken of a loss.
 """
@@ -57,7 +58,7 @@ class RemedySteps(HostSteps):
                     break
                 followed.append(lines)
                 before = self._settled_data()
-                if not all(map(self._paste, lines)) or not _is_meant_to_end(problem, lines):
+                if not all(self._paste(line, problem) for line in lines) or not _is_meant_to_end(problem, lines):
                     break
                 problems = {each["ID"]: each for each in self._problems()}
                 self._check_losses(problem, before)
@@ -81,7 +82,7 @@ class RemedySteps(HostSteps):
         self.admin.run("status")
         return list(json.loads(self.world.pyswarm("status", "--format", "json").output)["Problems"])
 
-    def _paste(self, line: str) -> bool:
+    def _paste(self, line: str, problem: Any) -> bool:
         """Runs a command line unchanged, agrees if it asks, and returns whether it succeeded. The admin tells the
         model which data the command asks for.
         """
@@ -96,7 +97,8 @@ class RemedySteps(HostSteps):
         with mock.patch.object(self.admin, "run", run_as_printed):
             self._follow(argv)
         # A dry run fails if the failover would.
-        if not outcomes[0] and "--dry-run" not in argv:
+        is_announced = "cannot continue" in problem["LastResort"] and "is incomplete" in self.admin.output
+        if not outcomes[0] and "--dry-run" not in argv and not is_announced:
             self.model.violations.append(f"the suggested command has failed: {line}")
         return outcomes[0]
 
