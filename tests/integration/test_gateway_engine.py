@@ -194,18 +194,16 @@ def test_docker_build_and_image_commands_work_through_the_gateway(client: Client
 def test_docker_volume_commands_work_on_a_worker(client: Client) -> None:
     client.rig.node.become("worker")
     try:
-        _use_volumes(client)
+        assert client("volume", "create", "v1") == "v1"
+        client("run", "--rm", "-v", "v1:/v", IMAGE, "touch", "/v/f")
+        assert client("run", "--rm", "-v", "v1:/v", IMAGE, "ls", "/v") == "f"
+        assert "v1" in client("volume", "ls", "-q").split()
+        # The agent removes the volume, so that its data goes into the trash.
+        assert client("volume", "rm", "v1") == "v1"
+        assert client.rig.node.removed_volumes == [("v1", False)]
     finally:
+        client.dockerd.docker("volume", "rm", "--force", "v1")
         client.rig.node.become("manager")
-
-
-def _use_volumes(client: Client) -> None:
-    assert client("volume", "create", "v1") == "v1"
-    client("run", "--rm", "-v", "v1:/v", IMAGE, "touch", "/v/f")
-    assert client("run", "--rm", "-v", "v1:/v", IMAGE, "ls", "/v") == "f"
-    assert "v1" in client("volume", "ls", "-q").split()
-    assert client("volume", "rm", "v1") == "v1"
-    assert "v1" not in client("volume", "ls", "-q").split()
 
 
 def test_docker_cp_and_export_work_through_the_gateway(client: Client, sleeper: str, tmp_path: Path) -> None:
