@@ -7,8 +7,9 @@ MAX_NAMED = 5
 #: The ordinary words with which the swarm's own phrases begin. Any other first word may be the name of a host, a
 #: service or a program.
 _FIRST_WORD = re.compile(
-    r"(a|add|all|an|another|any|ask|bring|change|check|continue|free|give|have|if|it|its|make|no|none|nothing|only"
-    r"|open|remove|restore|run|see|set|some|the|there|these|this|try|undo|upgrade|use|wait) "
+    r"(a|add|all|an|another|any|ask|bring|cannot|change|check|continue|each|every|free|give|have|heartbeat|if|it"
+    r"|its|make|most|no|none|not|nothing|only|open|port|remove|restore|rollback|run|see|set|some|task|the|there"
+    r"|these|this|try|undo|update|upgrade|use|volume|wait) "
 )
 
 

@@ -265,10 +265,9 @@ async def test_a_host_that_is_back_without_its_data_is_not_told_to_join(hosts: H
     assert await advice() == [(lost, restore if old_node == "removed" else look)]
 
     hosts.has("node-again", "data")
-    ref = "h1" if old_node == "removed" else "node-again"
     assert [hint for _, hint in await advice()] == [
         give_up,
-        f"to use this data: pyswarm volume adopt {ref}/data db.1",
+        "to use this data: pyswarm volume adopt node-again/data db.1",
     ]
 
 
