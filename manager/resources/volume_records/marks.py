@@ -24,6 +24,7 @@ def with_reported_mark(view: View, record: Volume, listed: VolumeInfo) -> Volume
     checked = SetAside(
         reason=mark.reason,
         at=mark.at,
+        seen_at=mark.seen_at,
         operation_id=one_line(mark.operation_id, _MAX_TEXT_CHARS),
         uid=one_line(mark.uid, _MAX_TEXT_CHARS),
         name=one_line(mark.name, _MAX_TEXT_CHARS),

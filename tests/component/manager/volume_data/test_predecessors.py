@@ -188,7 +188,7 @@ def test_a_full_list_forgets_a_volume_with_backups_last(world: World) -> None:
     up(world)
     kept = {record(world, name).uid for name in NAMES}
     back_up_and_remove(world, 1)
-    with mock.patch.multiple(removed, MAX_REMOVED=3, _may_be_in_trash=mock.Mock(return_value=False)):
+    with mock.patch.multiple(removed, MAX_REMOVED=3, may_be_in_trash=mock.Mock(return_value=False)):
         for _ in range(2):
             up(world, labels={"pyswarm.backup-every": "0"})
             run(world, "compose down -v")
