@@ -14,7 +14,7 @@ from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.local.store import VolumeStore
 from pyswarm.agent.volumes.moves.mover import Mover, staging_name
 from pyswarm.common.runtime.clock import SystemClock
-from pyswarm.common.types import VolumeInfo
+from pyswarm.common.types import VolumeInfo, VolumePrune
 from pyswarm.common.types.move import MovedVolume
 from pyswarm.common.types.operation import JobOrder
 
@@ -29,8 +29,8 @@ class Target(FakeEngine):
         self._root, self._sequence = root, 0
         no_identity: Any = None
         self.jobs = Jobs(SystemClock(), no_identity)
-        volumes = HostVolumes(self, VolumeStore(root / "sized", SystemClock(), floor_bytes=0))
-        Mover(self, volumes, SystemClock()).register(self.jobs)
+        self.host_volumes = HostVolumes(self, VolumeStore(root / "sized", SystemClock(), floor_bytes=0))
+        Mover(self, self.host_volumes, SystemClock()).register(self.jobs)
 
     def directory(self, name: str) -> Path:
         return self._root / name / "_data"
@@ -38,7 +38,8 @@ class Target(FakeEngine):
     async def create_volume(self, name: str, options: Mapping[str, str], labels: Mapping[str, str]) -> VolumeInfo:
         if name not in self.stored:
             self.directory(name).mkdir(parents=True)
-            self.stored[name] = VolumeInfo(name=name, labels=dict(labels), mountpoint=str(self.directory(name)))
+            mountpoint = str(self.directory(name))
+            self.stored[name] = VolumeInfo(name=name, driver="local", labels=dict(labels), mountpoint=mountpoint)
         return self.stored[name]
 
     async def remove_volume(self, name: str, *, force: bool) -> None:
@@ -76,6 +77,12 @@ async def test_a_volume_that_took_the_name_meanwhile_stays(target: Target) -> No
     assert not await target.do("move.discard", [DATA])
     assert list(target.stored) == ["data"]
     assert not list(target.directory("data").iterdir())
+
+
+async def test_a_prune_leaves_the_copy_of_a_running_move(target: Target) -> None:
+    await target.create_volume("other", {}, {})
+    assert [volume.name for volume in await target.host_volumes.prune(VolumePrune())] == ["other"]
+    assert list(target.stored) == [staging_name("data")]
 
 
 async def test_a_copy_that_was_pruned_does_not_become_an_empty_volume(target: Target) -> None:

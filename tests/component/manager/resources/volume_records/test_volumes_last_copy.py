@@ -5,7 +5,6 @@ from msgspec.structs import replace
 from support.managers import eventually
 from support.volume_hosts import running
 
-from pyswarm.agent.volumes.moves.mover import staging_name
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import Volume, VolumeSpec
 from pyswarm.common.types.operation import Operation, OperationSpec
@@ -48,8 +47,8 @@ async def test_prune_leaves_the_copies_on_the_target_of_a_move() -> None:
     async with running(2) as (cluster, (one, two)):
         ids = tuple(volume_id(host.identity.node_id, "data") for host in (one, two))
         one.has("data")
-        two.has("data", staging_name("wal"), "other")
+        two.has("data", "other")
         await cluster.store.update(lambda tx: tx.create(data(one.identity.node_id)))
         await cluster.store.update(lambda tx: tx.create(Operation(id="o", spec=OperationSpec(volumes=ids))))
         await cluster.client().prune_volumes({"all": ["true"]})
-        assert sorted(two.engine.stored) == ["data", staging_name("wal")]
+        assert sorted(two.engine.stored) == ["data"]
