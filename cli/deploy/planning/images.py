@@ -194,7 +194,8 @@ class ProjectImages:
                 newest = self._resolver.find(tag, service.auth)
                 is_gone = newest is not None and f"{tag}@{newest['Descriptor']['digest']}" != name
         if is_gone:
-            self.notices.append(f"{service.spec['Name']}: {DIFFERENCES['forgotten-image'].notice()}")
+            notice = DIFFERENCES["forgotten-image"].notice()
+            self.notices.append(f"{service.spec['Name']}: {notice}")
             return None
         return TagImage(tag, name, _platforms({"TaskTemplate": template}))
 

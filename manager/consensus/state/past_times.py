@@ -21,7 +21,7 @@ T = TypeVar("T")
 PAST_FIELDS = frozenset({
     "at", "checked_at", "completed_at", "copied_at", "created_at", "dependencies_met", "ended_at",
     "failing_since", "last_execution", "last_seen_at", "outdated_at", "previous_dependencies_met", "redated_at",
-    "resolved_at", "restored_at", "running_since", "seen_at", "since", "started_at", "unchanged_at",
+    "removed_at", "resolved_at", "restored_at", "running_since", "seen_at", "since", "started_at", "unchanged_at",
     "updated_at", "verified_at",
 })  # fmt: skip
 #: Fields that are not searched, because they are large and have no timestamps.

@@ -28,6 +28,7 @@ def relocated(volume: Volume, node_id: str) -> Volume:
         removed_node=None,
         is_missing=False,
         found_on=(),
+        found_in_trash="",
         mount_point="",
         real_path=volume.spec.name if volume.real_path else "",
     )

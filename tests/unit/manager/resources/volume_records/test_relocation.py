@@ -30,6 +30,7 @@ OF_THE_NODE = {
     "removed_node": RemovedNode(hostname="h1"),
     "is_missing": True,
     "found_on": ("n3",),
+    "found_in_trash": "entry",
     "mount_point": "/srv",
 }
 #: They travel with the data, but do not hold for other data that is adopted.

@@ -222,7 +222,7 @@ class Data(VolumeIndex):
     def preferred(self, task: Task) -> frozenset[str]:
         return frozenset(self._kept)
 
-    def reason(self, task: Task, find: object) -> str:
+    def reason(self, task: Task, find: object, fitting: object = ()) -> str:
         return self._reason
 
 

@@ -134,7 +134,7 @@ def test_planning_can_be_interrupted_after_each_waiting_task(monkeypatch: pytest
             self.looked_at += 1
             return frozenset() if task.id == "19" else None
 
-        def reason(self, task: Task, find: object) -> str:
+        def reason(self, task: Task, find: object, fitting: object = ()) -> str:
             return "the data is on n9"
 
     explained: list[Chooser] = []

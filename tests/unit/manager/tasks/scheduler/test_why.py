@@ -187,7 +187,7 @@ def test_why_names_the_node_with_the_data_of_a_volume() -> None:
         def nodes_for(self, task: Task) -> frozenset[str] | None:
             return frozenset({"id-h3"})
 
-        def reason(self, task: Task, find: object) -> str:
+        def reason(self, task: Task, find: object, fitting: object = ()) -> str:
             return "the data of volume db (slot 3) is on h3, which is down"
 
     snapshot = SchedulerSnapshot(ClusterLoad([node("h1"), node("h3", state="down")]), volumes=Data())
