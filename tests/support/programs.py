@@ -6,6 +6,7 @@ import sys
 from asyncio.subprocess import PIPE
 from pathlib import Path
 
+from support.deadline import pace
 from support.prepared import run_prepared
 
 #: The programs of this environment come first.
@@ -16,6 +17,7 @@ async def run(*argv: str, timeout_s: float = 20.0, **env: str) -> tuple[int, str
     """Runs a program while the gateway answers on the same event loop. Returns exit code, output and errors."""
     variables = {k: v for k, v in os.environ.items() if k not in ("DOCKER_HOST", "PYSWARM_HOST", "DOCKER_CONTEXT")}
     variables = {**variables, **env, "PATH": PATH}
+    timeout_s *= pace()
     if argv[0] == "pyswarm":
         return await run_prepared(argv[1:], variables, timeout_s)
     process = await asyncio.create_subprocess_exec(*argv, stdout=PIPE, stderr=PIPE, env=variables)

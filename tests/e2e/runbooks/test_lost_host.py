@@ -34,7 +34,7 @@ def test_the_services_of_a_dead_host_continue_with_their_data(swarm: CreatedSwar
     assert not any(each["State"]["Running"] for each in swarm.containers("h3").values())
     assert swarm.orders() == ["after the loss"] * 2
     page.run("pyswarm volume restore-unsent")
-    assert swarm.orders() == ["after the loss", "copied"]
+    assert swarm.orders() == ["copied"] * 2
     page.run("pyswarm volume rm")
     swarm.wait_for_standby()
     wait_until(lambda: "backup" in copies(swarm, "shop_uploads"), 120, "a backup is on another host")
