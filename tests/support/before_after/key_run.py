@@ -128,8 +128,15 @@ class KeyRuns:
         return running_containers(self._host.lab, [HOST], PROJECT, services or self._services)
 
     def _container(self, service: str) -> Container:
-        wait_until(lambda: bool(self._containers(service)), _PATIENCE_S, f"{service} runs")
-        return self._containers(service)[0]
+        found: list[Container] = []
+
+        def is_running() -> bool:
+            with suppress(AssertionError):  # The container is removed between two requests.
+                found.extend(self._containers(service))
+            return bool(found)
+
+        wait_until(is_running, _PATIENCE_S, f"{service} runs")
+        return found[0]
 
     def _inspect(self, client: Compose, kind: str, *names: str) -> Any:
         return json.loads(client(kind, "inspect", *names).stdout)
@@ -198,6 +205,13 @@ class KeyRuns:
         is over when that service runs again. A late restart may be missed in the first round, but not in the
         second.
         """
+
+        def has_restarted() -> bool:
+            # The engine lists a container as running for a moment after it has reported its end.
+            return len(timeline.events("restarts-always", "start")) > len(
+                timeline.events("restarts-always", "die")
+            )
+
         self._container("turns-unhealthy").path("/tmp/ill").touch()
         rounds = (
             dict.fromkeys(("restarts-once", "restarts-on-failure", "restarts-never", "restarts-unset"), "fail"),
@@ -208,7 +222,7 @@ class KeyRuns:
                 ends = len(timeline.events(service, "die"))
                 self._container(service).path(f"/tmp/{ending}").touch()
                 wait_until(lambda s=service, n=ends: len(timeline.events(s, "die")) > n, _PATIENCE_S, "the end")
-            self._container("restarts-always")
+            wait_until(has_restarted, _PATIENCE_S, "restarts-always runs again")
         self._wait_for_unhealthy(timeline)
         restarted = {event.container_id for event in timeline.events("restarts-always", "start")}
         facts["restarts-always"]["restarts in"] = "the same container" if len(restarted) == 1 else "new containers"
