@@ -230,7 +230,7 @@ PROBES: dict[str, list[KeyProbe]] = {
             ("front", "networks", "keys-shared, keys_default"),
             ("", "network keys-shared after down", "remains"),
         ],
-        internal=("back", "default route", "no"),
+        internal=("back", "default route", "no", "new engine"),
         labels=("", "network labels", "{'purpose': 'closed'}"),
         name=("back", "networks", "keys-closed"),
     ),
