@@ -24,9 +24,9 @@ _DIFFERENCES_HEAD = """\
 
 <!-- Generated from cli/composefile/cluster/differences.py by `make docs`. Do not edit. -->
 
-`compose up` and the plan of `up --move-in` print a row of this table only if it affects your project, after the
-names of the affected services or networks. [Compose files](compose.md) has the details, and lists the keys that a
-swarm ignores or refuses.
+`compose up` prints a notice for each of these differences that affects your project, and names the affected
+services or networks. So does `up --move-in`, which takes a running project over from Docker Compose.
+[Compose files](compose.md) has the details, and lists the keys that a swarm ignores or refuses.
 
 The second and third columns have the words of that notice. So "restarts on failure" means that the affected
 service restarts on failure. Words in capitals, such as SERVICE or PORT, stand for values from your project.
@@ -171,7 +171,8 @@ def pages() -> dict[str, str]:
 
 def differences_page() -> str:
     """Returns the page with the table of declared differences from Docker Compose."""
-    return _table_page(_DIFFERENCES_HEAD, "| When | What differs | What to write instead |", DIFFERENCES.values())
+    columns = "| When | What happens to the service or network | What you can do |"
+    return _table_page(_DIFFERENCES_HEAD, columns, DIFFERENCES.values())
 
 
 def api_differences_page() -> str:

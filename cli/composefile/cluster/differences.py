@@ -62,53 +62,58 @@ DIFFERENCES: dict[str, Difference] = {
         'restart: "no" runs it once',
     ),
     "new-container": Difference(
-        "`start` or `restart` (no notice)",
+        "You run `compose start` or `compose restart`. No notice is printed",
         "gets a new container, with the same image",
-        "keep files that must stay in a volume",
+        "put files that must survive into a volume",
         affects=_without_notice,
     ),
     "restart-replaces": Difference(
-        "A container ends and is restarted (only in the plan of a move)",
+        "A container exits and is restarted. Only `up --move-in` prints this notice",
         "restarts in a new container, by default after 5 s",
-        "keep files that must stay in a volume",
+        "put files that must survive into a volume",
         affects=_without_notice,
     ),
     "unhealthy": Difference(
-        "`healthcheck`. The plan of a move also names services whose image has one",
+        "A service has a `healthcheck`. `up --move-in` also prints this notice if only the image has a health "
+        "check",
         "gets connections only while it is healthy, and is replaced when it turns unhealthy",
         affects=has_health_check,
     ),
     "awaited-job": Difference(
-        "Another service waits with `service_completed_successfully`",
+        "Another service depends on this service with `condition: service_completed_successfully`",
         "runs as a job, because other services wait for it to complete",
     ),
     "job-update": Difference(
-        "A job has `update_config` or `rollback_config`",
+        "A job has `update_config` or `rollback_config` (KEY)",
         "{key} is ignored: a job runs again instead of being updated",
     ),
     "started-dependency": Difference(
-        "`depends_on` with `service_started`, the default, on a service with a `healthcheck`",
+        "A service depends on SERVICE with the default condition, `service_started`, and SERVICE has a "
+        "`healthcheck`",
         "waits up to {seconds} s for {service} to be healthy, as only then can it connect to {service}",
         "condition: service_healthy waits for as long as that takes",
     ),
     "started-dependency-name": Difference(
-        "The same, and that service has `endpoint_mode: dnsrr`",
+        "A service depends on SERVICE with `service_started`, and SERVICE has a `healthcheck` and "
+        "`endpoint_mode: dnsrr`",
         "cannot resolve the name {service} until {service} is healthy",
         "with endpoint_mode: vip, the name resolves from the start",
     ),
     "started-sidecar-owner": Difference(
-        "`network_mode: service:NAME` without `service_healthy`, and that service has a `healthcheck`",
+        "A service has `network_mode: service:OWNER` without `condition: service_healthy`, and the service OWNER "
+        "has a `healthcheck`",
         "waits up to {seconds} s for {owner} to be healthy",
         "condition: service_healthy waits for as long as that takes",
     ),
     "checked-sidecar-owner": Difference(
-        "The same, and that service has `NET_ADMIN` or is privileged",
+        "A service has `network_mode: service:OWNER` without `condition: service_healthy`. OWNER has a "
+        "`healthcheck`, and has `NET_ADMIN` or is privileged, as a VPN client does",
         "starts only once {owner} is healthy, so that no traffic bypasses a VPN's tunnel",
-        "if the health check of {owner} needs this service, move the check here",
+        "if the health check of {owner} needs this service, move the check to this service",
     ),
     "dependency-restart": Difference(
         "`depends_on` with `restart: true`",
-        "is not restarted when a dependency is updated, as that keeps its address",
+        "is not restarted when a dependency is updated, as the dependency keeps its address",
     ),
     "optional-dependency": Difference(
         "`depends_on` with `required: false`",
@@ -124,32 +129,33 @@ DIFFERENCES: dict[str, Difference] = {
         "pull_policy: {policy} looks for a newer image at every up, and never in between",
     ),
     "forgotten-image": Difference(
-        "`up` after `down`, if the registry has deleted the image that last ran. The same happens without a "
-        "notice if a tag is new to the project, or if the swarm has forgotten its image after `down -v` or a "
-        "change of the files",
+        "You run `up` after `down`, and the registry has deleted the image that the service last ran. The same "
+        "happens without a notice for a tag that is new to the project, or whose last image the swarm has "
+        "forgotten after `down -v` or a change of the Compose files",
         "gets the image that the registry has under this tag now, even if a host has an earlier one",
-        "a digest in image keeps one version",
+        "pin the image to a digest to keep one version",
     ),
     "failed-pull": Difference(
-        "`up --pull always` or a `pull_policy`, if the registry does not answer or lacks the tag (a warning)",
+        "`up --pull always` or a `pull_policy` asks for a pull, but the registry does not answer or lacks the "
+        "tag. `up` prints a warning",
         "keeps its image, and up does not fail",
-        "compose pull fails in that case, so run it first",
+        "to get an error instead, run compose pull before up",
         affects=_without_notice,
     ),
     "engine-tag": Difference(
-        "`docker pull` on a host (no notice)",
-        "keeps its image, as the tags on one host do not decide for an image from a registry",
+        "You run `docker pull` on a host to get a newer image for a service. No notice is printed",
+        "keeps its image, as it is pinned to a digest and ignores the host's tag",
         "use compose pull",
         affects=_without_notice,
     ),
     "changed-sources": Difference(
-        "`up` or `run` after a change in a build's context or Dockerfile (no notice)",
+        "You run `up` or `run` after changing a service's build context or Dockerfile. No notice is printed",
         "is built again, even without --build",
         "--no-build keeps the last build",
         affects=_without_notice,
     ),
     "built-image": Difference(
-        "`build` with an `image` that names a registry or an account",
+        "A service has both `build` and an `image` that names a registry or an account, such as `acme/web`",
         "runs its build, which neither compose pull nor a pull policy replaces with the registry's image",
         "up --no-build --pull always takes the registry's",
         affects=_may_be_built_or_pulled,
@@ -166,7 +172,8 @@ DIFFERENCES: dict[str, Difference] = {
         "`privileged` with `cap_drop` or `security_opt`", "{key} is ignored: the service is privileged"
     ),
     "log-rotation": Difference(
-        "No `logging`, on an engine whose default is `json-file` without `max-size` (only in the plan of a move)",
+        "A service has no `logging`, and Docker Engine's default is `json-file` without `max-size`. Only `up "
+        "--move-in` prints this notice",
         "keeps 30 MB of each container's log, unless its logging or the engine says otherwise",
         affects=_without_notice,
     ),
@@ -179,32 +186,37 @@ DIFFERENCES: dict[str, Difference] = {
     "memory-reservation": Difference(
         "`deploy.resources.reservations.memory` without `mem_reservation`",
         "reserves memory on its host, but gets no soft limit from that",
-        "mem_reservation sets one",
+        "mem_reservation sets a soft limit",
         affects=_reserves_memory_without_soft_limit,
     ),
     "source-file-mode": Difference(
-        "A secret or config has a `file` that is executable or that not everybody may read, and no `mode`",
+        "An entry in a service's `secrets` or `configs` (KIND) has no `mode`, and its source `file` is "
+        "executable or not world-readable",
         "the file at {target} has the mode 0444, and not the {mode} of its source",
         "set mode, uid and gid in the service's {kind}",
     ),
     "read-only-file": Difference(
         "A secret or config has `content` or `environment`, and the service is not `read_only`",
         "the file at {target} becomes a read-only mount",
-        "a program that changes it needs a copy",
+        "a program that has to change the file must copy it first",
     ),
     "file-owner": Difference(
-        "Such a secret or config has a `uid` or `gid`, and the service has another `user`",
+        "A service mounts a secret or config from `content` or `environment` with a `uid` or `gid`, and runs as "
+        "a different `user`. Docker Compose makes that user the file's owner",
         "the file at {target} gets its own uid and gid, and not those of the service's user",
-        "write that user's IDs there",
+        "set uid and gid to that user's IDs",
     ),
     "empty-config": Difference(
         "A config's `content` is empty", "the file at {target} has a blank line, as a config cannot be empty"
     ),
     "template": Difference(
-        "A variable or `hostname` has a swarm's template",
+        "A variable or `hostname` contains a Swarm template",
         "templates such as {{{{.Task.Slot}}}} are filled in for each task",
     ),
-    "mount-template": Difference("A mount has a Go template", "{text} in a mount is filled in as a Go template"),
+    "mount-template": Difference(
+        "A mount's source, target or options contain a valid Go template (TEXT)",
+        "{text} in a mount is filled in as a Go template",
+    ),
     "volumes-from": Difference(
         "`volumes_from`",
         "volumes_from gives the mounts that the file lists, but no VOLUME of an image",
@@ -215,37 +227,43 @@ DIFFERENCES: dict[str, Difference] = {
         "`container_name`", "container_name becomes a network alias; the swarm names containers itself"
     ),
     "numbered-name": Difference(
-        "A service has a container's name such as `shop-db-1` as a host in its command, variables or health "
-        "check, and the project has not moved in",
+        "A service's command, variables or health check use a container name such as `shop-db-1` as a host name. "
+        "Such names work only in a project that `up --move-in` has taken over from Docker Compose",
         "the name {name} does not resolve, as the swarm names containers itself",
         "write {service}, or {service}.1 for the first replica",
     ),
     "links": Difference(
-        "`links` with an alias, or any link of a project that has moved in",
+        "A service has `links` with an alias, or has any `links` in a project that `up --move-in` has taken over "
+        "from Docker Compose",
         "links become network aliases, which other services see too",
     ),
     "own-name": Difference(
-        "A service has its own name as a host in its command, variables or health check, and no `hostname`",
+        "A service without a `hostname` refers to itself by name in its command, variables or health check, as "
+        "`web` does with `http://web:8080`",
         "gets the name by which it addresses itself as its hostname",
     ),
     "own-name-in-check": Difference(
-        "A health check has a name of its own service as a host, and that name is not the `hostname`",
+        "A service's health check connects to the service itself by a name (NAME) that is not its `hostname`",
         "{name} is 127.0.0.1 in its own containers, so that the health check reaches them",
     ),
     "replica-hostname": Difference(
-        "A service with several replicas has moved in",
+        "`up --move-in` has taken over a service with several replicas, whose containers had names such as "
+        "`shop-web-2`",
         "gets the hostname {hostname}, so that each replica keeps its container's name",
     ),
     "replica-names": Difference(
-        "A service with several replicas has moved in, and cannot get such a hostname",
+        "`up --move-in` has taken over a service with several replicas, whose former container names (NAMES) "
+        "cannot become their hostnames, for example because the service sets `hostname`",
         "each of the names {names} leads to any of its replicas",
     ),
     # Networks
     "bridge": Difference(
-        "A network has `driver: bridge`", "becomes an overlay network, as a bridge ends at its host"
+        "A network has `driver: bridge`",
+        "becomes an overlay network, as a bridge cannot span hosts",
     ),
     "network-option": Difference(
-        "A network has `driver_opts` of a bridge", "{option} is ignored: overlay networks have no such option"
+        "A network's `driver_opts` have an option of the bridge driver",
+        "{option} is ignored: overlay networks have no such option",
     ),
     "further-subnet": Difference(
         "A network has an IPv6 subnet, or several subnets",
@@ -259,16 +277,18 @@ DIFFERENCES: dict[str, Difference] = {
         "uses the {mode} network of its own host, and other services may run elsewhere",
     ),
     "sidecar-on-host-network": Difference(
-        "`network_mode: service:NAME`, and that service has `network_mode: host`",
+        "A service has `network_mode: service:OWNER`, and the service OWNER has `network_mode: host`",
         "uses the network of its own host, as {owner} does, which may run elsewhere",
     ),
     "unchecked-sidecar-owner": Difference(
-        "`network_mode: service:NAME`, and that service has no `healthcheck`",
+        "A service has no `healthcheck`, and other services (its sidecars) join its network with `network_mode: "
+        "service:NAME`",
         "has no healthcheck: unless its image has one, its sidecars may start before a VPN's tunnel is up",
     ),
     # Published ports
     "port-range": Difference(
-        "A range of ports is published for one target", "publishes port {port}, the first of {ports}"
+        "A range of ports is published for one container port, as in `8000-8010:80`",
+        "publishes port {port}, the first of {ports}",
     ),
     "ports-without-mesh": Difference(
         "`ports` with `endpoint_mode: dnsrr` or `network_mode: bridge`",
@@ -279,12 +299,13 @@ DIFFERENCES: dict[str, Difference] = {
         "ports on {address} answer only on the host where the task runs",
     ),
     "port-on-address": Difference(
-        "A port is published on another single address",
+        "A port is published on one address other than loopback, as in `192.0.2.10:8080:80`",
         "ports on {address} answer only on the host where the task runs",
         "a placement constraint must choose the host with that address",
     ),
     "port-beside-address": Difference(
-        "A port is published on a single address, and on all addresses of the other IP version",
+        "A port is published on a single address and also on all addresses of the other IP version, as with "
+        "`127.0.0.1:8080:80` and `[::]:8080:80`",
         "port {port} on {address} answers only on the host where the task runs, as it also has a single address",
     ),
     "smtp-over-ipv6": Difference(
@@ -301,15 +322,19 @@ DIFFERENCES: dict[str, Difference] = {
 #: fields. They affect no Compose project, so ``up`` prints none of them.
 API_DIFFERENCES: dict[str, Difference] = {
     # Every object
-    "extensions": Difference("`Pyswarm`", "This key holds what Docker does not have."),
+    "extensions": Difference(
+        "`Pyswarm`",
+        "This additional field holds the settings and status that only pyswarm has.",
+    ),
     "newer-fields": Difference(
         "Fields of later API versions, such as `OomScoreAdj` or `EnableIPv4`",
-        "They are accepted and shown with every engine. An older engine's swarm mode drops them.",
+        "pyswarm accepts and shows them with any version of Docker Engine. Docker Swarm drops them if its engine "
+        "is too old to know them.",
     ),
     "unchanged-version": Difference(
-        "`version` of an update",
-        "A version stays valid until the spec changes, unless the service is a job. Docker refuses it after any "
-        "update.",
+        "The parameter `version` of an update request",
+        "pyswarm accepts an object's earlier version number as long as the spec has not changed since, except "
+        "for a job. Docker refuses an earlier version number after any update.",
     ),
     # Services
     "warnings": Difference(
@@ -327,8 +352,9 @@ API_DIFFERENCES: dict[str, Difference] = {
     ),
     "update-defaults": Difference(
         "`Delay` and `Monitor` of `UpdateConfig` and `RollbackConfig`",
-        "If they were sent as 0 or not at all, they show their defaults, 0 and 5 seconds. Docker leaves them out.",
-        "With `insertDefaults=false`, such a `Monitor` is left out.",
+        "If they were sent as 0 or not at all, they show their defaults, 0 and 5 seconds. Docker leaves them "
+        "out.",
+        "With `insertDefaults=false`, a `Monitor` that was sent as 0 or not at all is left out.",
     ),
     "job-update-config": Difference(
         "`UpdateConfig` and `RollbackConfig` of a job",
@@ -353,7 +379,8 @@ API_DIFFERENCES: dict[str, Difference] = {
     ),
     "ingress-vip": Difference(
         "`Endpoint.VirtualIPs`",
-        "A service with a network of its own has no virtual IP on `ingress`, as its ports use its own network.",
+        "A service that is attached to an overlay network has no virtual IP on `ingress`, because traffic to its "
+        "published ports travels over that overlay network.",
     ),
     # Networks
     "network-empty-fields": Difference(
