@@ -74,7 +74,8 @@ def down(client: Client, services: tuple[str, ...], timeout: int | None, volumes
         remove_project(client, name, timeout, keeps_images=True)
         return
     external = external_volumes(_project_if_readable(), present.values())
-    remove_project(client, name, timeout)
+    # Data that comes back from the trash or from a backup must not meet a newer image.
+    remove_project(client, name, timeout, keeps_images=True)
     if lock.token:
         client.delete(project_path(name, "deployments"))
     is_in_swarm = bool(present) or (move is not None and move.is_finished)

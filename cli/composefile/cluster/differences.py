@@ -131,7 +131,7 @@ DIFFERENCES: dict[str, Difference] = {
     "forgotten-image": Difference(
         "You run `up` after `down`, and the registry has deleted the image that the service last ran. The same "
         "happens without a notice for a tag that is new to the project, or whose last image the swarm has "
-        "forgotten after `down -v` or a change of the Compose files",
+        "forgotten after a change of the Compose files",
         "gets the image that the registry has under this tag now, even if a host has an earlier one",
         "pin the image to a digest to keep one version",
     ),

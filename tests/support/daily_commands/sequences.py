@@ -122,7 +122,7 @@ LONG_SEQUENCES: dict[str, list[Step]] = {
         Command("down renamed", ""),
         Command("up", "renamed=2*"),
         Command("down -v", ""),
-        Command("up", "renamed=2*", ("forgotten-image", "renamed=3*")),
+        Command("up", "renamed=2*"),
     ],
     "only-run": [
         Publish(1),

@@ -159,8 +159,17 @@ def test_a_pull_counts_before_and_after_down(project: Project, commands: tuple[s
     assert project.images() == {"web": release(2), "worker": release(2)}
 
 
-def test_down_with_volumes_leaves_no_record(project: Project) -> None:
-    project.type("compose up -d", "compose down", "compose down -v")
+def test_up_after_down_with_volumes_starts_the_same_images(project: Project) -> None:
+    project.type("compose up -d")
+    project.releases.append(2)
+    project.type("compose down -v", "compose up -d")
+    assert project.images() == {"web": release(1), "worker": release(1)}
+
+
+def test_stack_rm_removes_the_record(project: Project) -> None:
+    project.type("compose up -d", "compose down -v")
+    assert project.configs()
+    project.type("stack rm app")
     assert not project.configs()
 
 
