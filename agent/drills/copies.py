@@ -23,7 +23,7 @@ from pyswarm.common.errors import FailedPrecondition, PyswarmError
 from pyswarm.common.runtime.asyncio_tasks import uninterrupted, until_first_ends
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.text import abridged, escaped
-from pyswarm.common.types.drill_order import CopyReport, CopyState, DrillCause, DrillOrder, DrillService
+from pyswarm.common.types.drill_order import CopyReport, DrillCause, DrillCopyState, DrillOrder, DrillService
 from pyswarm.common.values.sizes import human_bytes
 
 _POLL_S = 0.5
@@ -66,16 +66,19 @@ class Copies:
         waiting = list(self._order.services)
         while waiting:
             await _all(self._start(service) for service in waiting)
-            before, waiting = waiting, [service for service in waiting if not self._is(service, CopyState.HEALTHY)]
+            before, waiting = (
+                waiting,
+                [service for service in waiting if not self._is(service, DrillCopyState.HEALTHY)],
+            )
             if waiting == before:
                 break
             self._given_up.clear()
             self._out_of_memory.clear()
             for service in waiting:
                 await self._engine.stop(self._names[service.name], 0)
-                self._update(service, state=CopyState.WAITING, error="", log="")
+                self._update(service, state=DrillCopyState.WAITING, error="", log="")
         for service in self._order.services:
-            if self._is(service, CopyState.HEALTHY):
+            if self._is(service, DrillCopyState.HEALTHY):
                 async with self._noting_failure(service):
                     await self._inspect(service)
         self._raise_first_failure(DrillCause.START)
@@ -94,7 +97,7 @@ class Copies:
                 if result.exit_code:
                     self._update(service, log=_end_of(result.output))
                     raise FailedPrecondition(f"its check exited with {result.exit_code}")
-                self._update(service, state=CopyState.CHECKED)
+                self._update(service, state=DrillCopyState.CHECKED)
         self._raise_first_failure(DrillCause.CHECK)
 
     async def _start(self, service: DrillService) -> None:
@@ -107,7 +110,7 @@ class Copies:
                 return
             await self._clock.sleep(_POLL_S)
         name, started_s = self._names[service.name], self._clock.monotonic()
-        self._update(service, state=CopyState.STARTING)
+        self._update(service, state=DrillCopyState.STARTING)
         async with self._noting_failure(service):
             await uninterrupted(self._engine.start(name))
             container = await self._inspect(service)
@@ -121,7 +124,9 @@ class Copies:
             finally:
                 early.close()
             self._usable.add(service.name)
-            self._update(service, state=CopyState.HEALTHY, healthy_after_s=self._clock.monotonic() - started_s)
+            self._update(
+                service, state=DrillCopyState.HEALTHY, healthy_after_s=self._clock.monotonic() - started_s
+            )
 
     async def _until_healthy(self, service: DrillService, started_s: float) -> None:
         while (container := await self._inspect(service)).health != "healthy":
@@ -167,7 +172,7 @@ class Copies:
                 if container.oom_killed and not self._has_own_limit(service):
                     self._out_of_memory.add(service.name)
             log = self.reports[service.name].log or await self._log_of(service)
-            self._update(service, state=CopyState.FAILED, error=str(exc), log=log)
+            self._update(service, state=DrillCopyState.FAILED, error=str(exc), log=log)
 
     async def _log_of(self, service: DrillService) -> str:
         query = LogQuery(tail=_LOG_LINES, tty=service.task.spec.container_spec.tty)
@@ -181,7 +186,7 @@ class Copies:
     def _raise_first_failure(self, cause: DrillCause) -> None:
         """Raises DrillFailed if a copy has failed. The host's lack of memory says nothing about the backups."""
         for report in self.reports.values():
-            if report.state is CopyState.FAILED:
+            if report.state is DrillCopyState.FAILED:
                 if report.name in self._out_of_memory:
                     cause = DrillCause.NO_ROOM
                 raise DrillFailed(cause, f"{report.name}: {report.error}")
@@ -189,12 +194,12 @@ class Copies:
     def _has_own_limit(self, service: DrillService) -> bool:
         return self._limits[service.name] == service.task.spec.resources.limits.memory_bytes
 
-    def _is(self, service: DrillService, state: CopyState) -> bool:
+    def _is(self, service: DrillService, state: DrillCopyState) -> bool:
         return self.reports[service.name].state is state
 
     def _update(self, service: DrillService, **fields: object) -> None:
         self.reports[service.name] = replace(self.reports[service.name], **fields)
-        if starting := [name for name, report in self.reports.items() if report.state is CopyState.STARTING]:
+        if starting := [name for name, report in self.reports.items() if report.state is DrillCopyState.STARTING]:
             self._show_wait(f"{abridged(starting, 3)} to become healthy")
 
 

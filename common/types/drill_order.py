@@ -97,7 +97,7 @@ class DrillOrder(Object, frozen=True):
     settle_s: float = 60.0
 
 
-class CopyState(enum.Enum):
+class DrillCopyState(enum.Enum):
     """How far the copy of a service has come."""
 
     WAITING = "waiting"
@@ -112,7 +112,7 @@ class CopyReport(Object, frozen=True):
     """What a drill has seen of the copy of one service."""
 
     name: str
-    state: CopyState = CopyState.WAITING
+    state: DrillCopyState = DrillCopyState.WAITING
     has_health_check: bool = False
     #: The time from its start until it was healthy; None if it never was.
     healthy_after_s: float | None = None

@@ -18,8 +18,8 @@ from pyswarm.common.types import SECOND_NS, Limit, Secret, SecretSpec
 from pyswarm.common.types.container import FileTarget, HealthConfig, Mount, SecretReference
 from pyswarm.common.types.copies import TrashEntry
 from pyswarm.common.types.drill_order import (
-    CopyState,
     DrillCause,
+    DrillCopyState,
     DrillData,
     DrillLevel,
     DrillMount,
@@ -62,7 +62,7 @@ async def test_copies_start_from_the_backup_and_leave_the_live_data_alone(
         report = await host.drill(order)
     assert (report.level, report.cause) == (DrillLevel.CHECKED, None), report
     seen = [(copy.state, copy.has_health_check) for copy in report.services]
-    assert seen == [(CopyState.HEALTHY, False), (CopyState.CHECKED, True)]
+    assert seen == [(DrillCopyState.HEALTHY, False), (DrillCopyState.CHECKED, True)]
     assert (live / "uploads" / "a").read_text() == "picture"
 
 

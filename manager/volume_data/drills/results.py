@@ -20,7 +20,7 @@ from pyswarm.common.services.drill_labels import check_command, drill_interval_s
 from pyswarm.common.text import one_line
 from pyswarm.common.types import EPOCH, ServiceSpec, Volume
 from pyswarm.common.types.drill import DrillPlan, DrillResult, ProjectDrills
-from pyswarm.common.types.drill_order import CopyState, DrillCause, DrillLevel, DrillReport
+from pyswarm.common.types.drill_order import DrillCause, DrillCopyState, DrillLevel, DrillReport
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.volume_data.drills.past import present_services
 from pyswarm.manager.volume_data.operations.steps import DRILL
@@ -36,7 +36,7 @@ def bounded(report: DrillReport, plan: DrillPlan) -> DrillReport:
     """
     reported = {copy.name: copy for copy in report.services}
     copies = [reported[name] for name in plan.services if name in reported]
-    failed = next((copy for copy in copies if copy.state is CopyState.FAILED), None)
+    failed = next((copy for copy in copies if copy.state is DrillCopyState.FAILED), None)
     services = []
     for copy in copies:
         log = copy.log[-_MAX_LOG_CHARS:] if copy is failed else ""

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from unittest import mock
 
-from pyswarm.common.types.drill_order import CopyReport, CopyState, DrillLevel, DrillOrder, DrillReport
+from pyswarm.common.types.drill_order import CopyReport, DrillCopyState, DrillLevel, DrillOrder, DrillReport
 from pyswarm.proto import jobs as actions
 from support.simulated.jobs import Job
 
@@ -22,7 +22,7 @@ class DrillHosts:
         self.orders.append((host, order))
         copies = []
         for service in order.services:
-            state = CopyState.CHECKED if service.check else CopyState.HEALTHY
+            state = DrillCopyState.CHECKED if service.check else DrillCopyState.HEALTHY
             copies.append(CopyReport(name=service.name, state=state, has_health_check=True, healthy_after_s=9))
         level = DrillLevel.CHECKED if any(service.check for service in order.services) else DrillLevel.STARTED
         return self.report or DrillReport(level=level, services=tuple(copies))

@@ -16,8 +16,8 @@ from pyswarm.cli.tasks.progress import operation as progress
 from pyswarm.common.types import TaskState, User
 from pyswarm.common.types.drill_order import (
     CopyReport,
-    CopyState,
     DrillCause,
+    DrillCopyState,
     DrillLevel,
     DrillReport,
     DrillService,
@@ -36,7 +36,7 @@ FAILED_CHECK = DrillReport(
     cause=DrillCause.CHECK,
     error="app_db: its check exited with 1",
     services=(
-        CopyReport(name="app_db", state=CopyState.FAILED, error="its check exited with 1", log="pw=hush\n"),
+        CopyReport(name="app_db", state=DrillCopyState.FAILED, error="its check exited with 1", log="pw=hush\n"),
     ),
 )
 DAMAGED = DrillReport(cause=DrillCause.RESTORE, error="the backup cannot be read")

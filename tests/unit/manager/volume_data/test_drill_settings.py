@@ -13,7 +13,7 @@ from pyswarm.common.services.drill_labels import check_command
 from pyswarm.common.types import Cluster, ClusterSpec, ServiceSpec
 from pyswarm.common.types.cluster import ClusterExtras
 from pyswarm.common.types.drill import DrillPlan, DrillResult, LeftOutService, ProjectDrills
-from pyswarm.common.types.drill_order import CopyReport, CopyState, DrillCause, DrillLevel, DrillReport
+from pyswarm.common.types.drill_order import CopyReport, DrillCause, DrillCopyState, DrillLevel, DrillReport
 from pyswarm.gateway.docker_json.specs import cluster_spec
 from pyswarm.gateway.docker_json.views import swarm_spec
 from pyswarm.manager.consensus.state import Stored, entry
@@ -24,7 +24,7 @@ GOLDEN = Path(__file__).parents[3] / "golden" / "state"
 AT = datetime(2026, 1, 1, tzinfo=UTC)
 PLAN = DrillPlan("h3", {"h2/data": AT}, ("db",), ("db",), (LeftOutService("mail", "why"),), ("note",), "op")
 FAILED_COPY = CopyReport(
-    "db", CopyState.FAILED, has_health_check=True, healthy_after_s=9.0, error="why", log="log"
+    "db", DrillCopyState.FAILED, has_health_check=True, healthy_after_s=9.0, error="why", log="log"
 )
 RESULT = DrillResult(AT, PLAN, DrillReport(DrillLevel.STARTED, DrillCause.CHECK, "why", (FAILED_COPY,), "h2/data"))
 WEEKLY = ClusterSpec(pyswarm=ClusterExtras(drill_every_s=7 * 86_400))
@@ -66,7 +66,7 @@ def test_drills_are_off_until_a_client_names_the_setting() -> None:
 
 def test_a_node_cannot_make_the_managers_store_much() -> None:
     copies = tuple(
-        CopyReport(name, CopyState.FAILED, error="e" * 10**5, log="x" * 10**5) for name in ("db", "other")
+        CopyReport(name, DrillCopyState.FAILED, error="e" * 10**5, log="x" * 10**5) for name in ("db", "other")
     )
     report = DrillReport(error="e" * 10**5, services=copies * 10, failed_data="d" * 10**5)
     assert len(msgspec.msgpack.encode(bounded(report, PLAN))) < 5000
