@@ -496,9 +496,8 @@ class Agent:
             self._description_changed()
 
     def applied(self, fence: tuple[int, int], *, asked: bool) -> None:
-        """Records that this host has applied the overlay map (the data in etcd that says which host has each
-        overlay address) up to the version ``fence``, which is the Raft term and log index at which the leader
-        wrote it. ``asked`` means that the leader waits for the confirmation, which is then sent at once.
+        """Records that this host has applied the overlay map up to the version ``fence``. ``asked`` means that the
+        leader waits for the confirmation, which is then sent at once.
         """
         self._applied.put(fence, asked=asked)
 
@@ -563,7 +562,7 @@ class Agent:
 
     async def _engine_up(self) -> None:
         """Has logs, volumes and tasks checked again after the engine has become available, and creates the egress
-        network, the bridge through which containers reach the outside.
+        network.
         """
         self._logs.engine_up()
         self._volumes.foreign_use.request_scan()

@@ -52,9 +52,7 @@ class LeftoverEngine(Protocol):
         ...
 
     async def remove_egress(self) -> None:
-        """Removes the egress network, through which containers reach the outside, if pyswarm created it and no
-        standalone container uses it.
-        """
+        """Removes the egress network if pyswarm created it and no standalone container uses it."""
         ...
 
 

@@ -239,10 +239,10 @@ class Overlay:
         """Registers a container of this host for DNS, virtual IPs and published ports.
 
         The container may send DNS queries from any of ``addrs``, and can resolve the names on ``network_ids``.
-        ``egress_addr`` is its address on the egress bridge, the local bridge that connects containers to the
-        outside, if it has one. It sends its queries from that address, and its published ports are reached there.
-        ``pid`` is one of the container's processes once it runs; virtual IPs work from then on. ``upstreams`` are
-        the name servers to ask for names outside the cluster; if it is empty, the host's are asked.
+        ``egress_addr`` is its address on the egress bridge, if it has one. It sends its queries from that address,
+        and its published ports are reached there. ``pid`` is one of the container's processes once it runs;
+        virtual IPs work from then on. ``upstreams`` are the name servers to ask for names outside the cluster; if
+        it is empty, the host's are asked.
         """
         addrs, network_ids = tuple(addrs), tuple(network_ids)
         self._parts.name_service.set_client(

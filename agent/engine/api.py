@@ -212,8 +212,8 @@ class Engine(Protocol):
         ...
 
     async def remove_egress(self) -> None:
-        """Removes the egress network, through which containers reach the outside, if pyswarm created it and no
-        standalone container uses it. It is created again when it is needed.
+        """Removes the egress network if pyswarm created it and no standalone container uses it. It is created
+        again when it is needed.
         """
         ...
 
@@ -233,10 +233,10 @@ class Engine(Protocol):
         """Creates the task's container and connects it to its networks, without starting it. A container from an
         earlier attempt for the same task is reused.
 
-        With ``egress``, a container that has overlay networks is also connected to ``docker_gwbridge``, through
-        which it reaches the outside. With ``image``, a new container gets exactly that image; the retryable
-        ImageGone is raised if the image was removed, or has lost the task's image name, since it was found. Raises
-        NameConflict when another container has the name.
+        With ``egress``, a container that has overlay networks is also connected to the egress network. With
+        ``image``, a new container gets exactly that image; the retryable ImageGone is raised if the image was
+        removed, or has lost the task's image name, since it was found. Raises NameConflict when another container
+        has the name.
         """
         ...
 
@@ -301,9 +301,7 @@ class Engine(Protocol):
         ...
 
     async def ensure_egress(self) -> str:
-        """Makes sure that the egress network exists, through which containers reach the outside, and returns its
-        name.
-        """
+        """Makes sure that the egress network exists, and returns its name."""
         ...
 
     def events(self, since_s: float) -> AsyncIterator[EngineEvent]:

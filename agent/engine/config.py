@@ -57,7 +57,7 @@ def container_config(
     egress: bool = True,
 ) -> dict[str, Any]:
     """Returns the body of the request that creates a task's container. With ``egress``, a container that has
-    overlay networks is also to be on ``docker_gwbridge``, through which it reaches the outside.
+    overlay networks is also to be on the egress network.
     """
     spec = task.spec.container_spec
     host = _host_config(task, attachments, mounts, egress=egress)

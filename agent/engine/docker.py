@@ -180,8 +180,8 @@ class DockerEngine:
         await self._networks.remove(network_id)
 
     async def remove_egress(self) -> None:
-        """Removes the egress network (``docker_gwbridge``), through which containers reach the outside, if pyswarm
-        created it and no standalone container uses it.
+        """Removes the egress network (``docker_gwbridge``) if pyswarm created it and no standalone container uses
+        it.
         """
         await self._networks.remove_egress()
 
@@ -202,7 +202,7 @@ class DockerEngine:
     ) -> ContainerInfo:
         """Creates the task's container, or reuses the container of an earlier attempt, and connects it to its
         networks without starting it. With ``egress``, a container that has overlay networks is also connected to
-        ``docker_gwbridge``, through which it reaches the outside.
+        the egress network.
 
         If the engine has dropped a resource option that the kernel does not support, or refuses to connect a
         network, the container is removed again and EngineError is raised. Raises NameConflict when another
@@ -288,8 +288,7 @@ class DockerEngine:
         self, container_id: str, present: set[str], attachments: Sequence[Attachment], egress: bool
     ) -> None:
         """Connects a container to each network of ``attachments`` whose name is not in ``present``. With
-        ``egress``, a container that has attachments is then connected to ``docker_gwbridge`` too, through which it
-        reaches the outside.
+        ``egress``, a container that has attachments is then connected to the egress network too.
         """
         for attachment in attachments:
             if attachment.network.name not in present:
@@ -442,9 +441,7 @@ class DockerEngine:
         await self._networks.disconnect(network, container_id)
 
     async def ensure_egress(self) -> str:
-        """Makes sure that the egress network exists, through which containers reach the outside, and returns its
-        name.
-        """
+        """Makes sure that the egress network exists, and returns its name."""
         await self._networks.ensure_egress(recreate=True)
         return EGRESS
 

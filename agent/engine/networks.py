@@ -29,8 +29,8 @@ _BRIDGE_OPTION = "com.docker.network.bridge.name"
 
 class LocalNetworks:
     """Creates and removes the engine's bridge networks that represent the cluster's overlay networks on this host,
-    and the egress network, through which containers reach the outside. It finds the networks again in the engine
-    by their labels or names, so the agent need not store the engine's IDs of them.
+    and the egress network. It finds the networks again in the engine by their labels or names, so the agent need
+    not store the engine's IDs of them.
     """
 
     def __init__(self, client: EngineClient) -> None:
@@ -87,8 +87,8 @@ class LocalNetworks:
         return sorted(info.name for info in map(info_of_listed, connected) if not info.task_id)
 
     async def ensure_egress(self, *, recreate: bool = False) -> None:
-        """Makes sure that the egress network exists, through which containers reach the outside. A missing network
-        is created with traffic between its containers disabled; an existing network of that name is used as it is.
+        """Makes sure that the egress network exists. A missing network is created with traffic between its
+        containers disabled; an existing network of that name is used as it is.
 
         Normally the engine is asked only until the network has been seen. With ``recreate`` it is asked again,
         because somebody may have pruned the network since.
@@ -152,8 +152,8 @@ class LocalNetworks:
                     await self._delete(shown["Id"])
 
     async def remove_egress(self) -> None:
-        """Removes the egress network (``docker_gwbridge``), through which containers reach the outside, if pyswarm
-        created it and no standalone container is on it.
+        """Removes the egress network (``docker_gwbridge``) if pyswarm created it and no standalone container is on
+        it.
         """
         async with self._lock:
             self._egress_seen = False

@@ -436,9 +436,8 @@ class LeaderSession:
             await self._clock.sleep(BACKOFF_FIRST_S)
 
     async def _follow(self, call: Any) -> bool:
-        """Reads the leader's stream of assignments (this node's tasks, networks and other objects, and changes to
-        them), and passes them to the worker, which carries them out. Returns True at a gap in the messages'
-        sequence numbers, and False when the stream ends.
+        """Reads the leader's stream of assignments and their changes, and passes them to the worker, which carries
+        them out. Returns True at a gap in the messages' sequence numbers, and False when the stream ends.
         """
         sequence: int | None = None
         gathered: list[Assignment] = []
@@ -464,11 +463,10 @@ class LeaderSession:
             await self._report(stub, session_id, self._reports.batch())
 
     async def _send_applied(self, stub: Any, session_id: str) -> None:
-        """Tells the leader which version of the overlay map (the data in etcd that says which host has each
-        overlay address) this host has applied, and which tasks outside load balancing still serve requests from
-        this host's proxy or have requests waiting for their replacements. The first report of a session is sent as
-        soon as any version has been applied. Further reports follow whenever the leader asks for one or those
-        tasks change.
+        """Tells the leader which version of the overlay map this host has applied, and which tasks outside load
+        balancing still serve requests from this host's proxy or have requests waiting for their replacements. The
+        first report of a session is sent as soon as any version has been applied. Further reports follow whenever
+        the leader asks for one or those tasks change.
         """
         self._applied.again()
         while True:

@@ -53,9 +53,7 @@ class Replacements:
         self._paths = PathSwaps(volumes.paths)
 
     def register(self, jobs: Jobs) -> None:
-        """Registers with ``jobs``, which runs the work that the leader orders on this node, the handlers for the
-        steps of ``volume restore --replace``.
-        """
+        """Registers with ``jobs`` the handlers for the steps of ``volume restore --replace``."""
         jobs.register(actions.PREPARE_REPLACEMENT, self._prepare)
         jobs.register(actions.CHECK_REPLACEMENT, self._check)
         jobs.register(actions.SWAP_REPLACEMENT, self._swap)

@@ -165,7 +165,7 @@ def _wireguard(facts: DoctorFacts) -> Iterator[HostProblem]:
 
 def _replication(facts: DoctorFacts) -> Iterator[HostProblem]:
     """Yields warnings about what keeps this host, now or later, from replicating volumes with DRBD. Yields nothing
-    unless the swarm has synchronous volumes, whose every write DRBD copies to a second host.
+    unless the swarm has synchronous volumes.
     """
     if not facts.replicates:
         return

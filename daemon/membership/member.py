@@ -32,9 +32,9 @@ log = get_logger("member")
 
 
 class MemberServices:
-    """Creates, connects and runs a node's components: the agent, which runs its tasks, the overlay networking, the
-    watcher that reads the overlay's addresses from etcd and, on a manager that the leader has made a member of
-    etcd, etcd itself. Containers keep running when these components stop.
+    """Creates, connects and runs a node's components: the agent, the overlay networking, the watcher that reads
+    the overlay's addresses from etcd and, on a manager that the leader has made a member of etcd, etcd itself.
+    Containers keep running when these components stop.
     """
 
     def __init__(
@@ -135,8 +135,8 @@ class MemberServices:
         return ".".join(map(str, release)) if release else ""
 
     async def start(self) -> None:
-        """Starts the overlay networking, the watcher that reads the overlay's addresses from etcd, and the agent,
-        which runs the node's tasks. The overlay comes first, so that containers that already run stay reachable.
+        """Starts the overlay networking, the watcher that reads the overlay's addresses from etcd, and the agent.
+        The overlay comes first, so that containers that already run stay reachable.
         """
         await self.overlay.start()
         self._watcher.start()

@@ -38,8 +38,8 @@ _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,62}")
 
 
 class BackupStoreControl:
-    """Handles the calls that add, list and remove backup stores (S3 locations for backups), and the call that
-    reads the recovery key, which decrypts the backups there. Runs on the leader only.
+    """Handles the calls that add, list and remove S3 backup stores, and the call that reads the recovery key. Runs
+    on the leader only.
 
     ``statuses`` returns the state of each backup store, as the leader's ``StoreSync`` knows it.
     """
@@ -65,7 +65,7 @@ class BackupStoreControl:
     @handles(calls.READ_RECOVERY_KEY)
     async def recovery_key(self, _request: pb.Empty, _context: HandlerContext) -> pb.RecoveryKey:
         """Returns the key that decrypts the backups of this swarm's volumes, and the backups of the swarm's state
-        in backup stores (S3 locations). Creates that key if there is none.
+        in S3 backup stores. Creates that key if there is none.
         """
         await self._raft.read_barrier()
         return pb.RecoveryKey(key=await ensure_recovery_key(self._store))
@@ -73,7 +73,7 @@ class BackupStoreControl:
     @handles(calls.ADD_BACKUP_STORE)
     async def add(self, request: pb.AddBackupStoreRequest, _context: HandlerContext) -> pb.RecoveryKey:
         """Tests an S3 location for backups and adds it to the swarm, or gives an existing backup store other
-        credentials or another URL. Returns the recovery key, which decrypts the swarm's backups there.
+        credentials or another URL. Returns the recovery key.
         """
         name, url = request.name, request.url
         if not _NAME.fullmatch(name):

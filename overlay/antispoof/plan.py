@@ -152,7 +152,7 @@ class Mode(Enum):
 
 def is_guarded(bridge: str) -> bool:
     """Returns whether the bridge with this name belongs to the cluster, so that anti-spoofing covers all its
-    ports. These are the bridges of overlay networks, and ``pswgw``, through which containers reach the outside.
+    ports. These are the bridges of overlay networks, and the egress bridge ``pswgw``.
     """
     return is_overlay_bridge(bridge) or bridge == EGRESS_DEVICE
 

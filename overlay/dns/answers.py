@@ -49,8 +49,8 @@ class _Rank(IntEnum):
     """The precedence among services and containers that have the same DNS name, from the point of view of one
     client. A lower value wins.
 
-    It keeps an isolated stack (a stack of a user who may manage only certain stacks) from capturing other stacks'
-    requests with an alias or hostname.
+    It keeps an isolated stack (a stack of a limited user) from capturing other stacks' requests with an alias or
+    hostname.
     """
 
     OWN_STACK = auto()

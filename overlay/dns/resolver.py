@@ -37,7 +37,7 @@ _ZONE_TYPES = (2, 6, 43, 48)
 
 class _Client(NamedTuple):
     """A container that sends DNS queries: its addresses on its networks, those networks, its own upstream name
-    servers, and its address on the bridge through which containers reach the outside.
+    servers, and its address on the egress bridge.
     """
 
     addrs: tuple[str, ...]
@@ -93,7 +93,7 @@ class Resolver:
         egress_addr: str = "",
     ) -> None:
         """Registers a container of this host as a DNS client. ``addrs`` are its addresses on its networks, and
-        ``egress_addr`` is its address on the bridge through which containers reach the outside.
+        ``egress_addr`` is its address on the egress bridge.
 
         Answers with virtual IPs are delayed for a short time, until `tables_loaded` says that these addresses work
         in the container. Names outside the cluster are forwarded to the container's ``upstreams``, or to the
@@ -177,9 +177,8 @@ class Resolver:
     async def _ask_engine(self, engine: Upstream, query: DnsQuery, *, tcp: bool) -> bytes | None:
         """Forwards a query to the Docker Engine's resolver and returns the response, or None if there is none.
 
-        Also returns None for a reverse lookup of, or an answer with, a container's address on the egress bridge,
-        through which containers reach the outside. Containers of all networks are on that bridge, but cannot reach
-        each other there.
+        Also returns None for a reverse lookup of, or an answer with, a container's address on the egress bridge.
+        Containers of all networks are on that bridge, but cannot reach each other there.
         """
         if ".".join(query.labels) in self._client_ids:
             return None

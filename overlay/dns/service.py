@@ -99,8 +99,8 @@ class NameService:
         """Registers a container as a DNS client, and has the resolver listen in its network namespace.
 
         ``addrs`` are its addresses on the networks ``network_ids``, and ``egress_addr`` is its address on the
-        bridge through which containers reach the outside. ``pid`` is one of its processes, or 0 while it does not
-        run. ``upstreams``, if any, are asked instead of the host's name servers for names outside the cluster.
+        egress bridge. ``pid`` is one of its processes, or 0 while it does not run. ``upstreams``, if any, are
+        asked instead of the host's name servers for names outside the cluster.
         """
         self._resolver.set_client(client_id, addrs, network_ids, upstreams, egress_addr)
         self._containers.set_client(client_id, addrs, pid)

@@ -470,9 +470,9 @@ class Forwarding:
         return outcome
 
     async def _mesh_pass(self, state: OverlayState | None, *, compare: bool = True) -> bool:
-        """Applies ``state`` to the routing mesh (published ports). Returns False if that failed, and otherwise
-        True. Without ``compare``, and if only tasks have changed, it applies the difference without comparing the
-        mesh with the kernel.
+        """Applies ``state`` to the routing mesh. Returns False if that failed, and otherwise True. Without
+        ``compare``, and if only tasks have changed, it applies the difference without comparing the mesh with the
+        kernel.
         """
         self._followed = None
         started_s = self._clock.monotonic()

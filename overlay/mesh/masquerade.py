@@ -16,8 +16,7 @@ from pyswarm.overlay.types.nftables import NftChain, NftTable
 
 class Masquerade:
     """Keeps an nftables table that masquerades containers' outgoing traffic while the Docker Engine's own rule for
-    that is missing. It does so for each egress bridge (a bridge such as ``docker_gwbridge``, through which
-    containers reach the outside). Not thread-safe.
+    that is missing. It does so for each egress bridge, such as ``docker_gwbridge``. Not thread-safe.
     """
 
     def __init__(self) -> None:

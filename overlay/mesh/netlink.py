@@ -73,9 +73,8 @@ class MeshNetlink:
         return find_underlay(self._route, addr)
 
     def egress_subnets(self) -> dict[str, list[str]]:
-        """Returns the IPv4 addresses with prefix length, such as ``172.18.0.1/16``, of each bridge through which
-        containers reach the outside (``pswgw`` and ``docker_gwbridge``), by the bridge's name. A bridge that does
-        not exist is left out.
+        """Returns the IPv4 addresses with prefix length, such as ``172.18.0.1/16``, of each egress bridge
+        (``pswgw`` and ``docker_gwbridge``), by the bridge's name. A bridge that does not exist is left out.
         """
         subnets: dict[int, list[str]] = {}
         for holder, addr, prefix_length in self._route.held_addresses(socket.AF_INET):

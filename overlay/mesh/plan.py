@@ -71,8 +71,8 @@ class MeshHost(msgspec.Struct, frozen=True):
     - ``underlay`` is the host's data-path address and interface.
     - ``transport`` describes the unencrypted tunnel to other hosts. ``encrypted`` describes the encrypted tunnel,
       and is None if the host cannot encrypt.
-    - ``egress_addrs`` maps the ID of each local task to its address on the egress bridge, through which containers
-      reach the outside. ``egress_subnets`` are the subnets of such bridges.
+    - ``egress_addrs`` maps the ID of each local task to its address on the egress bridge. ``egress_subnets`` are
+      the subnets of such bridges.
     - ``attached`` has the VNIs of the networks that have a VXLAN device here, or are about to get one.
     - ``has_timeouts`` says whether the kernel supports conntrack timeouts for single flows.
     """
@@ -190,9 +190,7 @@ def _mesh_without_guard(state: OverlayState, here: MeshHost, members: list[str])
 
 
 def _local_endpoints(state: OverlayState, node_id: str, task_ids: Set[str]) -> list[EndpointEntry]:
-    """Returns the endpoints (one for each task and overlay network, with the task's address there) of the tasks
-    among ``task_ids`` that run on the host ``node_id``.
-    """
+    """Returns the endpoints of the tasks among ``task_ids`` that run on the host ``node_id``."""
     return [
         endpoint
         for endpoint in state.endpoints.values()
@@ -306,9 +304,8 @@ def _is_swarm_encrypted(state: OverlayState, node_id: str) -> bool:
 
 
 def _transports(state: OverlayState, here: MeshHost) -> dict[str, Transport]:
-    """Returns the names of the VXLAN devices that this host needs for the routing mesh, each with its transport
-    (the unencrypted or the encrypted tunnel between hosts). The result is empty while the host has not been
-    assigned a number in the mesh.
+    """Returns the names of the VXLAN devices that this host needs for the routing mesh, each with its transport.
+    The result is empty while the host has not been assigned a number in the mesh.
     """
     own = state.nodes.get(here.node_id)
     if own is None or not own.mesh_index:
@@ -417,8 +414,7 @@ def _peers(state: OverlayState, here: MeshHost, transport: Transport) -> _Peers:
 
 
 def _ports_of(endpoint: EndpointEntry, services: Mapping[str, ServiceEntry]) -> tuple[PublishedPort, ...]:
-    """Returns the published ports that are forwarded to ``endpoint``, which is one task's address on one overlay
-    network.
+    """Returns the published ports that are forwarded to ``endpoint``.
 
     An update changes the service before its tasks. Tasks that the update has not replaced yet, or never will
     because it failed, still listen on their old ports, and are reached on the network on which those ports were
@@ -476,9 +472,8 @@ def _publications(
     serve it.
 
     ``holders`` has the tasks by their overlay addresses. ``local`` maps the overlay address of each task on this
-    host to its address on the egress bridge, through which containers reach the outside; a task for which that
-    address is empty is left out. Two services should never publish the same port; if they do, the service with the
-    lower ID gets it.
+    host to its address on the egress bridge; a task for which that address is empty is left out. Two services
+    should never publish the same port; if they do, the service with the lower ID gets it.
     """
     backends: dict[tuple[str, str, int], list[MeshBackend]] = {}
     for addr, (task, ports) in sorted(holders.items()):

@@ -49,9 +49,8 @@ def proxy_routes(
     so that they can finish their requests.
 
     The keys of all mappings are the tasks' overlay addresses. ``egress_addrs`` has each local task's address on
-    the bridge through which containers reach the outside; it is empty if the container does not run, and the task
-    is then left out. ``source_addrs`` has, for each task on another host, the address from which the proxy
-    connects.
+    the egress bridge; it is empty if the container does not run, and the task is then left out. ``source_addrs``
+    has, for each task on another host, the address from which the proxy connects.
     """
     reached: dict[str, list[_ReachableTask]] = {}
     for addr, task in tasks.items():

@@ -54,9 +54,8 @@ class MeshOutcome(msgspec.Struct):
 class SeenHost(msgspec.Struct, frozen=True):
     """The facts read from this host's kernel on which the desired state of the routing mesh depends.
 
-    ``underlay`` is the host's data-path address and interface. ``egress`` has the subnets of each bridge through
-    which containers reach the outside, by the bridge's name. ``attached`` has the VNIs of the networks that have a
-    VXLAN device here.
+    ``underlay`` is the host's data-path address and interface. ``egress`` has the subnets of each egress bridge,
+    by the bridge's name. ``attached`` has the VNIs of the networks that have a VXLAN device here.
     """
 
     underlay: Underlay
@@ -107,10 +106,10 @@ class MeshReconciler:
         """Runs one pass that brings this host's routing mesh, and the allowlists of published ports, to the
         cluster's ``state``.
 
-        ``egress_addrs`` maps the ID of each local task to its address on the bridge through which containers reach
-        the outside; the address is empty for a task that has ended. ``guarded`` has the VNIs of networks that are
-        about to get a VXLAN device here, and so already need their firewall rules. If ``compare`` is false and
-        only tasks have changed, the pass applies the difference without comparing the mesh with the kernel.
+        ``egress_addrs`` maps the ID of each local task to its address on the egress bridge; the address is empty
+        for a task that has ended. ``guarded`` has the VNIs of networks that are about to get a VXLAN device here,
+        and so already need their firewall rules. If ``compare`` is false and only tasks have changed, the pass
+        applies the difference without comparing the mesh with the kernel.
 
         Raises OverlayError; the next pass then continues the work.
         """
@@ -183,8 +182,8 @@ class MeshReconciler:
         return outcome
 
     def _inspect(self, *, compare: bool) -> SeenHost:
-        """Returns this host's data-path interface, the subnets of the bridges through which containers reach the
-        outside, and the VNIs of the networks that have a VXLAN device here.
+        """Returns this host's data-path interface, the subnets of the egress bridges, and the VNIs of the networks
+        that have a VXLAN device here.
 
         The result is cached. It is read from the kernel again if ``compare`` is true, if the data-path address has
         changed, or if one of the bridges had no address yet.
@@ -321,8 +320,7 @@ def _has_timeouts() -> bool:
 
 def _applied_egress_addrs() -> dict[str, str]:
     """Reads from the routing mesh's nftables table in the kernel a mapping from each local task's overlay address
-    to its address on the bridge through which containers reach the outside. Returns an empty dict if the table
-    cannot be listed.
+    to its address on the egress bridge. Returns an empty dict if the table cannot be listed.
     """
     with Nft() as nft, contextlib.suppress(OverlayError):
         listed = nft.listing(f"list map ip {names.NFT_TABLE} ways_in")
@@ -332,9 +330,8 @@ def _applied_egress_addrs() -> dict[str, str]:
 
 
 def _is_of_new_bridge(op: MeshOp) -> bool:
-    """Returns whether the operation changes a sysctl setting of a bridge through which containers reach the
-    outside (``pswgw`` or ``docker_gwbridge``). That does not count as a repair, as the Docker Engine may have just
-    created the bridge.
+    """Returns whether the operation changes a sysctl setting of an egress bridge (``pswgw`` or
+    ``docker_gwbridge``). That does not count as a repair, as the Docker Engine may have just created the bridge.
     """
     return isinstance(op, SetSetting) and op.device in names.EGRESS_BRIDGES
 

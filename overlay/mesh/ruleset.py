@@ -66,7 +66,7 @@ class Encryption(NamedTuple):
 
     ``mtu`` is the MTU of the mesh's encrypted VXLAN device. ``addrs`` are the addresses of the tasks whose traffic
     must be encrypted: the overlay address if the mesh forwards to the task, and, if the task runs on this host,
-    its address on the bridge through which containers reach the outside.
+    its address on the egress bridge.
     """
 
     mtu: int
@@ -94,8 +94,7 @@ def mesh_table(
     - ``members`` are the addresses of the cluster's hosts.
     - ``inside`` has the subnets whose clients are masqueraded, as tasks would reply to them directly.
     - ``targets`` has the overlay address, protocol and port of everything on this host that may be reached through
-      the mesh. ``egress_addrs`` maps these addresses to the same tasks' addresses on the bridge through which
-      containers reach the outside.
+      the mesh. ``egress_addrs`` maps these addresses to the same tasks' addresses on the egress bridge.
     - ``has_timeouts`` says whether the kernel supports conntrack timeouts for single flows.
     - ``restricted`` has the protocol and number of each port with an allowlist. Such a port is forwarded only for
       packets that the table of allowlists has marked, and for this host's own connections.
@@ -153,10 +152,10 @@ def _task_maps(publications: Iterable[Publication]) -> dict[str, NftSet]:
     """Returns, by name, the nftables maps from which a random task is chosen for a new connection to a published
     port. That takes one lookup for any number of tasks.
 
-    A port's first map has local tasks by their address on the egress bridge, through which containers reach the
-    outside, and other tasks by their overlay address. A port with ready local tasks gets a second map, for packets
-    from containers on that bridge. Such packets go to the overlay address of a local task too, because a bridge
-    does not send a packet out of the port it came from.
+    A port's first map has local tasks by their address on the egress bridge, and other tasks by their overlay
+    address. A port with ready local tasks gets a second map, for packets from containers on that bridge. Such
+    packets go to the overlay address of a local task too, because a bridge does not send a packet out of the port
+    it came from.
     """
     found = {}
     for p in publications:

@@ -1,5 +1,5 @@
 """Lets asyncio code run the blocking `MeshReconciler`, which sets up the routing mesh in the kernel, in a worker
-thread. It also tracks the local tasks' addresses on the bridge through which containers reach the outside.
+thread. It also tracks the local tasks' addresses on the egress bridge, through which containers reach the outside.
 """
 
 from collections.abc import Awaitable, Callable
@@ -14,9 +14,8 @@ from pyswarm.overlay.types.proxy import ProxyRoute
 class MeshService:
     """Updates the routing mesh in the kernel from a worker thread, on behalf of the event loop.
 
-    It keeps the inputs of an update that only this host knows: the local tasks' addresses on the bridge through
-    which containers reach the outside, and the overlay networks that need firewall rules because they are about to
-    get a VXLAN device here.
+    It keeps the inputs of an update that only this host knows: the local tasks' addresses on the egress bridge,
+    and the overlay networks that need firewall rules because they are about to get a VXLAN device here.
     """
 
     def __init__(
@@ -31,9 +30,8 @@ class MeshService:
         self.last = MeshOutcome()
 
     def set_egress_addr(self, client_id: str, egress_addr: str) -> bool:
-        """Records the address of the local container ``client_id`` on the bridge through which containers reach
-        the outside. From the next `reconcile` on, published ports are forwarded to that address. Returns whether
-        the address is new or has changed.
+        """Records the address of the local container ``client_id`` on the egress bridge. From the next `reconcile`
+        on, published ports are forwarded to that address. Returns whether the address is new or has changed.
         """
         known = self._egress_addrs.get(client_id)
         self._egress_addrs[client_id] = egress_addr

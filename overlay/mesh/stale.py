@@ -39,8 +39,8 @@ class FlowTargets(NamedTuple):
 
     ``published`` has the destinations of published ports, and ``proxied`` those of the HTTPS proxy, each as (IP
     protocol, port that the client used, task's address, task's port). ``egress_addrs`` maps each local task's
-    overlay address to its address on the bridge through which containers reach the outside. ``udp_ports`` are the
-    published UDP ports that have a ready task, and ``here`` are the addresses of this host.
+    overlay address to its address on the egress bridge. ``udp_ports`` are the published UDP ports that have a
+    ready task, and ``here`` are the addresses of this host.
     """
 
     published: frozenset[_Target] = frozenset()

@@ -22,8 +22,8 @@ class CheckJobs:
         self._repositories = repositories
 
     def register(self, jobs: Jobs) -> None:
-        """Registers with ``jobs``, which runs the work that the leader orders on this node, the handlers that
-        check backups for damage and that delete backups from a damaged repository.
+        """Registers with ``jobs`` the handlers that check backups for damage and that delete backups from a
+        damaged repository.
         """
         jobs.register(actions.CHECK_BACKUPS, self._check)
         jobs.register(actions.DROP_BACKUPS, self._drop)

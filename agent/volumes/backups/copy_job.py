@@ -24,9 +24,7 @@ class CopyJob:
         self._repositories = repositories
 
     def register(self, jobs: Jobs) -> None:
-        """Registers with ``jobs``, which runs the work that the leader orders on this node, the handler that
-        copies backups from one restic repository to another.
-        """
+        """Registers with ``jobs`` the handler that copies backups from one restic repository to another."""
         jobs.register(actions.COPY_BACKUPS, self._copy)
 
     async def _copy(self, job: Job[CopyOrder]) -> CopyResult:

@@ -87,8 +87,8 @@ class BackupJobs:
         self._identity = identity
 
     def register(self, jobs: Jobs) -> None:
-        """Registers with ``jobs``, which runs the work that the leader orders on this node, the handlers for
-        backups, such as those that make, verify, download, restore and prune them.
+        """Registers with ``jobs`` the handlers for backups, such as those that make, verify, download, restore and
+        prune them.
         """
         jobs.register(actions.CREATE_BACKUP, self._create)
         jobs.register(actions.CREATE_BACKUP_SET, self._create_set)

@@ -119,8 +119,8 @@ class BackupSources:
         """Yields point-in-time copies of the volumes that ``options`` names, which exist during the block.
 
         A volume is not copied if it is unchanged since its last backup, which means that the hash of its files'
-        metadata equals its entry in ``order.fingerprints``. If other volumes were copied, that is checked again
-        afterwards, and if a skipped volume has changed meanwhile, all volumes are copied again.
+        metadata equals its entry in ``order.fingerprints``. If a skipped volume changes while the others are
+        copied, all volumes are copied again.
         """
         names, fingerprints = set(options), order.fingerprints
         unchanged = await self._unchanged(names & fingerprints.keys(), fingerprints)

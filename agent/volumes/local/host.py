@@ -92,9 +92,7 @@ class HostVolumes:
         return bind_options(self.store.paths(name).live)
 
     def is_bind(self, volume: VolumeInfo) -> bool:
-        """Returns whether a Docker volume is only the bind mount of one of pyswarm's fixed-size volumes, which are
-        file systems in image files.
-        """
+        """Returns whether a Docker volume is only the bind mount of one of pyswarm's fixed-size volumes."""
         return (
             volume.driver == "local"
             and "device" in volume.options

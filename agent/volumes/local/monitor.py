@@ -31,9 +31,9 @@ IDLE_POLL_INTERVAL_S = 10.0
 
 
 class VolumeMonitor(Collector):
-    """Watches how full the fixed-size volumes (file systems in image files) and their disk are, and exports that
-    as metrics. The attribute ``space`` has what the node reports to the managers, such as the free bytes and the
-    nearly full volumes, and ``on_change`` is called when it has changed.
+    """Watches how full the fixed-size volumes and their disk are, and exports that as metrics. The attribute
+    ``space`` has what the node reports to the managers, such as the free bytes and the nearly full volumes, and
+    ``on_change`` is called when it has changed.
     """
 
     def __init__(

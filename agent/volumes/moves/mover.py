@@ -66,8 +66,8 @@ class Mover:
         self._baselines: dict[str, InitialListing] = {}
 
     def register(self, jobs: Jobs) -> None:
-        """Registers with ``jobs``, which runs the work that the leader orders on this node, the handlers for the
-        steps of moving a volume to another host, both as the source and as the target.
+        """Registers with ``jobs`` the handlers for the steps of moving a volume to another host, both as the
+        source and as the target.
         """
         jobs.register(actions.MEASURE_MOVE, self._measure)
         jobs.register(actions.SEND_MOVE, self._send)

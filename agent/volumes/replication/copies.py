@@ -126,9 +126,9 @@ class Copies:
         await self.drop(record.uid, keep=copy.key)
 
     async def _settle(self, uid: str) -> None:
-        """Checks whether the volume's latest received snapshot belongs to a set, the snapshots of several volumes
-        from one moment, of which all have arrived. If so, and no further stream of these volumes is arriving, each
-        becomes the snapshot from which a failover would continue, and the older snapshots are deleted.
+        """Checks whether the volume's latest received snapshot belongs to a set whose snapshots have all arrived.
+        If so, and no further stream of the set's volumes is arriving, each of these snapshots becomes the snapshot
+        from which a failover would continue, and the older snapshots are deleted.
         """
         if (own := self._last_arrived(uid)) is None:
             return

@@ -51,9 +51,8 @@ class VolumeReplicator:
         self._running: dict[tuple[str, str], tuple[asyncio.Timeout, asyncio.Event]] = {}
 
     def register(self, jobs: Jobs) -> None:
-        """Registers with ``jobs``, which runs the work that the leader orders on this node, the handlers for btrfs
-        replication. The handler that snapshots several volumes at one moment is added separately, by
-        ``register_sets``.
+        """Registers with ``jobs`` the handlers for btrfs replication. The handler that snapshots several volumes
+        at one moment is added separately, by ``register_sets``.
         """
         jobs.register(actions.LIST_REPLICAS, self._list)
         jobs.register(actions.SEND_REPLICA, self._send)

@@ -162,9 +162,8 @@ class Keyring:
         return self._is_plain
 
     def protect(self, unlock_key: bytes, as_of: int) -> bool:
-        """Encrypts the file with the data keys, which in turn encrypt the Raft log and snapshots, with
-        ``unlock_key``, which this method keeps only in memory. An empty key turns autolock off: a random unlock
-        key is then stored in the file.
+        """Encrypts the file that holds the data keys with ``unlock_key``, which this method keeps only in memory.
+        An empty key turns autolock off: a random unlock key is then stored in the file.
 
         ``as_of`` is the version of the cluster object that holds this autolock setting. Older versions are
         ignored, because a manager that starts replays them.

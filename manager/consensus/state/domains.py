@@ -63,9 +63,9 @@ def domain_clash(view: View, service: Service) -> TransactionOutcome | None:
     """Returns a transaction outcome with the status ``conflict`` if the service cannot be stored with its domains,
     or None if it can.
 
-    There is a conflict if another service has one of the domains, or if a secret with the domains' certificate or
-    passwords does not exist. There is also one if a service publishes a TCP port of the HTTP proxy (80 or 443) in
-    ingress mode while a service has a domain, and ``service`` is one or both of these two services.
+    The domains need their secrets, and must not belong to another service. They also need the proxy's TCP ports
+    (80 and 443), so a service that publishes such a port in ingress mode conflicts with every service that has a
+    domain, including itself.
     """
     for secret_id in (service.endpoint.domain_certificate, service.endpoint.domain_options.auth):
         if secret_id and secret_id not in view.secrets:

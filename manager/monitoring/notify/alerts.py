@@ -134,8 +134,8 @@ def observe(timers: Timers, stored: Notifications, status: SwarmStatus, view: Vi
 
 def decide(timers: Timers, stored: Notifications, status: SwarmStatus, view: View, now_s: float) -> Notifications:
     """Returns ``stored``, the swarm's notification state, with the notifications that are due added to its queue:
-    announcements of problems, and reports that problems are resolved. Its alerts, the records of which problems
-    were announced, and its pending alerts are updated to match.
+    announcements of problems, and reports that problems are resolved. Its alerts and its pending alerts are
+    updated to match.
 
     ``timers`` say since when each problem has been present or absent, and must be what ``observe`` has returned
     for this ``status``. A second call with the result changes nothing.

@@ -23,8 +23,8 @@ _MAX_DEVICE_CHARS = 15
 
 def host_network_problems(view: View, reports: Mapping[str, HostNetwork]) -> Iterator[tuple[set[str], Problem]]:
     """Yields the problems of the hosts' own networks, such as a duplicate address or a full connection tracking
-    table. Each comes with the IDs of the nodes whose failing probes (test packets between hosts) it explains.
-    ``reports`` are the nodes' own findings, by node ID.
+    table. Each comes with the IDs of the nodes whose failing probes it explains. ``reports`` are the nodes' own
+    findings, by node ID.
     """
     ready = []
     for node_id, report in reports.items():

@@ -79,9 +79,9 @@ class NodeObserver:
         self.unsent, self.exposed, self._listed_at, self.outdated_uses = {}, {}, {}, {}
 
     async def observe(self) -> None:
-        """Asks the nodes once for the facts that the status needs, and keeps the results: which of their probes
-        (test packets) to other nodes fail, how full their nearly full volumes are, which volumes they have set
-        aside with writes that a failover left behind, and which containers still use outdated data.
+        """Asks the nodes once for the facts that the status needs, and keeps the results: which of their probes to
+        other nodes fail, how full their nearly full volumes are, which volumes they have set aside with writes
+        that a failover left behind, and which containers still use outdated data.
         """
         self.failed_paths = await self._ask_failed_paths()
         self.usages = await self._ask_usages()
@@ -97,9 +97,9 @@ class NodeObserver:
         return (await self._queries.ask_all(FOREIGN_USE, requests, at_most_s=_TIMEOUT_S)).replies
 
     async def _ask_failed_paths(self) -> list[FailedPath]:
-        """Asks a sample of the nodes for the results of their probes (test packets to the other nodes), and
-        returns the failing network paths that no other fault explains. Also notes the faults of firewalls and host
-        networks that the nodes report.
+        """Asks a sample of the nodes for the results of their probes to the other nodes, and returns the failing
+        network paths that no other fault explains. Also notes the faults of firewalls and host networks that the
+        nodes report.
         """
         ready = [node for node in self._store.view.nodes.values() if node.status.state is NodeState.READY]
         ready_before = timestamp(self._clock.now()) - _SETTLE_TIME
@@ -153,8 +153,7 @@ class NodeObserver:
 
     def _note_host_networks(self, reports: Mapping[str, paths.ProbedPaths]) -> set[str]:
         """Records the faults of the hosts' own networks, such as a duplicate address, from the nodes' ``reports``.
-        Returns the IDs of the nodes whose failing probes (test packets between hosts) such a fault explains, or
-        has explained until lately.
+        Returns the IDs of the nodes whose failing probes such a fault explains, or has explained until lately.
         """
         for node_id, report in reports.items():
             self.host_networks.pop(node_id, None)
@@ -209,9 +208,8 @@ class NodeObserver:
 def _failed_paths_from(
     node_id: str, probed: paths.ProbedPaths, by_mesh_index: Mapping[int, Node]
 ) -> Iterator[FailedPath]:
-    """Yields the network paths from the node ``node_id`` on which its last probes (test packets) have failed.
-    ``probed`` is its report. ``by_mesh_index`` has the other ends to consider, by each host's number in the
-    routing mesh.
+    """Yields the network paths from the node ``node_id`` on which its last probes have failed. ``probed`` is its
+    report. ``by_mesh_index`` has the other ends to consider, by each host's number in the routing mesh.
     """
     # Without a transport nothing was sent, as the other host is not in the mesh yet.
     failing = {

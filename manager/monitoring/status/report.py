@@ -199,8 +199,8 @@ def _own_problem(
     """Returns the one problem to list for a service whose failures no other problem, such as a node that is down,
     explains. Returns None if it has no problem.
 
-    ``of_image`` is the problem that its container image is missing. It is chosen first if it is an error, because
-    it then explains why tasks fail, and otherwise only if there is no other problem.
+    ``of_image`` is the problem that its container image is missing. It takes precedence only if it is an error,
+    because it then explains why tasks fail.
     """
     if of_image is not None and of_image.severity is Severity.ERROR:
         return of_image

@@ -59,7 +59,7 @@ class Symptom(IntEnum):
 
 
 class SlotTrouble(NamedTuple):
-    """Describes what is wrong with one slot (a numbered replica) of a service, and since when.
+    """Describes what is wrong with one slot of a service, and since when.
 
     ``task`` is the slot's present task, or for a scheduled job possibly the task that has failed in the previous
     run. With the symptom ``FAILING``, ``failures`` are the slot's tasks that have failed in a row, the newest
@@ -73,9 +73,8 @@ class SlotTrouble(NamedTuple):
 
 
 def slot_troubles(view: View, service: Service, now: datetime) -> list[SlotTrouble]:
-    """Returns what is wrong with a service's slots (numbered replicas), such as tasks that fail or find no node.
-    The result is sorted by the kind of trouble, and then with the oldest first. For a job, only its present run
-    counts.
+    """Returns what is wrong with a service's slots, such as tasks that fail or find no node. The result is sorted
+    by the kind of trouble, and then with the oldest first. For a job, only its present run counts.
     """
     run = service.job_status.job_iteration.index if service.job_status is not None else None
     tasks = view.tasks.by_service(service.id)

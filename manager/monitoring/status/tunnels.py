@@ -18,9 +18,8 @@ MAX_BLAMED = 5
 
 
 class FailedPath(NamedTuple):
-    """A probe (test packet) from one node to another through the overlay's tunnel that has failed. ``source`` and
-    ``target`` are node IDs. ``kind`` has the error, and the transports in use between the two, such as
-    ``wireguard``.
+    """A probe from one node to another through the overlay's tunnel that has failed. ``source`` and ``target`` are
+    node IDs. ``kind`` has the error, and the transports in use between the two, such as ``wireguard``.
     """
 
     source: str

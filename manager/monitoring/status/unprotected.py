@@ -34,7 +34,7 @@ def unprotected(view: View, problem_ids: Set[str]) -> tuple[Unprotected, ...]:
     not count.
 
     A volume is left out if one of the ``problem_ids`` already reports its backup or standby copy. So is one that
-    is not known to have data, is declared disposable (``cache``), is lost already, or is set aside.
+    is not known to have data, is a cache, is lost already, or is set aside.
     """
     found = (*_volumes(view, problem_ids), *_paths(view))
     return tuple(

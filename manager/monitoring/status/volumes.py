@@ -71,8 +71,8 @@ def space_problem(view: View, node: Node, volume: Volume, usages: Mapping[str, V
 
 def copy_problems(view: View, now: datetime) -> Iterator[Problem]:
     """Yields a warning for each volume whose backups fail or are overdue, or that the swarm's default backup
-    schedule covers but can back up only daily or not at all. Also yields one for each asynchronous standby (a
-    periodically updated copy on another node) that is late, or whose first copy has met an error.
+    schedule covers but can back up only daily or not at all. Also yields one for each asynchronous standby that is
+    late, or whose first copy has met an error.
 
     Missing volumes and the volumes of a lost node are left out.
     """

@@ -51,9 +51,8 @@ def _require_reachable(view: View, spec: ServiceSpec) -> None:
     ``ingress`` mode: because its first network is ``host``, ``none`` or ``bridge``, or because all its networks
     are internal.
 
-    The routing mesh reaches a task on the egress bridge, the Linux bridge through which containers reach the
-    outside. A published port connects a task to that bridge. A domain must not silently do that to a service on
-    internal networks.
+    The routing mesh reaches a task on the egress bridge. A published port connects a task to that bridge. A domain
+    must not silently do that to a service on internal networks.
     """
     if ingress_ports(spec):
         return

@@ -9,9 +9,8 @@ from pyswarm.common.types.synchronous import Stage
 
 
 class Replicated(NamedTuple):
-    """The TCP port on which DRBD replicates a volume, and the IDs of the volume's two nodes: the primary, which
-    mounts the volume, and the standby, which gets every write. ``standby_id`` is empty while the volume has no
-    standby.
+    """The TCP port on which DRBD replicates a volume, and the IDs of the volume's two nodes: the primary and the
+    standby. ``standby_id`` is empty while the volume has no standby.
     """
 
     port: int

@@ -103,8 +103,8 @@ def refuse_older_host(view: View, reads: int) -> None:
 
 
 def transports_of(networks: Iterable[Network]) -> dict[str, NetworkTransport]:
-    """Returns the transport (how packets travel between hosts) of each network that is encrypted or routed instead
-    of using plain VXLAN, by the network's ID. These are the networks that not every node can run.
+    """Returns the transport of each network that is encrypted or routed instead of using plain VXLAN, by the
+    network's ID. These are the networks that not every node can run.
     """
     return {n.id: n.transport for n in networks if n.transport is not NetworkTransport.VXLAN}
 

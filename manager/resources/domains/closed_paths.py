@@ -70,9 +70,8 @@ def update_closed_paths(tx: Transaction, before: Service | None, after: Service 
 
 
 def release_path(tx: Transaction, domain: Domain, user: User | None) -> None:
-    """Removes a URL path from the closed paths, the formerly protected paths that answer 403 because their service
-    no longer serves them. Its requests may then go to the service of a shorter path or of a wildcard. Raises
-    NotFound unless ``domain`` is a closed path that the user may see.
+    """Removes a URL path from the closed paths. Its requests may then go to the service of a shorter path or of a
+    wildcard. Raises NotFound unless ``domain`` is a closed path that the user may see.
     """
     cluster = tx.view.cluster
     if cluster is None or all(path.domain != domain for path in closed_paths(tx.view, user)):

@@ -191,8 +191,8 @@ def _for_task(tx: Transaction, volume: Volume) -> TaskVolume:
 
 def note_created(tx: Transaction, task: Task) -> None:
     """Marks the records of a task's volumes as having data. Call it once the task's container exists, because the
-    engine has then created the volumes. A record is skipped if it has no ``uid`` (lasting identity) yet, or if its
-    restore is still running or has failed.
+    engine has then created the volumes. A record is skipped if it has no ``uid`` yet, or if its restore is still
+    running or has failed.
     """
     for spec in named_volumes(task):
         volume = tx.view.volumes.get(volume_id(task.node_id, spec.name))
@@ -334,8 +334,8 @@ def _remove_standby(tx: Transaction, volume: Volume) -> None:
 
 
 def with_history(tx: Transaction, restored: Volume, backup: Backup | None) -> Volume:
-    """Returns a restored volume's record with the ``uid`` (the lasting identity, to which backups refer) of the
-    removed volume that the backup was taken from, so that the earlier backups count for it.
+    """Returns a restored volume's record with the ``uid`` of the removed volume that the backup was taken from, so
+    that the earlier backups count for it.
 
     The record is unchanged if there is no ``backup``, if the backup is restored under another name, if a volume
     with that ``uid`` still exists, or if not all managers can store the change yet.

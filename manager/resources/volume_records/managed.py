@@ -112,8 +112,8 @@ def with_mount_settings(volume: Volume, spec: VolumeSpec) -> Volume:
 
 
 def without_former_cache(volume: Volume, spec: VolumeSpec) -> Volume:
-    """Returns the volume's record without the setting ``cache``, which declares its data disposable, if a mount
-    option had set it, and the mount's ``spec`` no longer has that option.
+    """Returns the volume's record without the setting ``cache`` if a mount option had set it, and the mount's
+    ``spec`` no longer has that option.
 
     Other settings outlast the mount option that made them, but this setting would let a failover discard data.
     """

@@ -129,8 +129,8 @@ def record_paths(tx: Transaction, node_id: str, uses: Uses) -> None:
 
 def _covers_inner(outer: Volume) -> bool:
     """Returns whether a host path's record also stands for the paths inside it. It does unless the path gets no
-    backups, because they are turned off, its data is declared disposable (``cache``), or it is too large. Nor
-    do the inner paths wait for a large backup.
+    backups, because they are turned off, it is a cache, or it is too large. Nor do the inner paths wait for a
+    large backup.
     """
     settings = outer.settings
     if outer.pending_large is not None:
@@ -223,9 +223,8 @@ def _is_on_other_node(view: View, service: Service, path: str, node_id: str) -> 
 
 
 def _merge_or_release(tx: Transaction, volume: Volume, services: Iterable[Service]) -> None:
-    """Removes from a host path's record the claims (entries which say that a service keeps data there) that it no
-    longer needs: all claims if the record of an outer path takes them over, or else those of services that have
-    stopped using the record.
+    """Removes from a host path's record the claims that it no longer needs: all claims if the record of an outer
+    path takes them over, or else those of services that have stopped using the record.
 
     A record that loses its last claim is deleted, unless the path is missing or its node is gone. The record of a
     missing path without claims is deleted too, if the path has no backups or only held writes that a failover had

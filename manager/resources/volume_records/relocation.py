@@ -97,8 +97,7 @@ def _merged(moved: Volume, found: Volume) -> Volume:
     same name.
 
     The result keeps the identity of ``moved``. From ``found`` it takes the spec, the services that use it, and any
-    settings. It also takes the replication state of ``found`` if that has the higher epoch, the number that rises
-    with each failover.
+    settings. It also takes the replication state of ``found`` if that has the higher epoch.
     """
     settings = found.settings
     if settings == VolumeSettings():

@@ -29,9 +29,8 @@ FIRST_EPOCH = 1
 
 
 def successor_uid(uid: str) -> str:
-    """Returns the ``uid`` (lasting identity) for a new volume that takes the place of the removed volume with this
-    ``uid``. It has the same first 12 characters, then the counter in the next four raised by one, and a new random
-    rest.
+    """Returns the ``uid`` for a new volume that takes the place of the removed volume with this ``uid``. It has
+    the same first 12 characters, then the counter in the next four raised by one, and a new random rest.
     """
     generation = base36((_generation(uid) + 1) % _GENERATIONS, _GENERATION_CHARS)
     return _lineage(uid) + generation + new_id()[_LINEAGE_CHARS + _GENERATION_CHARS :]
@@ -87,7 +86,7 @@ def predecessor_for(view: View, task: Task, name: str) -> RemovedVolume | None:
 
 def as_successor(volume: Volume, removed_uid: str) -> Volume:
     """Returns the record of a new volume, changed to show that it takes the place of the removed volume
-    ``removed_uid``. Its ``uid`` (lasting identity) is derived from that one, and its epoch is ``FIRST_EPOCH``.
+    ``removed_uid``. Its ``uid`` is derived from that one, and its epoch is ``FIRST_EPOCH``.
     """
     return replace(volume, uid=successor_uid(removed_uid), replication=Replication(epoch=FIRST_EPOCH))
 

@@ -38,12 +38,8 @@ def is_open(deployment: Deployment) -> bool:
 
 
 def state_of(view: View, deployment: Deployment, now: datetime, stable_s: float) -> DeploymentState:
-    """Returns the state that a deployment of a Compose project has now: FAILED, HEALTHY, or else its stored state.
-
-    Only a deployment whose stored state is STARTING or FAILED is judged, and the services that it records as
-    stopped do not count. It has failed if a service's update is paused, or was rolled back since the deployment
-    began. It is healthy once the services are up with the recorded task templates and images, and their tasks have
-    run for ``stable_s`` seconds.
+    """Returns the state that a deployment of a Compose project has now, according to the rules of this module.
+    ``stable_s`` is the time for which its tasks must have run before it counts as healthy.
     """
     if not is_open(deployment):
         return deployment.state

@@ -121,9 +121,8 @@ def protected(history: Sequence[Deployment]) -> list[Deployment]:
     """Returns the deployments of a Compose project that are kept with their images, however old they are and
     however low disk space is.
 
-    These are the newest deployment and the last healthy one before it. If the newest deployment is a rollback,
-    they also include its target while the rollback is not healthy, and the deployment whose volume data may still
-    have to be restored (``awaiting_data``), which is usually the same target.
+    Besides the newest deployment, these are the deployments that a rollback may still need, either to return to a
+    healthy state or to finish its work.
     """
     if not history:
         return []

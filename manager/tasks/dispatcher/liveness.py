@@ -76,8 +76,8 @@ def is_down_on_purpose(node: Node, *, has_data: bool) -> bool:
 
 
 class LivenessVerdict(Enum):
-    """The leader's conclusion about whether a node is alive, from its heartbeats and from probes (test TCP
-    connections) to its host.
+    """The leader's conclusion about whether a node is alive, from its heartbeats and from TCP probes to its
+    host.
     """
 
     #: The node's heartbeats are not overdue.
@@ -93,7 +93,7 @@ class LivenessVerdict(Enum):
 
 
 class _Peer(msgspec.Struct):
-    """The leader's record of one node's heartbeats, and of the probes (test TCP connections) to its host."""
+    """The leader's record of one node's heartbeats, and of the TCP probes to its host."""
 
     #: When the node was last heard, or when the wait for it began.
     heard_s: float

@@ -133,8 +133,8 @@ class SchedulerSnapshot:
         return msgspec.structs.replace(found, format=newest, new_volumes=self.volumes.to_create(task))
 
     def use_policy(self, policy: Policy) -> bool:
-        """Sets the swarm's policy, which says what permissions tasks may use on which nodes. Returns whether it
-        changed, in which case the cached rankings of nodes are dropped.
+        """Sets the swarm's policy. Returns whether it changed, in which case the cached rankings of nodes are
+        dropped.
         """
         if policy == self.policy:
             return False

@@ -39,9 +39,9 @@ def swarm_interval_s(view: View) -> int:
 
 
 def has_own_interval(volume: Volume) -> bool:
-    """Returns whether a user has set the volume's backup interval, even to 0, or has marked the volume as a cache
-    (disposable data). A ``backup-every`` among the options of the volume's spec counts too, as the settings do not
-    show an interval of 0 that a service's mount has set.
+    """Returns whether a user has set the volume's backup interval, even to 0, or has marked the volume as a cache.
+    A ``backup-every`` among the options of the volume's spec counts too, as the settings do not show an interval
+    of 0 that a service's mount has set.
     """
     settings = volume.settings
     is_off = settings.backups_off or settings.is_cache

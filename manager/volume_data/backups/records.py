@@ -67,9 +67,7 @@ def existing(view: View, backups: Iterable[Backup]) -> list[Backup]:
 
 
 def by_volume(backups: Iterable[Backup]) -> dict[str, list[Backup]]:
-    """Groups backups by the ``uid`` of their volume (the ID that a volume keeps when it changes its node), and
-    keeps their order.
-    """
+    """Groups backups by the ``uid`` of their volume, and keeps their order."""
     found: dict[str, list[Backup]] = {}
     for backup in backups:
         found.setdefault(backup.repository.volume_id, []).append(backup)
@@ -208,15 +206,15 @@ def summary(backups: Sequence[Backup]) -> str:
 
 
 def uid_of(op: Operation) -> str:
-    """Returns the ``uid`` (the ID that lasts across moves) of the volume whose backups an unfinished operation
-    uses, or an empty text if it uses none. For a backup of several volumes, it is that of the first.
+    """Returns the ``uid`` of the volume whose backups an unfinished operation uses, or an empty text if it uses
+    none. For a backup of several volumes, it is that of the first.
     """
     return data_of(op, RepositoryUser).repository.volume_id if op.spec.kind in KINDS else ""
 
 
 def uids_of(operations: Iterable[Operation]) -> set[str]:
-    """Returns the ``uid`` (the ID that lasts across moves) of each volume whose backups these unfinished
-    operations use, including all volumes of an operation that backs up several.
+    """Returns the ``uid`` of each volume whose backups these unfinished operations use, including all volumes of
+    an operation that backs up several.
     """
     return {repository.volume_id for repository in repositories_of(operations)}
 

@@ -48,16 +48,14 @@ class SetMember(NamedTuple):
 
 
 def key_of(backup: Backup) -> Key:
-    """Returns the key by which a backup set (the backups of several volumes from one moment) names the backup and
-    all its copies: its volume's ``uid`` and its start time.
+    """Returns the key by which a backup set names the backup and all its copies: its volume's ``uid`` and its
+    start time.
     """
     return backup.repository.volume_id, backup.started_at
 
 
 def is_one_set(backups: Collection[Backup]) -> bool:
-    """Returns whether all these backups belong to one backup set, which means that they show their volumes at the
-    same moment.
-    """
+    """Returns whether all these backups belong to one backup set."""
     keys = set(map(key_of, backups))
     return any(keys <= backup.backup_set.items() for backup in backups)
 
@@ -82,12 +80,8 @@ def by_writers(view: View, volumes: Iterable[Volume]) -> list[list[Volume]]:
 
 
 def divided(view: View, volumes: Sequence[Volume]) -> Iterator[list[Volume]]:
-    """Yields the volumes divided into backup sets, lists of at most ``MAX_MEMBERS`` volumes that are backed up at
-    one moment. Volumes on one node are together if one task writes them, or if they are in one group (volumes that
-    move and fail over together) for another reason than a Traefik proxy in front of their services.
-
-    A task that needs a long pause for its volumes to be copied has its own set, so that the rest of its group is
-    not paused for so long.
+    """Yields the volumes divided into backup sets of at most ``MAX_MEMBERS`` volumes, according to rules 1 and 3
+    of this module.
     """
     slow_ids: set[str] = set()
     for written in by_writers(view, volumes):
@@ -107,8 +101,8 @@ def divided(view: View, volumes: Sequence[Volume]) -> Iterator[list[Volume]]:
 
 
 def other_members(view: View, volume: Volume) -> list[Volume]:
-    """Returns the other volumes on the volume's node that belong with it in one backup set (volumes that are
-    backed up at one moment), whatever their schedules are. Volumes that are marked as caches belong to no set.
+    """Returns the other volumes on the volume's node that belong with it in one backup set, whatever their
+    schedules are. Volumes that are marked as caches belong to no set.
     """
     beside = [other for other in view.volumes.values() if other.node_id == volume.node_id]
     for members in divided(view, [other for other in beside if not other.settings.is_cache]):
@@ -156,8 +150,8 @@ def after_pause(member: SetMember, limit_s: float, result: BackupResult) -> Volu
 
 
 class SetIndex:
-    """An index of the backup sets to which some backups belong. A set is the backups of several volumes from one
-    moment, and is known as long as any backup that was made for it exists.
+    """An index of the backup sets to which some backups belong. A set is known as long as any backup that was made
+    for it exists.
     """
 
     def __init__(self, backups: Iterable[Backup]) -> None:
@@ -171,9 +165,8 @@ class SetIndex:
                 self._sets.setdefault(uid, {})[members] = backup.made_at
 
     def of_volume(self, uid: str) -> list[tuple[datetime, dict[str, list[Backup]]]]:
-        """Returns the backup sets (backups of several volumes from one moment) that have a backup of the volume,
-        oldest first. Each is a pair: when it was made, and the copies of its remaining backups by the ``uid`` of
-        their volume.
+        """Returns the backup sets that have a backup of the volume, oldest first. Each is a pair: when it was
+        made, and the copies of its remaining backups by the ``uid`` of their volume.
         """
         found = []
         for keys, at in sorted(self._sets.get(uid, {}).items(), key=lambda item: item[1]):
@@ -183,9 +176,7 @@ class SetIndex:
         return found
 
     def newest(self) -> Iterator[Backup]:
-        """Yields the backups of each volume's newest backup set (backups of several volumes from one moment) that
-        still has at least two members.
-        """
+        """Yields the backups of each volume's newest backup set that still has at least two members."""
         for uid in self._sets:
             shared = [members for _, members in self.of_volume(uid) if len(members) > 1]
             if shared:
@@ -193,8 +184,8 @@ class SetIndex:
                     yield from copies
 
     def left_over(self, removed: Collection[Backup]) -> Iterator[Backup]:
-        """Yields the remaining backups that belong to a complete backup set (backups of several volumes from one
-        moment) now, but would belong to none once the ``removed`` backups are gone.
+        """Yields the remaining backups that belong to a complete backup set now, but would belong to none once the
+        ``removed`` backups are gone.
         """
         ids = {backup.id for backup in removed}
         gone = {key for key, copies in self._backups.items() if all(copy.id in ids for copy in copies)}

@@ -17,7 +17,7 @@ from pyswarm.manager.resources.volume_records.stranded import is_gone
 
 
 def stores_of(view: View) -> BackupStores:
-    """Returns the swarm's S3 backup stores and its recovery key, the secret that opens all its backups."""
+    """Returns the swarm's S3 backup stores and its recovery key."""
     return view.cluster.backup_stores if view.cluster is not None else BackupStores()
 
 

@@ -14,8 +14,8 @@ from pyswarm.manager.volume_data.backupstores.choice import stores_of
 
 
 async def ensure_recovery_key(store: Store) -> str:
-    """Returns the swarm's recovery key, which opens all backups and never changes. Creates the key if an earlier
-    release has left the swarm without one.
+    """Returns the swarm's recovery key, which never changes. Creates the key if an earlier release has left the
+    swarm without one.
     """
 
     def build(tx: Transaction) -> None:

@@ -21,9 +21,9 @@ from pyswarm.manager.volume_data.operations.handover import hand_over
 
 
 def may_be_cache(volume: Volume, group: Group) -> bool:
-    """Returns whether the plan for a host's loss may suggest marking the volume as a cache, whose data can be
-    discarded: the user has turned its backups off, it has no standby, and no database among the ``group``'s
-    services seems to keep its data there.
+    """Returns whether the plan for a host's loss may suggest marking the volume as a cache: the user has turned
+    its backups off, it has no standby, and no database among the ``group``'s services seems to keep its data
+    there.
     """
     if not has_own_interval(volume) or volume.settings.backup_every_s or volume.settings.standby:
         return False
@@ -37,8 +37,8 @@ def may_be_cache(volume: Volume, group: Group) -> bool:
 
 
 def start_empty(tx: Transaction, lost: Volume, node_id: str) -> None:
-    """Hands a lost cache volume (one whose data may be discarded) over to another node without its data. The next
-    task there creates the volume empty.
+    """Hands a lost cache volume over to another node without its data. The next task there creates the volume
+    empty.
 
     The data on the former node counts as outdated, as after any failover. Raises FailedPrecondition if the volume
     is no longer a cache, or the new node was removed or has a volume of that name.

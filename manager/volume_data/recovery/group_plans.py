@@ -127,9 +127,9 @@ class GroupPlanner:
             self.chooser.forget()
 
     def groups_on(self, node_id: str) -> list[Group]:
-        """Returns the groups (volumes and service replicas that must be on one node) of the node's volumes. A
-        volume counts only if its group has a replica that mounts it, if it has a backup or standby, or if it is
-        marked as a cache. Each group's first volume is on the node, and no volume is in two groups.
+        """Returns the groups of the node's volumes. A volume counts only if its group has a replica that mounts
+        it, if it has a backup or standby, or if it is marked as a cache. Each group's first volume is on the node,
+        and no volume is in two groups.
         """
         found: list[Group] = []
         seen: set[str] = set()
@@ -167,9 +167,7 @@ class GroupPlanner:
         return volume.uid in self._backups or bool(volume.replication.any_standby_id)
 
     def lost_of(self, group: Group) -> list[Volume]:
-        """Returns the volumes of a group (what must be on one node) whose node is down, removed or treated as lost
-        by this planner.
-        """
+        """Returns the volumes of a group whose node is down, removed or treated as lost by this planner."""
         return [volume for volume in group.volumes if volume.node_id not in self._present_ids]
 
     def copies(self, volume: Volume) -> list[RecoveryCopy]:
@@ -231,8 +229,8 @@ class GroupPlanner:
         )
 
     def _fails_over_by_itself(self, group: Group) -> bool:
-        """Returns whether the leader would let the synchronous standbys of a group's volumes (which must be on one
-        node) take over without a user's command, provided that they have every write.
+        """Returns whether the leader would let the synchronous standbys of a group's volumes take over without a
+        user's command, provided that they have every write.
         """
         is_held = any(status_of(volume).condition is Condition.PRIMARY_CONNECTED for volume in group.volumes)
         return not is_held and not failover_obstacle(self._view, group)
@@ -346,8 +344,8 @@ class GroupPlanner:
     def target(
         self, group: Group, lost: Sequence[Volume], *, only: str = "", may_wait: bool = False
     ) -> Node | LossObstacle:
-        """Returns the node on which the ``lost`` volumes of a group (what must be on one node) should continue, or
-        the obstacle if no node can take them.
+        """Returns the node on which the ``lost`` volumes of a group should continue, or the obstacle if no node
+        can take them.
 
         The node must be that of the group's volumes that are not lost, if there are any, and have the ID ``only``
         if that is given. Otherwise a node with the lost host's name, or with the fewest volumes, is preferred.
@@ -416,8 +414,8 @@ class GroupPlanner:
         self._placed.setdefault(node.id, []).extend(lost)
 
     def _refusal(self, node: Node, group: Group, lost: Sequence[Volume]) -> LossObstacle | None:
-        """Returns why a node cannot take the ``lost`` volumes of a group (what must be on one node), or None if it
-        can. Room for the group's tasks is not checked here.
+        """Returns why a node cannot take the ``lost`` volumes of a group, or None if it can. Room for the group's
+        tasks is not checked here.
         """
         hostname = node.description.hostname
         if node.spec.availability is not NodeAvailability.ACTIVE:

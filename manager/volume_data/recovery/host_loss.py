@@ -196,8 +196,7 @@ class LossPlanner:
         return GroupPlan(service_ids=service_ids, node_id=target.id, hostname=target.description.hostname)
 
     def _must_move(self, group: Group) -> bool:
-        """Returns whether a failover has to move a group of volumes (those that must be on one node) off the lost
-        host.
+        """Returns whether a failover has to move a group of volumes off the lost host.
 
         Global services and services with ``--volume-placement free`` do not take their data along, and no service
         needs a copy that is set aside.
@@ -437,9 +436,8 @@ class LossPlanner:
         return not any(self._wanted_tasks(*slot) for slot in group.slots if slot.service_id == service.id)
 
     def _stateful_plans(self, groups: Sequence[Group], planned: Sequence[GroupPlan]) -> Iterator[ServicePlan]:
-        """Yields a plan for each service of the ``groups`` (volumes and service replicas that must be on one
-        node), derived from the groups' plans in ``planned``. A service with a volume for each replica is in
-        several groups.
+        """Yields a plan for each service of the ``groups``, derived from the groups' plans in ``planned``. A
+        service with a volume for each replica is in several groups.
         """
         parts: dict[str, list[tuple[Group, GroupPlan]]] = {}
         for group, plan in zip(groups, planned, strict=True):

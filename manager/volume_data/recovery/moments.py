@@ -27,7 +27,7 @@ Copies = dict[str, RecoveryCopy]
 
 
 class CopyChoice(NamedTuple):
-    """The copies (backups or standbys) from which lost volumes that one task writes are to continue, by volume ID.
+    """The copies from which lost volumes that one task writes are to continue, by volume ID.
 
     A volume that is not in ``copies`` continues from its newest copy. ``consistent`` has the copies of one moment
     that were passed over for a newer standby.
@@ -47,8 +47,8 @@ def is_one_moment(copies: Collection[RecoveryCopy]) -> bool:
 
 
 class CopyChooser:
-    """Chooses the copy (a backup or a standby) from which each lost volume continues, so that volumes that one
-    task writes continue from the same moment where possible.
+    """Chooses the copy from which each lost volume continues, so that volumes that one task writes continue from
+    the same moment where possible.
 
     ``readable`` returns the good copies of a volume that can be read, newest first. With ``is_consistent``, copies
     of one moment are preferred even to newer standbys.
@@ -151,8 +151,8 @@ def _standby_moments(copies: Mapping[str, Sequence[RecoveryCopy]]) -> list[Copie
 
 
 def _backup_sets(members: Sequence[Volume], copies: Mapping[str, Sequence[RecoveryCopy]]) -> Iterator[Copies]:
-    """Yields each backup set (backups of several volumes from one moment) that has readable backups of two or more
-    of the ``members``, as copies by volume ID.
+    """Yields each backup set that has readable backups of two or more of the ``members``, as copies by volume
+    ID.
     """
     backups = [(volume.id, copy, copy.backup) for volume in members for copy in copies[volume.id] if copy.backup]
     # Of two copies of one backup, the first counts.

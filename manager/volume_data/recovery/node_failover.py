@@ -228,8 +228,8 @@ def _give_up_tasks(tx: Transaction, op: Operation, state: _State) -> Operation:
 def _step_of(
     view: View, op: Operation, state: _State, group: _Group, restoring: Sequence[VolumePlan]
 ) -> Run | None:
-    """Returns the next step of a node's failover for one group of volumes (which go to the same node), or None
-    while the group has to wait. ``restoring`` are the volumes whose restores are running.
+    """Returns the next step of a node's failover for one group of volumes, or None while the group has to wait.
+    ``restoring`` are the volumes whose restores are running.
     """
     part = view.operations.get(group.part_id)
     left = [volume for volume in group.plan.volumes if volume.volume_id in view.volumes]
@@ -325,8 +325,8 @@ def _abandon(tx: Transaction, op: Operation, state: _State, group: _Group) -> Op
 
 
 def _start_empty(tx: Transaction, op: Operation, group: _Group, planned: VolumePlan) -> Operation:
-    """Hands a cache volume (whose data may be discarded) over to its new node without its data, and returns the
-    node's failover operation at its next step.
+    """Hands a cache volume over to its new node without its data, and returns the node's failover operation at its
+    next step.
 
     The handover is stored as a completed operation of its own. It needs no job on a node, but interrupts other
     operations on the volume.

@@ -34,11 +34,11 @@ def plan_recovery(
     """Returns the plan for ``backup recover``: from which backup, and on which node, each volume of the lost nodes
     is restored.
 
-    ``refs`` name lost nodes by ID or host name, and no ``refs`` mean all lost nodes. The volumes of a group (which
-    must be on one node) go to ``target_ref`` if it is given, or else to a node that can take them, preferably one
-    with room for their tasks, and then one with the lost host's name or the fewest volumes. If volumes of the
-    group are not lost, only their node is possible. A volume whose best copy is its standby is left to a failover,
-    and the rest of its group goes to the standby's node.
+    ``refs`` name lost nodes by ID or host name, and no ``refs`` mean all lost nodes. The volumes of a group go to
+    ``target_ref`` if it is given, or else to a node that can take them, preferably one with room for their tasks,
+    and then one with the lost host's name or the fewest volumes. If volumes of the group are not lost, only their
+    node is possible. A volume whose best copy is its standby is left to a failover, and the rest of its group goes
+    to the standby's node.
 
     Raises NotFound if a ref names no lost node or ``target_ref`` no ready node, and InvalidArgument if
     ``target_ref`` is ambiguous. Raises FailedPrecondition if no node can take a group that the removal of its lost
@@ -100,8 +100,7 @@ def _described(view: View, planner: GroupPlanner, volume: Volume) -> PlannedRest
 
 
 def _restores(view: View, planner: GroupPlanner, group: Group) -> Iterator[PlannedRestore]:
-    """Yields the planned restore of each lost volume of a group (volumes that must be on one node), or the reason
-    why the volume is not restored.
+    """Yields the planned restore of each lost volume of a group, or the reason why the volume is not restored.
 
     Unlike a failover, ``backup recover`` restores each volume that it can, even if the group's tasks then still
     have to wait.

@@ -40,7 +40,7 @@ class ReplicaOrders:
 
 
 def volume_of(view: View, uid: str) -> Volume | None:
-    """Returns the volume with that ``uid`` (the ID that a volume keeps when it changes its node), or None."""
+    """Returns the volume with that ``uid``, or None."""
     return next((volume for volume in view.volumes.values() if volume.uid == uid), None)
 
 

@@ -31,8 +31,8 @@ _MAX_REASONS = _MAX_NAMES = 3
 
 
 class StandbyHostChoice(NamedTuple):
-    """The node that was chosen for the synchronous standbys (DRBD replicas) of volumes that fail over together or,
-    if ``node_id`` is empty, the reason why no node can have them.
+    """The node that was chosen for the synchronous standbys of volumes that fail over together or, if ``node_id``
+    is empty, the reason why no node can have them.
     """
 
     node_id: str = ""
@@ -82,8 +82,8 @@ def choose_standby(
     failed: Container[str] = (),
     promised: Mapping[str, int] | None = None,
 ) -> StandbyHostChoice:
-    """Chooses the node for the synchronous standbys (DRBD replicas) of ``volumes``, which are on one node and fail
-    over together with ``group``. The present standby's node is kept as long as it is suitable.
+    """Chooses the node for the synchronous standbys of ``volumes``, which are on one node and fail over together
+    with ``group``. The present standby's node is kept as long as it is suitable.
 
     ``failed`` are the nodes whose copies do not work. ``promised`` has the bytes that nodes have yet to reserve
     for other standbys.

@@ -164,9 +164,9 @@ def _may_have_roles(tx: Transaction, volume: Volume) -> bool:
 
 
 def _latest_generation(tx: Transaction, volume: Volume, reports: NodeReports, term: int) -> int:
-    """Returns a generation (the version number of a volume's DRBD roles) that is at least as high as any that a
-    host has saved for the volume. A volume that is restored from a backup has its uid again, but not its stored
-    roles, and former hosts still have these.
+    """Returns a generation of DRBD roles that is at least as high as any that a host has saved for the volume. A
+    volume that is restored from a backup has its uid again, but not its stored roles, and former hosts still have
+    these.
     """
     if tx.can_store(features.COUNTED_ORDERS):
         generations = [counted_number(term, tx.view.index)]

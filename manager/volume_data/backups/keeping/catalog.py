@@ -46,8 +46,8 @@ StoresRead = Callable[[str], Awaitable[None]]
 
 
 class _WatchedStore:
-    """The state that ``BackupCatalog`` keeps for one backup store (an S3 bucket or a node's disk): the
-    ``StoreInventory`` that reads and writes it, the asyncio task that does so, and the time of its next scan.
+    """The state that ``BackupCatalog`` keeps for one backup store: the ``StoreInventory`` that reads and writes
+    it, the asyncio task that does so, and the time of its next scan.
     """
 
     def __init__(self, place: Place, store: Store, clock: Clock, send: Send) -> None:
@@ -82,7 +82,7 @@ class _WatchedStore:
 
 
 class BackupCatalog(StoreLoop):
-    """Keeps the managers' list of backups in agreement with the backup stores (S3 buckets and the disks of nodes).
+    """Keeps the managers' list of backups in agreement with the backup stores.
 
     It reads each backup store when this manager begins to lead, and when the store appears or returns. S3 stores,
     and disks that have backups, are also read every hour. In between, it writes a record file for each changed
@@ -246,8 +246,8 @@ class BackupCatalog(StoreLoop):
 
 
 def _needs_backups(view: View, node_id: str) -> bool:
-    """Returns whether a failover of the node needs more than standbys (replicas of its volumes on other nodes):
-    for one of its volumes, the newest copy elsewhere is a backup, or there is no copy.
+    """Returns whether a failover of the node needs more than standbys: for one of its volumes, the newest copy
+    elsewhere is a backup, or there is no copy.
     """
     copies = (newest_copy(view, volume, node_id) for volume in view.volumes.values() if volume.node_id == node_id)
     return any(copy is None or copy.backup is not None for copy in copies)

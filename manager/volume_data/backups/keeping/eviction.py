@@ -40,10 +40,8 @@ def evicted_backups(view: View, now: datetime) -> list[Backup]:
     """Returns the backups to delete because their nodes' disks are full. A node is skipped while it is down, or
     while earlier deletions may still free space there.
 
-    On each other full node, these are the older half of the backups that another host than their volume's has too,
-    or else of the spare backups: those that the swarm's default schedule has made and their volumes can do
-    without. Spare backups of other volumes go too if they were in one set (backups of several volumes from one
-    moment) with a deleted backup, and then belong to no complete set.
+    The rules of this module say which backups are chosen. The result can include backups on nodes that are not
+    full, because their backup sets would no longer be complete.
     """
     full_node_ids = [node.id for node in view.nodes.values() if free_bytes(view, node.id) <= FULL_BYTES]
     if not full_node_ids:

@@ -102,9 +102,7 @@ class StoreInventory:
         return {record_name(key, backup): backup for backup in self.backups()}
 
     def _as_here(self, backup: Backup) -> Backup:
-        """Returns the backup changed to say that its repository is in this backup store (an S3 bucket or a node's
-        disk).
-        """
+        """Returns the backup changed to say that its repository is in this backup store."""
         return replace(backup, repository=replace(backup.repository, **self._place._asdict()))
 
     async def _ask_records(self, request: StoreRequest, body: bytes = b"") -> bytes:

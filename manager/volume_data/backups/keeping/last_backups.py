@@ -14,8 +14,7 @@ def keep_last_backups(tx: Transaction, volume_id: str) -> None:
     """Keeps the volume's newest usable backup from expiring a week after the volume's removal, as backups by the
     swarm's default schedule and backups from before deployments do.
 
-    It also keeps the volume's backup in the newest set (backups of several volumes from one moment), which alone
-    fits the backups of the other members.
+    It also keeps the volume's backup in the newest backup set, which alone fits the backups of the other members.
     """
     view = tx.view
     volume = view.volumes.get(volume_id)

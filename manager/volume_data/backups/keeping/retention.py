@@ -96,7 +96,7 @@ def past_deployments(view: View, now: datetime) -> list[Backup]:
     older than a few minutes and no deployment in a project's history names them.
 
     A volume's newest good backup stays, as do the backup that it was restored from and the members of its newest
-    set (backups of several volumes from one moment).
+    backup set.
     """
     made = [backup for backup in records.listed(view) if backup.is_for_deployment]
     if not made:
@@ -145,7 +145,7 @@ def _kept_at_own_interval(volume: Volume, backups: Sequence[Backup], every_s: in
 
 def _kept_in_sets(volume: Volume, index: SetIndex, replaced_at: Mapping[str, datetime]) -> set[str]:
     """Returns the IDs of the volume's backups that its keep rules (such as ``7d,4w``) keep when they are applied
-    to the sets that it shares with each other volume. A set is the backups of several volumes from one moment.
+    to the backup sets that it shares with each other volume.
 
     So members with the same rules keep the same sets, however often each has changed or was backed up alone.
     """

@@ -57,7 +57,7 @@ def begin(
     replaces: str = "",
 ) -> Operation:
     """Starts the operation that makes a new volume on ``node`` from a backup, or from the archive that the gateway
-    (the API server that the client talks to) at ``source`` sends.
+    at ``source`` sends.
 
     ``replaces`` is the ID of a lost volume of the same name. The new volume gets its ``uid``, which backups refer
     to, and the service replicas that kept data in it.

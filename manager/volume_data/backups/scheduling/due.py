@@ -266,8 +266,8 @@ def _next_start(
 def _divided_into_sets(
     view: View, scheduled: Sequence[_Scheduled], *, makes_sets: bool
 ) -> Iterator[list[_Scheduled]]:
-    """Yields the volumes divided into backup sets: lists of volumes that are backed up at one moment. A volume
-    that can join no set is alone in its list, as is every volume if ``makes_sets`` is false.
+    """Yields the volumes divided into backup sets. A volume that can join no set is alone in its list, as is every
+    volume if ``makes_sets`` is false.
     """
     joining = {member.volume.id: member for member in scheduled if member.can_join and makes_sets}
     yield from ([member] for member in scheduled if member.volume.id not in joining)
@@ -276,8 +276,7 @@ def _divided_into_sets(
 
 
 def _next_turn(view: View, together: Sequence[_Scheduled], now: datetime) -> list[_Scheduled]:
-    """Returns which volumes of a backup set (volumes that are backed up at one moment) its next backup takes, the
-    longest overdue first.
+    """Returns which volumes of a backup set its next backup takes, the longest overdue first.
 
     Each member goes along with any other member that is due, and so follows the most frequent schedule. Members
     whose tasks need a long pause for the copy are left out until one of them is due.
