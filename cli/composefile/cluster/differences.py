@@ -249,7 +249,7 @@ DIFFERENCES: dict[str, Difference] = {
     "replica-hostname": Difference(
         "`up --move-in` has taken over a service with several replicas, whose containers had names such as "
         "`shop-web-2`",
-        "gets the hostname {hostname}, so that each replica keeps its container's name",
+        "gets the hostname template {hostname}, so that DNS finds each replica under its old container name",
     ),
     "replica-names": Difference(
         "`up --move-in` has taken over a service with several replicas, whose former container names (NAMES) "
