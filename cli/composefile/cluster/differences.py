@@ -352,8 +352,7 @@ API_DIFFERENCES: dict[str, Difference] = {
     ),
     "update-defaults": Difference(
         "`Delay` and `Monitor` of `UpdateConfig` and `RollbackConfig`",
-        "If they were sent as 0 or not at all, they show their defaults, 0 and 5 seconds. Docker leaves them "
-        "out.",
+        "If they were sent as 0 or not at all, they show their defaults, 0 and 5 seconds. Docker leaves them out.",
         "With `insertDefaults=false`, a `Monitor` that was sent as 0 or not at all is left out.",
     ),
     "job-update-config": Difference(
