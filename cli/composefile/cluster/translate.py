@@ -51,6 +51,8 @@ class Translation(NamedTuple):
     storage: ProjectStorage
     #: The keys of the services that publish a port of the routing mesh on ``[::]``.
     ipv6_services: tuple[str, ...] = ()
+    #: The services, by their names in the swarm, whose specs have the image that ``--move-in`` keeps.
+    pinned_services: frozenset[str] = frozenset()
 
 
 def translate(project: Project) -> Translation:

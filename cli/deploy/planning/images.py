@@ -68,13 +68,15 @@ class TagImage(NamedTuple):
 
 class WantedService(NamedTuple):
     """A service that a command deploys. ``policy`` is a value of ``--resolve-image``, and ``auth`` is the user's
-    registry credentials. ``is_built`` says that the project builds the service's image.
+    registry credentials. ``is_built`` says that the project builds the service's image, and ``is_pinned`` that
+    the spec has the image that ``--move-in`` keeps.
     """
 
     spec: Spec
     policy: str
     auth: str
     is_built: bool
+    is_pinned: bool
 
 
 class ProjectImages:
@@ -99,8 +101,7 @@ class ProjectImages:
     def requests(self, wanted: list[WantedService]) -> dict[str, ServiceRequest]:
         """Returns the request for each service by name, with its image chosen."""
         for service in wanted:
-            # Only ``--move-in`` gives a spec another image than its label names.
-            if (pin := _image_in(service.spec)) is not None and pin.name != pin.tag:
+            if service.is_pinned and (pin := _image_in(service.spec)) is not None:
                 self._pins[pin.tag] = pin
         ordered = sorted(wanted, key=lambda service: _POLICY_ORDER.index(service.policy))
         requests = {service.spec["Name"]: self._request(service) for service in ordered}
@@ -141,7 +142,7 @@ class ProjectImages:
         """Returns the image that the service gets without a pull, or None if the project has none for its tag."""
         if service.is_built and service.policy == "never":
             return None
-        if "@" in tag or tag != without_moved_in_suffix(tag):
+        if service.is_pinned or "@" in tag or tag != without_moved_in_suffix(tag):
             return self._same_image(service.spec["Name"], tag)
         if new := self._pins.get(tag) or self._pulled.get(tag):
             return new

@@ -179,6 +179,7 @@ class Planner:
         self._client = client
         self._project = project
         self._needs = translation.needs
+        self._pinned_services = translation.pinned_services
         self._choices = choices
         files = [StackFile.of(*content) for content in read_contents(translation.stack, [project.source])]
         self._files = _needed_files(files, translation.stack.services, choices.left_out)
@@ -436,7 +437,8 @@ class Planner:
             if dependencies := spec["Pyswarm"].get("DependsOn"):
                 awaited = [dependency for dependency in dependencies if dependency["Service"] not in absent]
                 spec["Pyswarm"] = {**spec["Pyswarm"], "DependsOn": awaited}
-            wanted.append(WantedService(spec, policy, auth, is_built=image in built))
+            is_pinned = name in self._pinned_services
+            wanted.append(WantedService(spec, policy, auth, is_built=image in built, is_pinned=is_pinned))
         requests = self._images.requests(wanted)
         for name in (service.spec["Name"] for service in wanted if service.is_built):
             requests[name] = marked_if_pulled(requests[name])

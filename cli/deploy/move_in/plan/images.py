@@ -87,6 +87,7 @@ def with_pins(translation: Translation, pins: Mapping[str, Pin]) -> Translation:
     return translation._replace(
         stack=translation.stack._replace(services=[pinned(spec) for spec in translation.stack.services]),
         resolve_image={**translation.resolve_image, **policies},
+        pinned_services=frozenset(pins),
     )
 
 

@@ -52,7 +52,7 @@ class Project:
     def move_in(self, **images: str) -> None:
         """Deploys the services with the images that a move would have found in their old containers."""
         selection_of = selection.selection_of
-        pins = {f"app_{key}": Pin("", image, is_new="@" not in image) for key, image in images.items()}
+        pins = {f"app_{key}": Pin("", image, is_new=image == MOVED_IN) for key, image in images.items()}
 
         def pinned(*args: Any) -> selection.Selection:
             selected = selection_of(*args)
@@ -198,6 +198,14 @@ def test_the_image_of_a_move_stays_until_a_pull(project: Project, pin: str, pull
     assert project.images() == {"web": pin, "worker": pin, "run": pin}
     project.type(f"compose {pull}", "compose up -d")
     assert project.images() == {"web": release(2), "worker": release(2), "run": pin}
+    assert not project.configs()
+
+
+@pytest.mark.parametrize("worker_image", [TAG, MOVED_IN])
+def test_a_move_keeps_a_loaded_image_whatever_ran_before(project: Project, worker_image: str) -> None:
+    project.type("compose up -d", "compose down -v")
+    project.move_in(web=TAG, worker=worker_image)
+    assert project.images() == {"web": TAG, "worker": worker_image}
     assert not project.configs()
 
 
