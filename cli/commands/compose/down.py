@@ -140,9 +140,11 @@ def remove_project(client: Client, name: str, timeout_s: int | None = None, *, k
     secrets and configs. Its volumes stay, and so does what others still use. With ``keeps_images``, the next
     ``up`` deploys the same images again.
     """
+    from pyswarm.cli.deploy.move_out.bridges import awaiting_bridge_removal
     from pyswarm.cli.deploy.planning.images import keep_images
 
     if keeps_images:
         keep_images(client, name, listed(client, "services", name))
-    stop_before_removal(client, name, None, timeout_s)
-    fail_with(remove_stack(client, name, wait=True, keep_used=True, keep_images=keeps_images))
+    with awaiting_bridge_removal(client, name):
+        stop_before_removal(client, name, None, timeout_s)
+        fail_with(remove_stack(client, name, wait=True, keep_used=True, keep_images=keeps_images))

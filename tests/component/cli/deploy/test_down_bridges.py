@@ -1,0 +1,72 @@
+"""On a simulated swarm: ``compose down`` waits until the hosts' engines have lost the project's networks."""
+
+import math
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+import pytest
+from support.simulated.world import World, simulated_swarm
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.shared.errors import CliError, DaemonError, NoAnswer
+from pyswarm.common.docker.labels import NETWORK_LABEL
+
+
+@pytest.fixture
+def world(tmp_path: Path) -> Iterator[World]:
+    with simulated_swarm(tmp_path, 1, mock.Mock()) as world:
+        world.write_project({"web": {"image": "app"}}, {})
+        assert world.pyswarm("compose", "up", "-d", "--pull", "never").is_ok
+        world.wait(30)
+        yield world
+
+
+def down(world: World, *, lingers_s: float = math.inf, error: CliError | None = None) -> tuple[str, float]:
+    """Runs ``compose down`` while the engine keeps the project's bridge for ``lingers_s``, or fails with
+    ``error``. Returns the command's output and its duration in seconds.
+    """
+    network_id = world.store.view.networks.find("app_default").id
+    request, began_s = Client.request, time.monotonic()
+
+    def with_engine(client: Client, method: str, path: str, *args: Any, **kwargs: Any) -> Any:
+        if not path.endswith("/engine/networks"):
+            return request(client, method, path, *args, **kwargs)
+        if error is not None:
+            raise error
+        bridges = [{"Name": "bridge", "Labels": None}, {"Name": "other", "Labels": {NETWORK_LABEL: "other"}}]
+        if time.monotonic() - began_s < lingers_s:
+            bridges.append({"Name": "app_default", "Labels": {NETWORK_LABEL: network_id}})
+        return bridges
+
+    with mock.patch.object(Client, "request", with_engine):
+        outcome = world.pyswarm("compose", "down")
+    assert outcome.is_ok, outcome.output
+    return outcome.output, time.monotonic() - began_s
+
+
+def test_down_ends_once_the_bridge_is_gone(world: World) -> None:
+    output, duration_s = down(world, lingers_s=15)
+    assert 15 <= duration_s < 17
+    assert "still has" not in output
+
+
+def test_a_bridge_that_stays_is_reported(world: World) -> None:
+    output, _ = down(world)
+    assert output.count("still has the network") == output.count("still has the network app_default") == 1
+
+
+def test_down_does_not_wait_for_a_network_that_another_service_uses(world: World) -> None:
+    options = ("-d", "--no-resolve-image", "--name", "guest", "--network", "app_default")
+    assert world.pyswarm("service", "create", *options, "app").is_ok
+    output, duration_s = down(world)
+    assert "not removed" in output
+    assert duration_s < 15
+
+
+@pytest.mark.parametrize("error", [DaemonError(503, "cannot be reached"), NoAnswer("did not answer")])
+def test_an_engine_that_cannot_be_asked_does_not_hold_up_down(world: World, error: CliError) -> None:
+    _, duration_s = down(world, error=error)
+    assert duration_s < 15
