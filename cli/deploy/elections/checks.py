@@ -27,6 +27,7 @@ def _harmless_twice(_client: Client, _change: ChangeRequest) -> ResendCheck:
 _CHECKS: tuple[tuple[str, Callable[[Client, ChangeRequest], ResendCheck]], ...] = (
     ("DELETE .*", objects.ObjectRemoval),
     ("POST /(services|networks|secrets|configs)/create", objects.Creation),
+    (f"POST {_ENGINE}/networks/{_NAME}/disconnect", objects.Disconnection),
     (f"POST /services/{_NAME}/update", objects.ServiceUpdate),
     (f"POST /(secrets|configs)/{_NAME}/update", objects.FileUpdate),
     (f"POST /pyswarm/volumes/{_NAME}/baseline", objects.BaselineUpdate),
@@ -38,7 +39,7 @@ _CHECKS: tuple[tuple[str, Callable[[Client, ChangeRequest], ResendCheck]], ...] 
     (f"POST /pyswarm/(stacks/{_NAME}|volumes/{_NAME}/compare)", _harmless_twice),
     # The leader knows a repetition by the lock's token, or does only what is left to do.
     (f"POST /pyswarm/projects/{_NAME}/(lock|deployments|deployments/finish|rollback)", _harmless_twice),
-    (f"POST /pyswarm/(services/{_NAME}/(start|stop)|operations/{_NAME}/cancel)", _harmless_twice),
+    (f"POST /pyswarm/(services/{_NAME}/(start|stop|pull)|operations/{_NAME}/cancel)", _harmless_twice),
     (f"POST /pyswarm/(volumes/paths|volumes/{_NAME}/adopt|images/push|images/copies)", _harmless_twice),
     (f"POST {_ENGINE}/(containers/{_NAME}/(start|stop|update)|images/.+/tag)", _harmless_twice),
 )

@@ -51,6 +51,16 @@ class ObjectRemoval(_ObjectCheck):
         return AlreadyStored() if was_resent and refusal.status == HTTPStatus.NOT_FOUND else None
 
 
+class Disconnection(_ObjectCheck):
+    """Checks whether an unanswered request has disconnected a container from a network. It has if the engine
+    answers the repeated request with "is not connected".
+    """
+
+    def after_refusal(self, refusal: DaemonError, *, was_resent: bool) -> AlreadyStored | None:
+        # The engine gives this refusal no status of its own.
+        return AlreadyStored() if was_resent and "is not connected" in str(refusal) else None
+
+
 class Creation(_ObjectCheck):
     """Checks whether an unanswered request has created its service, network, secret or config.
 
