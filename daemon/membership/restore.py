@@ -238,7 +238,8 @@ def node_of_name(view: View, hostname: str, volumes: Collection[str]) -> Node | 
 
     Exactly one node must have the hostname, and one of these rules must hold:
 
-    - The node had volumes, and all of them are among ``volumes``.
+    - The node had volumes, and all of them are among ``volumes``. A recorded path never is: files at that path may
+      be those of a reinstalled host, such as a new checkout.
     - The node was a manager without volumes, and held neither replicas nor backups of other volumes. Otherwise the
       swarm would rely on copies that are not on a new host; a host that does have such copies is asked for them as
       a new node.

@@ -184,6 +184,9 @@ async def test_a_host_is_recognised_as_a_node_by_its_containers_or_data(
     assert (await find_former_node(Contents({}, "data", "more"), view, "h2")).node == h2
     # A new host with the old name would start databases without their data.
     assert (await find_former_node(Contents({}, "more"), view, "h2")).node is None
+    # That a path has files does not show that they are the node's.
+    await add(store, KeptVolume(id="v2", spec=VolumeSpec(name=str(Path(__file__).parent)), node_id="n2"))
+    assert (await find_former_node(Contents({}, "data"), view, "h2")).node is None
 
 
 @pytest.mark.parametrize("copy", ["standby", "backup"])
