@@ -58,6 +58,13 @@ def test_a_bridge_that_stays_is_reported(world: World) -> None:
     assert output.count("still has the network") == output.count("still has the network app_default") == 1
 
 
+def test_each_host_with_a_task_is_asked(world: World) -> None:
+    world.write_project({"web": {"image": "app", "deploy": {"replicas": 2}}}, {})
+    assert world.pyswarm("compose", "up", "-d", "--pull", "never").is_ok
+    output, _ = down(world)
+    assert len({line for line in output.splitlines() if "still has the network" in line}) == 2
+
+
 def test_down_does_not_wait_for_a_network_that_another_service_uses(world: World) -> None:
     options = ("-d", "--no-resolve-image", "--name", "guest", "--network", "app_default")
     assert world.pyswarm("service", "create", *options, "app").is_ok
