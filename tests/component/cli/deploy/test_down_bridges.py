@@ -61,6 +61,8 @@ def test_a_bridge_that_stays_is_reported(world: World) -> None:
 def test_each_host_with_a_task_is_asked(world: World) -> None:
     world.write_project({"web": {"image": "app", "deploy": {"replicas": 2}}}, {})
     assert world.pyswarm("compose", "up", "-d", "--pull", "never").is_ok
+    world.wait(30)
+    assert len({task.node_id for task in world.store.view.tasks.values()}) == 2
     output, _ = down(world)
     assert len({line for line in output.splitlines() if "still has the network" in line}) == 2
 
