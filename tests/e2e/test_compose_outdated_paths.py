@@ -64,9 +64,10 @@ def test_paths_fail_over_and_their_outdated_copy_is_never_chosen(cluster: Cluste
 
     compose("down")
     lose("h3")
+    node_id = pyswarm(cluster, "node", "inspect", "--format={{.ID}}", "h3").strip()
     pyswarm(cluster, "node", "rm", "--force", "h3")
-    assert "run 'pyswarm node failover h3'" in compose("up", check=False)
-    pyswarm(cluster, "node", "failover", "--force", "h3")
+    assert f"run 'pyswarm node failover {node_id}'" in compose("up", check=False)
+    pyswarm(cluster, "node", "failover", "--force", node_id)
     # Without its services, the data may have gone to the manager.
     files(tmp_path, {"compose.yaml": COMPOSE.replace("node.role==worker", "")})
     compose("up")
