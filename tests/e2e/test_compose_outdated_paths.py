@@ -64,7 +64,7 @@ def test_paths_fail_over_and_their_outdated_copy_is_never_chosen(cluster: Cluste
 
     compose("down")
     lose("h3")
-    node_id = pyswarm(cluster, "node", "inspect", "--format={{.ID}}", "h3").strip()
+    node_id = pyswarm(cluster, "node", "inspect", "--format={{.ID}}", "h3")
     pyswarm(cluster, "node", "rm", "--force", "h3")
     assert f"run 'pyswarm node failover {node_id}'" in compose("up", check=False)
     pyswarm(cluster, "node", "failover", "--force", node_id)
