@@ -113,7 +113,8 @@ def keep_user_chain(wanted: bool, *, encrypted: bool = False) -> tuple[int, bool
         commands: list[str] = []
         if wanted and not listing:
             # The chain was removed from outside, and the engine makes it only when it starts or makes a network.
-            commands = listing = [f"-N {CHAIN}", _END]
+            # It gets no final RETURN: engines since 28.2.2 add none, so that the admin can append rules.
+            commands = listing = [f"-N {CHAIN}"]
         commands = [*commands, *plan_user_chain(listing, ours), *plan_entrance(entrance, ours)]
         if not commands:
             return 0, damaged

@@ -77,6 +77,14 @@ def test_the_chain_is_correct_if_a_firewall_and_the_overlay_make_it_at_the_same_
     assert rules(space, "DOCKER-USER") == OURS
 
 
+def test_no_return_hides_a_rule_that_the_owner_appends_to_the_restored_chain(space: Space) -> None:
+    appended = "-A DOCKER-USER -s 192.0.2.66/32 -j DROP"
+    keep(space)
+    space.sh("iptables", *appended.split())
+    assert keep(space) == (0, False)
+    assert rules(space, "DOCKER-USER") == [*OURS[:-1], appended]
+
+
 def test_the_chain_is_correct_if_its_owner_flushes_it_during_a_repair(
     space: Space, monkeypatch: pytest.MonkeyPatch
 ) -> None:
