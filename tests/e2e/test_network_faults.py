@@ -79,9 +79,11 @@ def repairs(cluster: Cluster, host: str) -> float:
     return counted(cluster, host, "pyswarm_overlay_repairs_total", "pyswarm_vip_repairs_total")
 
 
-#: The parts of a host's data plane, except for the tables in containers.
+#: The parts of a host's data plane, except for the tables in containers, and the engine's IPv6 tables, which only a
+#: restart of the engine brings back.
 _LOOK = """
-nft list tables; ip rule; ip -4 route show table all proto 112
+nft list tables | grep -vx -e 'table ip6 filter' -e 'table ip6 nat'
+ip rule; ip -4 route show table all proto 112
 iptables -S DOCKER-USER; iptables -S FORWARD; iptables -t nat -S
 for dev in $(ls /sys/class/net); do case $dev in pswv*|pswb*|pswin)
   echo "$dev fdb"; bridge fdb show dev $dev | grep -v -e offload -e "master psw" | grep dst
