@@ -1,5 +1,6 @@
 """The swarm is restored three times: from a file on its own hosts, from S3 on new ones, and from a disk."""
 
+import re
 import shutil
 
 import pytest
@@ -49,7 +50,10 @@ def restore_from_s3(swarm: CreatedSwarm, page: Runbook) -> None:
         page.run("pyswarm swarm restore s3:")
         join_the_others(page)
         assert not swarm.containers("h3"), "the services wait for their data"
-        page.run("pyswarm backup recover")
+        printed = page.run("pyswarm backup recover")
+        # The new h1 continues as the old node, unless that node happened to store a standby or a backup.
+        assert re.search(r"will be removed from the swarm: (h1 \S+, )?h2 \S+, h3 ", printed)
+        assert len(swarm.get("/nodes")) == 3
         assert swarm.orders() == ["backed up"] * 2
         assert "Managers 3/3" in page.wait("pyswarm status")
         pyswarm(swarm, "backup", "store", "rm", "--force", "offsite")
