@@ -79,8 +79,8 @@ def repairs(cluster: Cluster, host: str) -> float:
     return counted(cluster, host, "pyswarm_overlay_repairs_total", "pyswarm_vip_repairs_total")
 
 
-#: The parts of a host's data plane, except for the tables in containers, and the engine's IPv6 tables, which only a
-#: restart of the engine brings back.
+#: The parts of a host's data plane, except for the tables in containers, and the engine's IPv6 tables, which
+#: only a restart of the engine brings back.
 _LOOK = """
 nft list tables | grep -vx -e 'table ip6 filter' -e 'table ip6 nat'
 ip rule; ip -4 route show table all proto 112
