@@ -10,7 +10,7 @@ from pyswarm.common.types import Domain, Service
 from pyswarm.common.types.domain_status import DomainProblem, DomainState
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.monitoring.status.wording import MAX_NAMED, sentence
+from pyswarm.manager.monitoring.status.wording import MAX_NAMED, instruction, sentence
 from pyswarm.manager.resources.domains.availability import Availability, Fault, ObservedFault
 from pyswarm.manager.resources.domains.issuers import acme_server
 from pyswarm.manager.resources.domains.passwords import why_passwords
@@ -49,7 +49,7 @@ def _no_proxy_problem(services: Sequence[Service], why: DomainProblem) -> Proble
         title="No host serves the domains",
         cause=sentence(why.text),
         detail=why.detail,
-        remedy=sentence(why.hint or "run 'pyswarm doctor' on a host, which says why its proxy does not run"),
+        remedy=instruction(why.hint or "run 'pyswarm doctor' on a host, which says why its proxy does not run"),
         affected=tuple(sorted(service.spec.name for service in services)),
     )
 
@@ -57,7 +57,7 @@ def _no_proxy_problem(services: Sequence[Service], why: DomainProblem) -> Proble
 def _service_request_problem(view: View, service: Service, availability: Availability) -> Problem | None:
     domains, secret_id = routed_domains(service), service.endpoint.domain_options.auth
     if secret_id and (why := why_passwords(view, secret_id)):
-        return _problem(service, domains, why, None, sentence(why.hint), ())
+        return _problem(service, domains, why, None, instruction(why.hint), ())
     findings = {domain: finding for domain in domains if (finding := availability.finding_for(domain))}
     if not findings:
         return None
@@ -76,7 +76,7 @@ def _remedy(service: Service, finding: ObservedFault) -> tuple[str, tuple[str, .
     if finding.fault is Fault.SERVER_ERRORS:
         label = f"{DOMAIN_ERRORS_LABEL}=ignore"
         return f"Read the service's log. If the errors are intended, give the service the label {label}.", (logs,)
-    return sentence(finding.problem.hint), ()
+    return instruction(finding.problem.hint), ()
 
 
 def _problem(
@@ -127,7 +127,7 @@ def certificate_problems(view: View, now: datetime) -> Iterator[Problem]:
         if record is None or found is None or found.state is DomainState.PENDING:
             continue
         is_failed = found.state is DomainState.FAILED
-        remedy = sentence(found.hint or "remove the cause")
+        remedy = instruction(found.hint or "remove the cause")
         failure = record.failure if found.due is not None else None
         yield Problem(
             id=f"domain/{name}",

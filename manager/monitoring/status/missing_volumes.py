@@ -10,7 +10,7 @@ from pyswarm.common.types.copies import SetAside
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.monitoring.status.wording import sentence
+from pyswarm.manager.monitoring.status.wording import instruction
 from pyswarm.manager.resources.volume_records.claims import binds
 from pyswarm.manager.resources.volume_records.copies import recoveries, removal_command
 from pyswarm.manager.resources.volume_records.states import set_aside_of
@@ -84,7 +84,7 @@ def _problem(view: View, volume: Volume) -> Problem:
         ]
         if _newer_node(view, volume) is not None:
             rest = []
-        remedy = " Or ".join([sentence(first), *(f"{way}." for way in rest)])
+        remedy = " Or ".join([instruction(first), *(f"{way}." for way in rest)])
     return Problem(
         id=f"volume/{volume.id}/missing",
         severity=Severity.ERROR if any(binds(view, claim) for claim in volume.claims) else Severity.WARNING,

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.monitoring.status.wording import sentence
+from pyswarm.manager.monitoring.status.wording import instruction
 from pyswarm.manager.resources.volume_records.links import has_changed_link
 from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
 from pyswarm.manager.volume_data.operations.restorability import PathReports, why_backups_are_not_restorable
@@ -37,5 +37,5 @@ def unrestorable_problems(view: View, reports: PathReports) -> Iterator[Problem]
             name=on_host(hostname, record.spec.name),
             title=f"The backups of {record.spec.name} cannot be restored in place on {hostname}",
             cause=f"A restore would be refused, as {refusal.cause}.",
-            remedy=sentence(refusal.remedy),
+            remedy=instruction(refusal.remedy),
         )

@@ -8,8 +8,8 @@ MAX_NAMED = 5
 #: service or a program.
 _FIRST_WORD = re.compile(
     r"(a|add|all|an|another|any|ask|bring|cannot|change|check|continue|each|every|free|give|have|heartbeat|if|it"
-    r"|its|make|most|no|none|not|nothing|only|open|port|remove|restore|rollback|run|see|set|some|task|the|there"
-    r"|these|this|try|undo|update|upgrade|use|volume|wait) "
+    r"|its|make|most|no|none|not|nothing|only|open|port|remove|renewal|restore|rollback|run|see|set|some|task"
+    r"|the|there|these|this|try|undo|update|upgrade|use|volume|wait) "
 )
 
 
@@ -20,3 +20,8 @@ def sentence(text: str) -> str:
     if _FIRST_WORD.match(text):
         text = text[0].upper() + text[1:]
     return f"{text.rstrip('.')}." if text else ""
+
+
+def instruction(advice: str) -> str:
+    """Returns advice as a sentence. Advice never begins with a name, so its first letter is always a capital."""
+    return sentence(advice[:1].upper() + advice[1:])

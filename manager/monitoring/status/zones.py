@@ -6,7 +6,7 @@ from pyswarm.common.command_lines import command_line, option, quoted_command
 from pyswarm.common.text import abridged
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.monitoring.status.wording import MAX_NAMED, sentence
+from pyswarm.manager.monitoring.status.wording import MAX_NAMED, instruction, sentence
 from pyswarm.manager.resources.zones.status import failure_summary, secret_name, zone_warnings
 
 
@@ -64,5 +64,5 @@ def zone_problems(view: View) -> Iterator[Problem]:
                 name=zone.name,
                 title=warning.title,
                 cause=sentence(warning.cause),
-                remedy=sentence(warning.remedy),
+                remedy=instruction(warning.remedy),
             )

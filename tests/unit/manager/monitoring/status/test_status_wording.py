@@ -2,7 +2,7 @@
 
 import pytest
 
-from pyswarm.manager.monitoring.status.wording import sentence
+from pyswarm.manager.monitoring.status.wording import instruction, sentence
 
 
 @pytest.mark.parametrize(
@@ -14,3 +14,10 @@ def test_a_name_keeps_its_case(phrase: str) -> None:
 
 def test_an_ordinary_word_gets_a_capital() -> None:
     assert sentence("the node is down.") == "The node is down."
+
+
+def test_advice_gets_a_capital_whatever_its_first_word_is() -> None:
+    assert instruction("point the records at the hosts") == "Point the records at the hosts."
+    assert instruction("wait; the swarm tries again") == "Wait; the swarm tries again."
+    assert instruction("'pyswarm secret update' replaces it") == "'pyswarm secret update' replaces it."
+    assert instruction("") == ""
