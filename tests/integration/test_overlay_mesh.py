@@ -33,7 +33,8 @@ def in_order(host: OverlayHost) -> str:
             host.ip("-4", "addr", "show", "dev", "pswin", ok=False).partition("inet ")[2],
             "\n".join(sorted(host.sh("bridge", "fdb", "show", "dev", "pswin", ok=False).splitlines())),
             "\n".join(sorted(host.ip("neigh", "show", "dev", "pswin", "nud", "permanent", ok=False).splitlines())),
-            host.sh("iptables", "-S", "DOCKER-USER"),
+            # The final RETURN is the engine's, and an earlier test's flush may have removed it.
+            host.sh("iptables", "-S", "DOCKER-USER").removesuffix("-A DOCKER-USER -j RETURN\n"),
             host.sh(
                 "sh",
                 "-c",
