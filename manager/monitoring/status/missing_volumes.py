@@ -41,7 +41,7 @@ def _reworded_for_set_aside(view: View, volume: Volume, mark: SetAside, problem:
         problem,
         title=f"The set-aside copy {volume.spec.name} is gone from {hostname_of(view, volume)}",
         cause=f"The copy had former data of {mark.name}, and was deleted on its host. No task uses the copy.",
-        remedy=" ".join([*map(sentence, ways), "To have the swarm forget the copy, run the command below."]),
+        remedy=" ".join([*map(instruction, ways), "To have the swarm forget the copy, run the command below."]),
         commands=(removal_command(view, volume),),
     )
 
