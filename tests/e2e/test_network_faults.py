@@ -84,7 +84,7 @@ def repairs(cluster: Cluster, host: str) -> float:
 _LOOK = """
 nft list tables | grep -vx -e 'table ip6 filter' -e 'table ip6 nat'
 ip rule; ip -4 route show table all proto 112
-iptables -S DOCKER-USER | sed '${/-j RETURN$/d}'  # a final RETURN has no effect, and is not restored
+iptables -S DOCKER-USER | sed '${/-j RETURN$/d}'  # a final RETURN has no effect, and is not always restored
 iptables -S FORWARD; iptables -t nat -S
 for dev in $(ls /sys/class/net); do case $dev in pswv*|pswb*|pswin)
   echo "$dev fdb"; bridge fdb show dev $dev | grep -v -e offload -e "master psw" | grep dst

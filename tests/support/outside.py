@@ -160,7 +160,7 @@ def traces(lab: Lab, host: str) -> dict[str, str]:
         "rules": inside("ip", "rule"),
         "routes": inside("ip", "-4", "route", "show", "table", "all", "proto", "112"),
         "links": " ".join(sorted(name for name in links if name.startswith("psw") and name != "pswgw")),
-        # After a flush, older engines add the chain's final RETURN again only with their next network.
+        # An older engine's final RETURN has no effect, and is not always restored after a flush.
         "engine's chain": inside("iptables", "-S", "DOCKER-USER").removesuffix("-A DOCKER-USER -j RETURN\n"),
         "local": inside("sh", "-c", "cat /proc/sys/net/ipv4/conf/pswgw/route_localnet 2>/dev/null || echo 0"),
     }
