@@ -96,17 +96,18 @@ def _run(arguments: list[str], path: Path, limit_s: float) -> tuple[bool, str]:
     return done.returncode == 0, done.stdout + done.stderr
 
 
-def run_tests(
-    tests: tuple[str, ...], path: Path, limit_s: float = TIME_LIMIT_S, workers: int = 0
-) -> tuple[bool, str]:
-    """Runs these tests on the package in ``path``; the text names the first one that failed."""
-    options = ["-q", "-x", "-p", "no:cacheprovider", "--timeout", "60", f"--basetemp={path / 'tests'}"]
-    options += ["-n", str(workers), "--dist", "loadgroup"] if workers else []
-    passed, output = _run(["-m", "pytest", *options, *map(find_test, tests)], path, limit_s)
+def _run_pytest(tests: tuple[str, ...], path: Path, limit_s: float, options: list[str]) -> tuple[bool, str]:
+    common = ["-q", "-p", "no:cacheprovider", "--timeout", "60", f"--basetemp={path / 'tests'}"]
+    return _run(["-m", "pytest", *common, *options, *map(find_test, tests)], path, limit_s)
+
+
+def first_failed_test(tests: tuple[str, ...], path: Path) -> str:
+    """Runs the tests on the package in ``path``. Returns the first test that failed, or an empty string."""
+    passed, output = _run_pytest(tests, path, TIME_LIMIT_S, ["-x"])
     failed = [line.split()[1] for line in output.splitlines() if line.startswith(("FAILED ", "ERROR "))]
     if not failed and not passed:
         raise InconclusiveError(output.strip().rpartition("\n")[2])
-    return passed, failed[0].removeprefix("tests/") if failed else ""
+    return failed[0].removeprefix("tests/") if failed else ""
 
 
 def run_simulation(seeds: int, path: Path) -> tuple[bool, str]:
@@ -123,7 +124,7 @@ def judge(mutant: Mutant, seeds: int) -> Verdict:
         path = copy_of_the_package(Path(name), mutant)
         by_test = by_sim = error = ""
         try:
-            _, by_test = run_tests(mutant.tests, path)
+            by_test = first_failed_test(mutant.tests, path)
         except InconclusiveError as exc:
             error = f"INCONCLUSIVE: {exc}"
         if seeds:
@@ -133,17 +134,15 @@ def judge(mutant: Mutant, seeds: int) -> Verdict:
 
 
 def without_any(mutants: list[Mutant], seeds: int, jobs: int) -> str:
-    """The same tests on an unchanged copy; returns what failed, which would make every verdict worthless."""
+    """Runs the tests on an unchanged copy. Returns the report of a failure, which makes all verdicts worthless."""
     with tempfile.TemporaryDirectory(prefix="mutant-") as name:
         path = copy_of_the_package(Path(name), None)
         tests = tuple(sorted({test for mutant in mutants for test in mutant.tests}))
-        try:
-            passed, text = run_tests(tests, path, TIME_LIMIT_OF_ALL_S, min(jobs, len(tests) - 1))
-        except InconclusiveError as error:
-            return f"pytest: {error}"
+        options = ["-n", str(min(jobs, len(tests) - 1)), "--dist", "loadgroup"]
+        passed, text = _run_pytest(tests, path, TIME_LIMIT_OF_ALL_S, options)
         if passed and seeds:
             passed, text = run_simulation(seeds, path)
-    return "" if passed else text
+    return "" if passed else f"The tests fail with every safeguard in place:\n{text}"
 
 
 def main() -> int:
@@ -161,7 +160,7 @@ def main() -> int:
     began = time.monotonic()
     broken = without_any(chosen, given.sim, given.jobs)
     if broken:
-        print(f"with every safeguard in place this fails: {broken}")
+        print(broken)
         return 1
     survivors, inconclusive = [], []
     with concurrent.futures.ThreadPoolExecutor(given.jobs) as pool:
