@@ -191,6 +191,9 @@ class SimLoop(asyncio.AbstractEventLoop):
                     task.get_coro().close()  # type: ignore[union-attr]
                 except (Exception, BaseExceptionGroup, PowerCut):  # noqa: BLE001, S112 - the world has ended
                     continue
+        # The tasks and the loop refer to each other, and full garbage collections are rare in tests. Each later
+        # `asyncio.run` of the process would go through all of these tasks.
+        self._tasks.clear()
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
         """Notes an exception that nobody caught, while the simulation runs."""
