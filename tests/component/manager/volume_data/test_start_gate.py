@@ -308,7 +308,8 @@ def test_a_refusal_of_the_gate_is_not_retried_until_something_changes(
     user.create("db", ON_H2)
     asked, ask = [], StartGate.refusal
     monkeypatch.setattr(StartGate, "refusal", lambda *args: asked.append(args) or ask(*args))
-    user.world.wait(5)
-    assert len(asked) < 10
+    # Any change of the store wakes the scheduler, but a new network cannot open the gate.
+    user.run("network create --driver overlay unrelated")
+    assert not asked
     user.run("volume move h1/data h2")
     assert user.data() == [(1,)]
