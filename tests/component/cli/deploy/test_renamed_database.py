@@ -12,6 +12,7 @@ from support.fake_agents import FakeAgents
 from pyswarm.cli.deploy.planning.plan import Planner
 from pyswarm.common.command_lines import QUOTED_COMMAND
 from pyswarm.common.types import Task
+from pyswarm.manager.resources.volume_records.start_gate import StartGate
 
 DATA = "data:/var/lib/postgresql/data"
 REFUSAL = "app_postgres would share app_data with app_db, which the files no longer define"
@@ -54,9 +55,13 @@ def names(swarm: ComposeSwarm) -> set[str]:
     return {found.spec.name for found in swarm.store.view.services.values()}
 
 
+@pytest.mark.parametrize("leader_waits", [True, False])
 async def test_up_is_refused_and_its_remedy_stops_the_old_service_first(
-    swarm: ComposeSwarm, overlaps: list[str]
+    swarm: ComposeSwarm, overlaps: list[str], monkeypatch: pytest.MonkeyPatch, leader_waits: bool
 ) -> None:
+    if not leader_waits:
+        # A leader of release 0.6 has no gate before a start, so only the client waits for the old database.
+        monkeypatch.setattr(StartGate, "refusal", lambda *_: "")
     before = swarm.running()
     for options in (["--keep-data"], ["--no-recreate"], ["postgres"]):
         said = await up(swarm, {"postgres": service(), "web": service("/tmp")}, *options, code=1)
