@@ -92,7 +92,7 @@ def _run(arguments: list[str], path: Path, limit_s: float) -> tuple[bool, str]:
     limited = ["timeout", "--foreground", "--signal=INT", "--kill-after=60", str(limit_s), *argv]
     done = subprocess.run(limited, env=env, cwd=ROOT, capture_output=True, text=True, check=False)
     if done.returncode == TIMED_OUT:
-        return False, f"no end within {limit_s:g} s"
+        return False, f"{done.stdout}{done.stderr}\nno end within {limit_s:g} s"
     return done.returncode == 0, done.stdout + done.stderr
 
 
