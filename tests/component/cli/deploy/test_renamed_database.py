@@ -27,9 +27,12 @@ async def swarm(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
         yield made
 
 
-@pytest.fixture
-def overlaps(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+@pytest.fixture(params=["with-gate", "without-gate"])
+def overlaps(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """Returns a list that gets the name of each task that starts while another task runs."""
+    if request.param == "without-gate":
+        # A leader of release 0.6 has no gate before a start, so only the client waits for the old database.
+        monkeypatch.setattr(StartGate, "refusal", lambda *_: "")
     names, start = list[str](), FakeAgents._start
 
     def watched(agents: FakeAgents, task: Task) -> None:
@@ -55,13 +58,9 @@ def names(swarm: ComposeSwarm) -> set[str]:
     return {found.spec.name for found in swarm.store.view.services.values()}
 
 
-@pytest.mark.parametrize("leader_waits", [True, False])
 async def test_up_is_refused_and_its_remedy_stops_the_old_service_first(
-    swarm: ComposeSwarm, overlaps: list[str], monkeypatch: pytest.MonkeyPatch, leader_waits: bool
+    swarm: ComposeSwarm, overlaps: list[str]
 ) -> None:
-    if not leader_waits:
-        # A leader of release 0.6 has no gate before a start, so only the client waits for the old database.
-        monkeypatch.setattr(StartGate, "refusal", lambda *_: "")
     before = swarm.running()
     for options in (["--keep-data"], ["--no-recreate"], ["postgres"]):
         said = await up(swarm, {"postgres": service(), "web": service("/tmp")}, *options, code=1)
