@@ -55,6 +55,14 @@ MUTANTS: tuple[Mutant, ...] = (
         f"{_TESTS}::test_a_refusal_of_the_gate_is_not_retried_until_something_changes",
     ),
     safeguard(
+        "refused-sidecar-planned-again",
+        "the sidecar of a refused task is not planned again until something changes",
+        "Scheduler._commit",
+        "if owner is not None and is_waiting(owner):",
+        "if False:",
+        f"{_TESTS}::test_the_sidecar_of_a_refused_task_is_not_retried_until_something_changes",
+    ),
+    safeguard(
         "unused-copy-not-sought",
         "the scheduler sends a new replica to an unused copy, or lets it wait",
         "Namesakes._left_over",

@@ -218,8 +218,13 @@ class Scheduler(StoreLoop):
         gate, is_current = StartGate(self.store.view), True
         for placement in (p for p in unstored if p.node_id):
             self._snapshot.unplace(placement.task, placement.node_id)
+            owner = self.store.view.tasks.get(placement.owner.id) if placement.owner is not None else None
+            if owner is not None and is_waiting(owner):
+                # The round that places the owner also places its sidecar.
+                continue
             # Only a change of the store opens the gate, and that change requests a round itself.
             if not gate.refusal(placement.task, placement.node_id):
+                # The change that has outdated the assignment has yet to be handled, and wakes the loop.
                 self._plan_soon()
                 is_current = False
         return is_current

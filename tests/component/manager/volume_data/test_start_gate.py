@@ -3,6 +3,7 @@
 import re
 from collections.abc import Iterator
 from pathlib import Path
+from unittest import mock
 
 import pytest
 from support.simulated.host import Container, Data, Host
@@ -300,16 +301,34 @@ def test_a_volume_that_no_container_has_made_is_owed_to_nobody(user: User) -> No
     assert user.data() == [()]
 
 
+def is_gate_asked_after_an_unrelated_change(user: User) -> bool:
+    with mock.patch.object(StartGate, "refusal", autospec=True, side_effect=StartGate.refusal) as refusal:
+        # Any change of the store wakes the scheduler, but a new network cannot open the gate.
+        user.run("network create --driver overlay unrelated")
+    return refusal.called
+
+
 @pytest.mark.usefixtures("blind_scheduler")
-def test_a_refusal_of_the_gate_is_not_retried_until_something_changes(
-    user: User, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_refusal_of_the_gate_is_not_retried_until_something_changes(user: User) -> None:
     user.leave_data()
     user.create("db", ON_H2)
-    asked, ask = [], StartGate.refusal
-    monkeypatch.setattr(StartGate, "refusal", lambda *args: asked.append(args) or ask(*args))
-    # Any change of the store wakes the scheduler, but a new network cannot open the gate.
-    user.run("network create --driver overlay unrelated")
-    assert not asked
+    assert not is_gate_asked_after_an_unrelated_change(user)
     user.run("volume move h1/data h2")
     assert user.data() == [(1,)]
+
+
+def test_the_sidecar_of_a_refused_task_is_not_retried_until_something_changes(user: User) -> None:
+    db = {"image": "db", "pull_policy": "never", "volumes": ["data:/var/lib/postgresql/data"]}
+    sidecar = {"image": "db", "pull_policy": "never", "network_mode": "service:postgres"}
+    user.world.write_project({"db": db}, {"data": {}})
+    user.run("compose up -d")
+    (host,) = (host for host in user.world.hosts if host.containers)
+    host.stop_s = 600
+    user.run("service rm app_db")
+    user.world.write_project({"postgres": db, "vpn": sidecar}, {"data": {}})
+    user.world.pyswarm("compose", "up", "-d", "--wait-timeout", "10")
+    user.world.wait(SETTLE_S)
+    assert "has yet to stop" in user.error("app_postgres")
+    assert not is_gate_asked_after_an_unrelated_change(user)
+    user.world.wait(host.stop_s)
+    assert len(host.containers) == 2
