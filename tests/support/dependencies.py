@@ -11,6 +11,7 @@ INTEL_MAC = {"sys_platform": "darwin", "platform_machine": "x86_64"}
 CONSTRAINTS = ROOT / "deploy/constraints.txt"
 _PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 FOR_BUILD: list[str] = _PROJECT["build-system"]["requires"]
+FOR_CAPTURE: list[str] = _PROJECT["project"]["optional-dependencies"]["capture"]
 
 
 def dependencies(**environment: str) -> dict[str, str]:

@@ -5,7 +5,7 @@ from pathlib import Path
 from subprocess import run
 from tempfile import TemporaryDirectory
 
-from support.dependencies import FOR_BUILD, dependencies, pinned
+from support.dependencies import FOR_BUILD, FOR_CAPTURE, dependencies, pinned
 
 
 def requirements(**environment: str) -> list[str]:
@@ -21,7 +21,7 @@ def fetch_wheels(folder: Path, python_version: str, **environment: str) -> None:
         # pip would evaluate the file's markers for this machine.
         constraints = Path(built, "constraints.txt")
         constraints.write_text("\n".join(pinned(**environment)))
-        needed = [f"--constraint={constraints}", *FOR_BUILD, *requirements(**environment)]
+        needed = [f"--constraint={constraints}", *FOR_BUILD, *FOR_CAPTURE, *requirements(**environment)]
         # pip fetches only wheels for another Python, so those that are published as source are built first.
         run([*pip, "wheel", "--wheel-dir", built, *needed], check=True)
         other = ("--python-version", python_version, "--only-binary", ":all:", "--find-links", built)
