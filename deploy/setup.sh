@@ -2,6 +2,7 @@
 # Installs what is needed and missing: programs through apt, which may remove nothing, and Python packages into .venv.
 #   setup.sh python                 only .venv, which needs neither root nor apt
 #   setup.sh demo                   only what the demo runs
+#   setup.sh box                    only the programs that make the Vagrant lab's box
 #   setup.sh [tests]                what `make test` needs
 #   setup.sh GROUP...               the same, and these further groups of the table below
 #   setup.sh GROUP... -- COMMAND    also runs the command, and withholds from it what only other groups install
@@ -11,6 +12,7 @@ callers_path=$PATH
 PATH=$PWD/.lab/bin:$PATH:/usr/local/sbin:/usr/sbin:/sbin
 
 # Each is PACKAGE or PACKAGE:PROGRAM. A program counts wherever it came from, as dockerd does from Docker CE.
+for_box=(mmdebstrap debian-archive-keyring genimage e2fsprogs:mke2fs qemu-utils:qemu-img)
 for_demo=(docker.io:dockerd etcd-server:etcd etcd-client:etcdctl iproute2:ip nftables:nft iptables busybox-static tcpdump
   curl util-linux:nsenter haproxy python3-venv)
 for_tests=("${for_demo[@]}" procps:ps e2fsprogs:mkfs.ext4 docker-registry openssl openssh-client:ssh openssh-server:sshd
@@ -21,8 +23,8 @@ declare -A groups=(
   [browser]=chromium
   [debian]=mmdebstrap
   [emulator]=qemu-system-x86:qemu-system-x86_64
-  [faketime]=libfaketime
   [iperf]=iperf3
+  [libvirt]='vagrant-libvirt libvirt-daemon:libvirtd libvirt-daemon-driver-qemu dnsmasq-base libfaketime'
   [nginx]='nginx nghttp2-client:h2load'
   [psql]=postgresql-client:psql
   [vagrant]=vagrant
@@ -77,7 +79,7 @@ install_programs() {
   for each in "$@"; do
     is_there "$each" || missing+=("${each%:*}")
   done
-  has docker || missing+=(docker-cli)
+  [[ $* != *docker.io* ]] || has docker || missing+=(docker-cli)
   ((${#missing[@]})) || return 0
   has apt-get || fail "there is no apt here: install the programs of these Debian packages yourself: ${missing[*]}"
   [[ $(id -u) == 0 ]] || fail "these Debian packages are missing: ${missing[*]}" "run this again as root"
@@ -155,10 +157,11 @@ libraries='.[dev]'
 case ${chosen[*]} in
   tests) ;;
   python) programs=() ;;
+  box) programs=("${for_box[@]}") libraries='' ;;
   demo) programs=("${for_demo[@]}") libraries=. ;;
   *)
     for group in "${chosen[@]}"; do
-      [[ -v groups[$group] ]] || fail "setup.sh: choose tests, python or demo, or some of these groups: ${!groups[*]}"
+      [[ -v groups[$group] ]] || fail "setup.sh: choose tests, python, demo or box, or some of these groups: ${!groups[*]}"
       read -ra entries <<<"${groups[$group]}"
       programs+=("${entries[@]}")
       [[ $group != browser ]] || libraries='.[dev,e2e]'
@@ -170,7 +173,7 @@ own_policy=''
 clean_up() { rm -rf "$scratch" ${own_policy:+"$own_policy"}; }
 trap clean_up EXIT
 ((${#programs[@]} == 0)) || install_programs "${programs[@]}"
-install_libraries "$libraries"
+[[ -z $libraries ]] || install_libraries "$libraries"
 if (($# > 1)); then
   clean_up # exec runs no trap
   withhold_other_groups

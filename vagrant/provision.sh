@@ -2,6 +2,7 @@
 # Installs pyswarm on this machine and makes it a member of the lab's cluster. Run again, it changes nothing.
 #   provision.sh manager|worker ADDRESS MANAGER...
 # ADDRESS is this machine's in the network that the machines share, MANAGER... those of all managers.
+# With PYSWARM_MONITORING=off, the first manager does not run the monitoring stack.
 set -euo pipefail
 cd "$(dirname "$0")"
 role=$1 address=$2 managers=("${@:3}")
@@ -19,6 +20,15 @@ join() {
   return 1
 }
 
+# Prints whether this machine is in a swarm. On a slow machine, a daemon that has just started may not answer in time.
+swarm_state() {
+  local deadline=$((SECONDS + 300))
+  until pyswarm info --format '{{.Swarm.LocalNodeState}}'; do
+    ((SECONDS < deadline)) || return 1
+    sleep 1
+  done
+}
+
 # With a token, the metrics port serves the metrics of services and nodes too.
 require_metrics_token() {
   local config=/etc/pyswarm/pyswarmd.toml file=/etc/pyswarm/metrics-token
@@ -29,7 +39,7 @@ require_metrics_token() {
   systemctl restart pyswarmd
 }
 
-../deploy/install.sh --with-packages --upgrade
+bash ../deploy/install.sh --with-packages --upgrade
 
 if [[ $address == "${managers[0]}" ]]; then
   # The Vagrantfile copies this folder's files to the other machines.
@@ -38,7 +48,8 @@ if [[ $address == "${managers[0]}" ]]; then
 fi
 [[ ! -e tokens/metrics ]] || require_metrics_token
 
-if [[ $(pyswarm info --format '{{.Swarm.LocalNodeState}}') == inactive ]] && ! join; then
+state=$(swarm_state)
+if [[ $state == inactive ]] && ! join; then
   if [[ $address != "${managers[0]}" ]]; then
     echo "no manager could be joined: start ${managers[0]}, the first machine, before this one" >&2
     exit 1
@@ -51,7 +62,11 @@ if [[ $address == "${managers[0]}" ]]; then
     pyswarm swarm join-token --quiet "$kind" >"tokens/$kind"
   done
   pyswarm stack deploy --compose-file stack.yml sample
-  MONITORING_HOST=$(uname -n) GRAFANA_ADDRESS=$address \
-    METRICS_TOKEN_FILE=$PWD/tokens/metrics GRAFANA_PASSWORD_FILE=$PWD/tokens/grafana \
-    pyswarm compose --file ../deploy/monitoring/compose.yaml up --detach
+  if [[ ${PYSWARM_MONITORING:-on} == on ]]; then
+    MONITORING_HOST=$(uname -n) GRAFANA_ADDRESS=$address \
+      METRICS_TOKEN_FILE=$PWD/tokens/metrics GRAFANA_PASSWORD_FILE=$PWD/tokens/grafana \
+      pyswarm compose --file ../deploy/monitoring/compose.yaml up --detach
+  elif [[ -e tokens/grafana && -n $(pyswarm stack services --quiet monitoring 2>/dev/null) ]]; then
+    pyswarm compose --project-name monitoring down
+  fi
 fi

@@ -89,3 +89,10 @@ def test_a_command_cannot_use_what_only_another_group_has_installed(machine: Ins
     assert refused.stderr.endswith("this make target does not install vagrant\n")
     module = machine.run(SCRIPT, "tests", "--", "sh", "-c", 'cat "$PYTHONPATH/playwright.py"')
     assert module.stdout.startswith("raise ImportError")
+
+
+def test_the_box_needs_neither_docker_nor_the_libraries(machine: InstallHost) -> None:
+    remove(machine, "docker", "dockerd", "genimage")
+    _update, install = set_up(machine, "box")
+    assert "genimage" in install.split()
+    assert "docker" not in install

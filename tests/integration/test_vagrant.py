@@ -1,6 +1,6 @@
 """The Vagrant lab's provisioning, as far as it goes without machines: each machine finds the cluster.
 
-``make test-vm`` runs it on real ones.
+``make test-vagrant`` runs it on real ones.
 """
 
 import os
@@ -16,11 +16,11 @@ from support.env import require_binary, require_root
 
 LAB = Path(__file__).resolve().parents[2] / "vagrant"
 MANAGERS = ("127.1.0.1", "127.1.0.2", "127.1.0.3")
-# Stands for install.sh, systemctl and pyswarm.
+# Stands for install.sh, systemctl and pyswarm. If there is a file `record.slow`, the first `info` fails.
 _NOTES_CALLS = """\
 #!/bin/sh
 case "$*" in
-  info*) echo "$STATE" ;;
+  info*) ! rm "$RECORD.slow" 2>/dev/null && echo "$STATE" ;;
   *join-token*) echo "token of a $4" ;;
   compose*) echo "pyswarm $* on $MONITORING_HOST $GRAFANA_ADDRESS" >>"$RECORD" ;;
   *) echo "$(basename "$0") $*" >>"$RECORD" ;;
@@ -131,3 +131,21 @@ def test_without_a_manager_provisioning_says_which_machine_to_start(machine: Mac
         RESTART,
         f"no manager could be joined: start {MANAGERS[0]}, the first machine, before this one",
     ]
+
+
+def test_provisioning_waits_for_a_daemon_that_does_not_answer_yet(machine: Machine) -> None:
+    _keep_tokens(machine.folder)
+    (machine.folder / "record.slow").touch()
+    assert machine.provision("worker", "127.1.0.9", up=MANAGERS)[-1].startswith("pyswarm swarm join")
+
+
+def test_the_monitoring_can_be_left_out(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PYSWARM_MONITORING", "off")
+    assert machine.provision("manager", MANAGERS[0])[-1] == DEPLOY[0]
+
+
+def test_a_checkout_with_the_settings_of_git_for_windows_keeps_the_line_ends(tmp_path: Path) -> None:
+    names = ["vagrant/provision.sh", "deploy/install.sh", "deploy/lab/lab", "deploy/pyswarmd.service", "Makefile"]
+    checkout = ["git", "-c", "core.autocrlf=true", "checkout-index", f"--prefix={tmp_path}/", *names]
+    subprocess.run(checkout, cwd=LAB.parent, check=True)
+    assert [name for name in names if b"\r" in (tmp_path / name).read_bytes()] == []

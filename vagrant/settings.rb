@@ -1,0 +1,83 @@
+require "fileutils"
+require "json"
+
+# The settings of the lab. Each comes from its variable, or else from the lab that exists, or else from DEFAULTS.
+# The lab keeps its settings because a `vagrant up` in another shell must not start more machines than the first did.
+class LabSettings
+  DEFAULTS = {
+    "PYSWARM_MANAGERS" => "3",
+    "PYSWARM_WORKERS" => "2",
+    "PYSWARM_MONITORING" => "on",
+  }.freeze
+  ON = %w[on true yes 1].freeze
+  OFF = %w[off false no 0].freeze
+
+  # The state folder is where Vagrant keeps what it knows about the lab's machines.
+  def initialize(state_folder)
+    @state_folder = state_folder
+    @file = File.join(state_folder, "pyswarm.json")
+    @values = DEFAULTS.merge(of_existing_lab, of_variables)
+  end
+
+  def managers
+    machine_numbers("m", count("PYSWARM_MANAGERS", 1..9))
+  end
+
+  def workers
+    machine_numbers("w", count("PYSWARM_WORKERS", 0..99))
+  end
+
+  def monitoring?
+    value = @values["PYSWARM_MONITORING"].downcase
+    abort "PYSWARM_MONITORING is #{value.inspect}: set it to on or off" unless (ON + OFF).include?(value)
+    ON.include?(value)
+  end
+
+  # Returns the name, URL or path of the box that the user has chosen, or nil for the box of `make box`.
+  def box
+    @values["PYSWARM_BOX"]
+  end
+
+  def save
+    FileUtils.mkdir_p(@state_folder)
+    File.write(@file, JSON.generate(@values))
+  end
+
+  private
+
+  def of_variables
+    values = ENV.to_h.slice("PYSWARM_BOX", *DEFAULTS.keys).transform_values(&:strip)
+    values.reject { |_name, value| value.empty? }
+  end
+
+  def of_existing_lab
+    return {} if existing_machines.empty?
+    return JSON.parse(File.read(@file)) if File.exist?(@file)
+
+    # Before 0.8, a lab kept no settings, and its numbers and its box were written into the Vagrantfile.
+    box_file = Dir.glob("machines/*/*/box_meta", base: @state_folder).first
+    {
+      "PYSWARM_MANAGERS" => [1, *machine_numbers("m", 0)].max.to_s,
+      "PYSWARM_WORKERS" => [0, *machine_numbers("w", 0)].max.to_s,
+      "PYSWARM_BOX" => box_file && JSON.parse(File.read(File.join(@state_folder, box_file)))["name"],
+    }
+  end
+
+  def existing_machines
+    Dir.glob("machines/*/*/id", base: @state_folder).map { |path| path.split("/")[1] }
+  end
+
+  def count(variable, allowed)
+    number = Integer(@values[variable], 10, exception: false)
+    return number if allowed.include?(number)
+
+    abort "#{variable} is #{@values[variable].inspect}: set it to a number from #{allowed.min} to #{allowed.max}"
+  end
+
+  # Returns the numbers up to the count, and those of further machines that exist. Vagrant could otherwise neither
+  # halt nor destroy these machines.
+  def machine_numbers(letter, count)
+    existing = existing_machines.grep(/\A#{letter}\d+\z/).map { |name| name.delete_prefix(letter).to_i }
+    ((1..count).to_a | existing).sort
+  end
+end
