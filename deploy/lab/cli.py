@@ -19,7 +19,10 @@ usage: lab [--name PREFIX] VERB
      [--engine VERSION[,VERSION...]]   the engines of the hosts that are new, in turn: own (the machine's), 26, 28,
                           or a directory with dockerd and containerd. Newer releases' Debian packages are unpacked
                           below .lab/packages in the checkout, once; remove that to have the latest
-     [--containerd-store]   new hosts with engine 24 or later use containerd's image store, the default from 29 on
+     [--containerd-store[=HOST,...]]   new hosts with engine 24 or later use containerd's image store, the default
+                          from 29 on
+     [--stock[=HOST,...]]   new hosts have Docker's default settings (no live-restore, labels or generic resources)
+                          and Debian 13's settings of the kernel's network
      [--etcd VERSION[,VERSION...]]     likewise their etcd: own, 3.5 or a directory
      [--disks]            new hosts have pyswarmd's data directory on a loop device, so that 'off' loses what
                           was not flushed
@@ -36,6 +39,7 @@ usage: lab [--name PREFIX] VERB
                           (chooses random ports)
   kill HOST daemon|manager|engine|etcd [-SIGNAL]   -KILL by default; waits for the end after KILL and TERM
   start HOST daemon|engine                         and wait until it answers
+  upgrade HOST VERSION    stop its engine and containerd, and start those of a version that --engine takes
   off HOST...             cut their power at one moment; 'up' starts them again, with what was on their disks
   status                  what runs where
   netns HOST              its network namespace, found in /run/netns (`sw`: the switch's)
@@ -99,9 +103,10 @@ def _none(arguments: list[str]) -> None:
 def _up(lab: Lab, arguments: list[str]) -> int:
     from .up import up
 
-    flags = ("--engines-only", "--containerd-store", "--disks")
+    flags = ("--engines-only", "--disks")
     rest = [argument for argument in arguments if argument not in flags]
-    engines_only, containerd_store, disks = (flag in arguments for flag in flags)
+    engines_only, disks = (flag in arguments for flag in flags)
+    containerd_store, stock = _hosts_option(rest, "--containerd-store"), _hosts_option(rest, "--stock")
     versions = {program: _option(rest, f"--{program.name}") for program in (programs.ENGINE, programs.ETCD)}
     if len(rest) != 1 or not rest[0].isdigit() or not 1 <= int(rest[0]) <= MAX_HOSTS:
         raise LabError(f"give the number of hosts, 1 to {MAX_HOSTS}: up 4")
@@ -113,6 +118,7 @@ def _up(lab: Lab, arguments: list[str]) -> int:
             engines_only=engines_only,
             folders=folders,
             containerd_store=containerd_store,
+            stock=stock,
             disks=disks,
         )
     return 0
@@ -131,6 +137,22 @@ def _option(arguments: list[str], name: str) -> str:
             del arguments[index]
             return arguments.pop(index)
     return programs.OWN
+
+
+def _hosts_option(arguments: list[str], name: str) -> set[str]:
+    """Removes the option ``name`` from ``arguments``, and returns the names of the hosts that it applies to. An
+    option without a value applies to all hosts.
+    """
+    all_hosts = {f"h{number}" for number in range(1, MAX_HOSTS + 1)}
+    for argument in arguments:
+        option, has_value, value = argument.partition("=")
+        if option == name:
+            arguments.remove(argument)
+            hosts = set(value.split(",")) if has_value else all_hosts
+            if not hosts <= all_hosts:
+                raise LabError(f"{argument}: name hosts, as in {name}=h1,h3")
+            return hosts
+    return set()
 
 
 def _down(lab: Lab, arguments: list[str]) -> int:
@@ -195,6 +217,12 @@ def _kill(lab: Lab, arguments: list[str]) -> int:
         raise LabError("kill HOST daemon|manager|engine|etcd [-SIGNAL]")
     host = state.find_host(lab, arguments[0])
     number = _signal(arguments[2]) if len(arguments) == 3 else signal.SIGKILL
+    _signal_program(host, what, number)
+    return 0
+
+
+def _signal_program(host: LabHost, what: str, number: signal.Signals) -> None:
+    """Signals one of a host's programs. After KILL and TERM, it waits until the program has ended."""
     pid = recorded_pid(host, {"engine": "dockerd", "daemon": "pyswarmd"}.get(what, what))
     if pid is None:
         raise LabError(f"{host.name}: no {what} is running")
@@ -206,6 +234,20 @@ def _kill(lab: Lab, arguments: list[str]) -> int:
         if not wait_until(lambda: not any(in_host(each, host) for each in doomed), STOP_LIMIT_S):
             left = " ".join(str(each) for each in doomed if in_host(each, host))
             raise LabError(f"{host.name}: {what} has not ended after {STOP_LIMIT_S:g} s; still there: {left}")
+
+
+def _upgrade(lab: Lab, arguments: list[str]) -> int:
+    from .engine import ensure_engine
+
+    if len(arguments) != 2 or "," in arguments[1]:
+        raise LabError("upgrade HOST VERSION")
+    host = state.find_host(lab, arguments[0])
+    (folder,) = programs.chosen(programs.ENGINE, arguments[1])
+    for program in ("dockerd", "containerd"):
+        if recorded_pid(host, program):
+            _signal_program(host, program, signal.SIGTERM)
+    programs.assign(host, programs.ENGINE, folder)
+    ensure_engine(host)
     return 0
 
 
@@ -284,6 +326,7 @@ _VERBS: dict[str, tuple[Callable[[Lab, list[str]], int], bool]] = {
     "nat": (_nat, True),
     "kill": (_kill, True),
     "start": (_start, True),
+    "upgrade": (_upgrade, True),
     "off": (_off, True),
     "status": (_status, True),
     "netns": (_netns, False),

@@ -59,20 +59,31 @@ def _engine_config(host: LabHost) -> dict[str, object]:
         "containerd": str(host.containerd_socket),
         "exec-opts": ["native.cgroupdriver=cgroupfs"],
         "cgroup-parent": f"/{host.kernel_name}",
+    }
+    version = engine_version(host)
+    if version < (23,):
+        # The engine's id is made from this key. By default it is the machine's, and all hosts would share one id.
+        config["deprecated-key-path"] = str(host.folder / "engine-key.json")
+    if host.containerd_store_flag.exists() and version >= (24,):
+        config["features"] = {"containerd-snapshotter": True}
+    if not host.stock_flag.exists():
+        config |= _custom_settings(host, version)
+    return config
+
+
+def _custom_settings(host: LabHost, version: tuple[int, ...]) -> dict[str, object]:
+    """Returns the engine's settings that a stock host lacks."""
+    settings: dict[str, object] = {
         "live-restore": True,
         # For tests of placement: a label and GPUs of each host's own, two zones, and slots that are counted.
         "labels": [f"host={host.name}", f"zone={'ab'[(host.number - 1) % 2]}"],
         "node-generic-resources": [f"gpu=g{host.number}-1", f"gpu=g{host.number}-2", "slots=4"],
     }
-    if engine_version(host) < (23,):
-        # The engine's id is made from this key. By default it is the machine's, and all hosts would share one id.
-        config["deprecated-key-path"] = str(host.folder / "engine-key.json")
+    if version < (23,):
         # After a restart with running containers, engine 20.10 has forgotten the address of docker0, and writes
         # "<nil>" for host-gateway into /etc/hosts.
-        config["host-gateway-ip"] = "172.17.0.1"
-    if host.containerd_store_flag.exists() and engine_version(host) >= (24,):
-        config["features"] = {"containerd-snapshotter": True}
-    return config
+        settings["host-gateway-ip"] = "172.17.0.1"
+    return settings
 
 
 def ensure_containerd(host: LabHost) -> None:

@@ -85,6 +85,11 @@ class LabHost:
         return self.folder / "containerd-store"
 
     @property
+    def stock_flag(self) -> Path:
+        """The file whose existence gives the host the default settings of Docker and of Debian 13."""
+        return self.folder / "stock"
+
+    @property
     def engine_socket(self) -> Path:
         return self.folder / "engine.sock"
 

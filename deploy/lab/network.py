@@ -12,6 +12,14 @@ from .processes import run
 _NO_BRIDGE_FILTER = """
 for table in /proc/sys/net/bridge/bridge-nf-call-*; do [ ! -e "$table" ] || echo 0 > "$table"; done
 """
+# Sets what Debian 13's package linux-sysctl-defaults sets for a network namespace. Devices inherit the defaults.
+_DEBIAN_SYSCTLS = """
+cd /proc/sys/net/ipv4
+echo 2 > conf/default/rp_filter
+echo 0 > conf/default/accept_source_route
+echo 1 > conf/default/promote_secondaries
+echo 0 2147483647 > ping_group_range || true  # A user namespace may lack these groups.
+"""
 
 
 def is_mounted(path: Path) -> bool:
@@ -71,6 +79,8 @@ def ensure_host(host: LabHost) -> None:
     There is no default route, so nothing outside is reachable, and a pull from a registry fails at once.
     """
     _ensure_netns(host.netns)
+    if host.stock_flag.exists():
+        run("nsenter", f"--net={host.netns}", "--", "sh", "-ec", _DEBIAN_SYSCTLS)
     if not is_mounted(host.uts):
         host.uts.touch()
         run("unshare", f"--uts={host.uts}", "--", "hostname", host.name)

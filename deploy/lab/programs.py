@@ -121,9 +121,10 @@ def _folder_of(program: Program, version: str) -> Path | None:
 
 
 def assign(host: LabHost, program: Program, folder: Path | None) -> None:
-    """Makes a new host use the version of the program in ``folder``, until the lab is taken down. None keeps the
-    machine's own version.
+    """Makes a host use the version of the program in ``folder`` from the program's next start on. None stands for
+    the machine's own version.
     """
+    (host.programs / program.name).unlink(missing_ok=True)
     if folder is not None:
         host.programs.mkdir(exist_ok=True)
         (host.programs / program.name).symlink_to(folder)

@@ -3,7 +3,7 @@
 import shutil
 import sys
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -21,14 +21,16 @@ def up(
     *,
     engines_only: bool,
     folders: Mapping[programs.Program, Sequence[Path | None]],
-    containerd_store: bool = False,
+    containerd_store: Container[str] = (),
+    stock: Container[str] = (),
     disks: bool = False,
 ) -> None:
     """Makes the lab with ``count`` hosts, or completes it. Called with it locked.
 
     A larger lab is never made smaller.
 
-    New hosts take their programs from ``folders``, in turn.
+    New hosts take their programs from ``folders``, in turn. ``containerd_store`` and ``stock`` name the hosts that
+    get these options of ``lab up``, if they are new.
     """
     _require_programs()
     started = time.monotonic()
@@ -39,7 +41,9 @@ def up(
     network.ensure_switch(lab)
     for position, host in enumerate(host for host in hosts if not host.folder.exists()):
         host.folder.mkdir()
-        if containerd_store:
+        if host.name in stock:
+            host.stock_flag.touch()
+        if host.name in containerd_store:
             host.containerd_store_flag.touch()
         if disks:
             host.disk_image.touch()

@@ -7,17 +7,21 @@ import pytest
 from support.bystanders import bystanders
 from support.cluster import Cluster
 from support.env import require_binary, require_root, wait_until
-from support.lab import Lab
+from support.lab import Lab, available_engine
 from support.parity_host import ParityHost
 
 
 @pytest.fixture(scope="session")
 def formed() -> Iterator[Cluster]:
-    """h1, h2, h3 are managers, h4 is a worker. h3 has engine 28 with containerd's image store. Each host has
-    bystanders, which must be unchanged at the end.
+    """h1, h2, h3 are managers, h4 is a worker. h2 has engine 26 with Docker's default settings, so its
+    containers end with its engine. h3 has engine 28 with containerd's image store. Each host has bystanders, which
+    must be unchanged at the end.
     """
+    require_root()
     require_binary("tcpdump")
-    with Cluster.on_a_new_lab("e2e", hosts=4, managers=3, new_engine_on=3) as cluster, bystanders(cluster):
+    engines = ",".join(map(available_engine, ("own", "26", "28", "own")))
+    options = (f"--engine={engines}", "--stock=h2", "--containerd-store=h3")
+    with Cluster.on_a_new_lab("e2e", hosts=4, managers=3, options=options) as cluster, bystanders(cluster):
         yield cluster
 
 

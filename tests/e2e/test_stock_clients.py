@@ -322,7 +322,7 @@ def full_spec(client: docker.DockerClient) -> dict[str, Any]:
         ),
         restart_policy=types.RestartPolicy("on-failure", delay=SECOND_NS, max_attempts=3, window=5 * SECOND_NS),
         placement=types.Placement(
-            constraints=["node.hostname!=h1"], preferences=[("spread", "engine.labels.zone")],
+            constraints=["node.hostname!=h2"], preferences=[("spread", "engine.labels.zone")],
             platforms=[("x86_64", "linux")], maxreplicas=1,
         ),
         log_driver=types.DriverConfig("json-file", {"max-size": "1m"}),
@@ -366,7 +366,7 @@ def test_docker_py_reads_a_service_as_it_created_it(cluster: Cluster, client: do
     assert differences(wanted, service.attrs["Spec"]) == []
     tasks = service.tasks(filters={"desired-state": "running"})
     assert sorted(task["Slot"] for task in tasks) == [1, 2, 3]
-    assert {len(service.tasks(filters={"desired-state": "running", "node": h})) for h in ("h2", "h3", "h4")} == {1}
+    assert {len(service.tasks(filters={"desired-state": "running", "node": h})) for h in ("h1", "h3", "h4")} == {1}
     assert [t["ID"] for t in service.tasks(filters={"id": tasks[0]["ID"][:12]})] == [tasks[0]["ID"]]
     with pytest.raises(docker.errors.APIError, match="update out of sequence"):
         client.api.update_service(service.id, 1, name="full", task_template=given["task_template"])

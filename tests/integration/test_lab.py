@@ -85,7 +85,9 @@ def remains(lab: Lab) -> list[str]:
 
 @pytest.mark.long
 def test_a_lab_of_two_hosts_works_and_is_taken_down_completely(lab: Lab) -> None:
-    lab.up(2, engines_only=True)
+    lab.up(2, "--stock=h1", engines_only=True)
+    assert lab.docker("h1", "info", "--format", "{{.LiveRestoreEnabled}} {{.Labels}}").stdout == "false []\n"
+    assert lab.sh("h1", "cat", "/proc/sys/net/ipv4/conf/eth0/rp_filter").stdout == "2\n"
     assert lab.sh("h2", "hostname").stdout == "h2\n"
     said = [lab.verb(verb, "h2").stdout.strip() for verb in ("ip", "socket", "engine", "netns")]
     assert said == [lab.ip("h2"), lab.socket("h2"), lab.engine("h2"), lab.netns("h2")]
@@ -226,6 +228,8 @@ def test_the_lab_shows_why_a_daemon_failed(lab: Lab, monkeypatch: pytest.MonkeyP
     [
         (["up"], "give the number of hosts"),
         (["up", "0"], "give the number of hosts"),
+        (["up", "2", "--stock=2"], "name hosts, as in --stock=h1,h3"),
+        (["upgrade", "h1"], "upgrade HOST VERSION"),
         (["ip", "h1"], "there is no lab"),
         (["dance"], "no verb 'dance'"),
         (["--name", "Lab-1", "status"], "1 to 8 characters"),

@@ -5,7 +5,7 @@ import json
 import re
 import subprocess
 import urllib.parse
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -50,13 +50,15 @@ class Cluster:
 
     @classmethod
     @contextmanager
-    def on_a_new_lab(cls, prefix: str, hosts: int, managers: int, *, new_engine_on: int = 0) -> Iterator[Self]:
-        """Makes a lab with a cluster, and takes it down afterwards. ``Lab.up`` explains ``new_engine_on``."""
+    def on_a_new_lab(
+        cls, prefix: str, hosts: int, managers: int, *, options: Sequence[str] = ()
+    ) -> Iterator[Self]:
+        """Makes a lab with a cluster, and takes it down afterwards. ``options`` are options of ``lab up``."""
         require_root()
         require_binary("docker", "dockerd", "etcd", "nft")
         with Lab(prefix) as lab:
             lab.down()
-            lab.up(hosts, new_engine_on=new_engine_on)
+            lab.up(hosts, *options)
             cluster = cls(lab, hosts, managers)
             cluster.form()
             yield cluster

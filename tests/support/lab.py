@@ -27,17 +27,17 @@ class LabFailure(AssertionError):
     """A command failed that had to succeed. The text contains what it printed."""
 
 
-def _has_new_engine() -> bool:
-    """Downloads engine 28 unless the checkout has it, and returns whether that has worked. In CI a failure is
-    raised.
+def available_engine(version: str) -> str:
+    """Downloads an engine unless the checkout has it, and returns ``version``. If the download fails, it returns
+    the name of the machine's own engine, except in CI, where it raises the error.
     """
     try:
-        programs.chosen(programs.ENGINE, "28")
+        programs.chosen(programs.ENGINE, version)
     except LabError:
         if os.environ.get("CI"):
             raise
-        return False
-    return True
+        return programs.OWN
+    return version
 
 
 class Lab:
@@ -66,19 +66,12 @@ class Lab:
         """Runs the lab tool. With ``check``, a failure is raised with what the tool printed."""
         return _run([str(LAB), "--name", self.prefix, *arguments], check=check, timeout_s=timeout_s)
 
-    def up(self, hosts: int, *, engines_only: bool = False, disks: bool = False, new_engine_on: int = 0) -> None:
-        """Makes hosts h1..hN, or completes them, and waits until engines and daemons answer.
-
-        The host with the number ``new_engine_on`` gets engine 28 with containerd's image store, like a server that
-        is rented today.
+    def up(self, hosts: int, *options: str, engines_only: bool = False, disks: bool = False) -> None:
+        """Makes hosts h1..hN, or completes them, and waits until engines and daemons answer. ``options`` are
+        further options of ``lab up``.
         """
         flags = [flag for flag, wanted in (("--engines-only", engines_only), ("--disks", disks)) if wanted]
-        if new_engine_on and _has_new_engine():
-            # The options apply to all hosts that a call creates.
-            if new_engine_on > 1:
-                self.verb("up", str(new_engine_on - 1), *flags, timeout_s=UP_LIMIT_S)
-            self.verb("up", str(new_engine_on), *flags, "--engine=28", "--containerd-store", timeout_s=UP_LIMIT_S)
-        self.verb("up", str(hosts), *flags, timeout_s=UP_LIMIT_S)
+        self.verb("up", str(hosts), *flags, *options, timeout_s=UP_LIMIT_S)
 
     def down(self) -> None:
         """Removes everything of the lab."""
