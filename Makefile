@@ -14,7 +14,7 @@ LONG_GROUPS := $(E2E_GROUPS) emulator psql
 # `make test` must not even import these files, because some of them import libraries that it does not install.
 E2E_FILES = $(shell grep -rL --include='test_*.py' mark.main_job tests/e2e)
 COMPONENTS := cli gateway manager agent overlay daemon proto common
-.PHONY: help demo demo-down box test test-e2e test-long test-long-status test-quick test-explore test-project test-systemd test-ssh test-vagrant test-failover test-names test-upgrade fuzz sim mutants chaos soak check bench bench-compose bench-growth bench-https bench-monitoring bench-move-in bench-network bench-scheduler bench-services bench-store bench-volumes proto docs setup venv constraints format
+.PHONY: help demo demo-down box test test-e2e test-long test-long-status test-quick test-explore test-project test-systemd test-ssh test-vagrant test-failover test-names test-upgrade test-upkeep fuzz sim mutants chaos soak check bench bench-compose bench-growth bench-https bench-monitoring bench-move-in bench-network bench-scheduler bench-services bench-store bench-volumes proto docs setup venv constraints format
 
 ##@ Getting started
 
@@ -107,6 +107,9 @@ test-failover: ## Test PostgreSQL under load with a synchronous standby, on two 
 
 test-names: setup ## Resolve every form of DNS name in Docker Swarm and in pyswarm, and compare the answers
 	@$(PY) tests/discovery/run.py $(ENGINES)
+
+test-upkeep: setup ## Restart, upgrade and prune engines, reload firewalls and change routes under a project
+	@$(PY) tests/upkeep/run.py $(if $(RELEASE),--release $(RELEASE)) $(if $(ONLY),--only $(ONLY)) $(SEED)
 
 test-project: setup ## Move the Compose project in DIR into a swarm and out again, and compare what it observes
 	@$(PY) tests/before_after/run.py $(OPTIONS) $(DIR)

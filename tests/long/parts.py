@@ -35,6 +35,7 @@ PROGRAMS = {
     "mutants": [sys.executable, "tests/mutants/run.py"],
     "fuzz": [sys.executable, "tests/fuzz/run.py"],
     "soak": [sys.executable, "tests/soak/run.py"],
+    "upkeep": [sys.executable, "tests/upkeep/run.py"],
     "names": [sys.executable, "tests/discovery/run.py"],
     "newest": [sys.executable, "tests/long/newest.py"],
 }

@@ -1,0 +1,158 @@
+"""What the owner of a server does to it in a year, and how much each chore may disturb the project.
+
+- An engine without live-restore ends its containers when it stops. Requests may fail until 3 s after that.
+- A reload of the firewall removes all rules. Requests may fail until the rules are restored.
+- Otherwise no request fails, and no web server is restarted.
+
+The limits are those of a quiet machine, and grow with its load.
+"""
+
+import os
+import random
+import select
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from functools import partial
+from http import HTTPStatus
+from itertools import product
+from typing import NamedTuple
+
+from lab import api
+from support.deadline import pace
+from support.env import wait_until
+from support.overlay_net import run
+from upkeep.project import CRASHER, RECOVERY_TIMEOUT_S, WEB, UpkeptProject
+
+ENGINES = {"h1": "own", "h2": "26", "h3": "28"}
+UPGRADED_HOST = "h2"
+WITHDRAWN_S = 3.0
+RULES_RESTORED_S = 5.0
+#: A range that many VPNs use, and clients in its first subnets.
+VPN_RANGE = "10.0.0.0/16"
+VPN_CLIENTS = ("10.0.0.200", "10.0.1.200", "10.0.2.200")
+
+
+class Outage(NamedTuple):
+    """The disturbance that a chore may cause. It began at ``began_s`` of ``time.monotonic``, and requests may fail
+    for ``limit_s`` after that. ``restarted_host`` is the host whose containers have ended, if any.
+    """
+
+    began_s: float
+    limit_s: float
+    restarted_host: str = ""
+
+
+Chore = Callable[[UpkeptProject, str], Outage | None]
+
+
+def restart_engine(project: UpkeptProject, host: str) -> Outage | None:
+    outage = _stop_engine(project, host)
+    project.lab.start(host, "engine")
+    return outage
+
+
+def upgrade_engine(project: UpkeptProject, host: str) -> Outage | None:
+    def version() -> str:
+        return project.lab.docker(host, "version", "--format={{.Server.Version}}").stdout
+
+    before = version()
+    outage = _stop_engine(project, host)
+    project.lab.verb("upgrade", host, "28")
+    assert version() != before, "the engine was not upgraded"
+    return outage
+
+
+def _stop_engine(project: UpkeptProject, host: str) -> Outage | None:
+    """Stops a host's engine. Returns once the replicas that still run have served requests later than the swarm
+    may take to withdraw a replica.
+    """
+    lab, hosts = project.lab, project.cluster.hosts
+    if lab.docker(host, "info", "--format={{.LiveRestoreEnabled}}").stdout.strip() == "true":
+        lab.kill(host, "engine", "TERM")
+        project.wait_served_by(hosts, time.monotonic() + WITHDRAWN_S)
+        return None
+    with ThreadPoolExecutor(1) as pool, open(os.pidfd_open(project.process_of(WEB, host))) as process:
+        stopping = pool.submit(lab.kill, host, "engine", "TERM")
+        assert select.select([process], [], [], RECOVERY_TIMEOUT_S)[0], "the web server outlives its engine"
+        outage = Outage(time.monotonic(), WITHDRAWN_S * pace(), host)
+        stopping.result()
+    # The further second has enough requests that some of them would go to a replica that was not withdrawn.
+    project.wait_served_by([other for other in hosts if other != host], outage.began_s + outage.limit_s + 1)
+    return outage
+
+
+def prune(project: UpkeptProject, host: str) -> None:
+    """Prunes a host while its crashing task waits for its restart."""
+    project.wait_for_start(host, project.starts(host))
+    wait_until(lambda: not project.process_of(CRASHER, host), RECOVERY_TIMEOUT_S, "the task crashes")
+    _prune_engine(project, host)
+
+
+def prune_all_hosts(project: UpkeptProject, _host: str) -> None:
+    """Prunes all hosts at the same moment, as cron does, so that no host can replace another host's images."""
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(partial(_prune_engine, project), project.cluster.hosts))
+    project.run_job()
+
+
+def _prune_engine(project: UpkeptProject, host: str) -> None:
+    project.lab.docker(host, "system", "prune", "--all", "--force", "--volumes")
+    # Newer versions of the API spare named volumes by default.
+    status, answer = api.request(project.lab.engine(host), "POST", "/v1.41/volumes/prune")
+    assert status == HTTPStatus.OK, answer
+
+
+def reload_firewall(project: UpkeptProject, host: str) -> Outage:
+    project.lab.sh(host, "sh", "-ec", "nft flush ruleset; iptables -P FORWARD DROP")
+    return Outage(time.monotonic(), RULES_RESTORED_S * pace())
+
+
+def connect_vpn(project: UpkeptProject, host: str) -> None:
+    """Adds and removes the route of a usual VPN, which must disturb neither the VPN's clients nor the project.
+    Then does the same with a route that collides with a network of the project.
+    """
+    lab = project.lab
+    with _route(project, host, VPN_RANGE):
+        for client in VPN_CLIENTS:
+            run("ip", "-n", lab.netns("sw"), "address", "replace", f"{client}/32", "dev", "lo")
+            answer = project.outside.run("busybox", "ping", "-c1", "-W5", "-I", client, lab.ip(host))
+            assert answer, f"the VPN's client {client} does not reach {host}"
+        project.wait_for_start(host, project.starts(host))
+    subnet = project.crasher_subnet()
+    with _route(project, host, subnet):
+        wait_until(
+            lambda: subnet in lab.sh(host, "pyswarm", "status", check=False).stdout,
+            RECOVERY_TIMEOUT_S,
+            "status reports the colliding route",
+        )
+
+
+@contextmanager
+def _route(project: UpkeptProject, host: str, subnet: str) -> Iterator[None]:
+    """Routes a subnet to the lab's switch during the block."""
+    route = (subnet, "via", project.outside.addr, "metric", "50")
+    project.lab.sh(host, "ip", "route", "add", *route)
+    yield
+    project.lab.sh(host, "ip", "route", "del", *route)
+
+
+def restart_daemon(project: UpkeptProject, host: str) -> None:
+    project.lab.kill(host, "daemon", "TERM")
+    project.lab.start(host, "daemon")
+    wait_until(project.cluster.leader, RECOVERY_TIMEOUT_S, "there is a leader")
+    project.cluster.wait_etcd()
+
+
+def year(seed: int) -> list[tuple[Chore, str]]:
+    """Returns each chore with each host, in the seed's order. A host's engine is upgraded only after the host's
+    other chores, so that the earlier engine gets all of them too.
+    """
+    chance = random.Random(seed)
+    chores: list[tuple[Chore, str]] = [(prune_all_hosts, "")]
+    chores += product((restart_engine, prune, reload_firewall, connect_vpn, restart_daemon), ENGINES)
+    chance.shuffle(chores)
+    last = max(index for index, (_, host) in enumerate(chores) if host in (UPGRADED_HOST, ""))
+    chores.insert(chance.randint(last + 1, len(chores)), (upgrade_engine, UPGRADED_HOST))
+    return chores
