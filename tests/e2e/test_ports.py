@@ -124,7 +124,7 @@ def test_every_node_forwards_to_every_task_and_tasks_see_the_clients_address(
     cluster: Cluster, outside: Outside
 ) -> None:
     web = create(cluster, "web", 3, "-p", "8080:80")
-    assert {t.addr.rpartition(".")[0] for t in web} == {"10.0.0"}, "they share the ingress network"
+    assert {t.addr.rpartition(".")[0] for t in web} == {"10.213.0"}, "they share the ingress network"
     wait_published(cluster, outside, web)
     for host in cluster.hosts:
         seen = {addr for _, addr in who_often(outside, cluster.lab.ip(host), 8080, 12)}
@@ -478,7 +478,7 @@ def test_the_ingress_network_is_listed_and_cannot_be_removed_while_it_is_used(cl
     assert (shown["Ingress"], shown["Attachable"], shown["IPAM"]["Config"][0]["Subnet"]) == (
         True,
         False,
-        "10.0.0.0/24",
+        "10.213.0.0/24",
     )
     create(cluster, "web", 1, "-p", "8080:80")
     done = cluster.lab.sh("h1", "pyswarm", "network", "rm", "ingress", check=False)

@@ -2,9 +2,10 @@
 
 1. A new subnet overlaps no other network and no route that a host reports, and contains no node's address.
 2. Without a user's choice, a network usually gets the first free subnet of the address pools. The first subnet of
-   all is kept for the ingress network, unless it is the only one of its pool.
+   all is kept for the ingress network, unless it is the only one of its pool. In the default pool,
+   the search begins at 10.213.0.0.
 3. The /16 around a host's private address or route is probably its provider's network. A subnet is chosen from
-   there only if the pools have no other. If such a /16 lies in the default pool, ``_FAR_POOL`` is tried first.
+   there only if the pools have no other.
 4. With the default pool and subnet size, a chosen subnet is larger than a /24 if the swarm has so many nodes that
    it needs more addresses, and if such a subnet is free. That does not apply to the ingress network.
 5. The ingress network has the VNI 4096, and any other network the first free VNI after that.
@@ -48,9 +49,10 @@ LONGEST_PREFIX: Final = 30
 SHORTEST_PREFIX: Final = 8
 #: The usual size of a provider's private network.
 _PROVIDER_PREFIX: Final = 16
-#: The range that is tried first if hosts have addresses in the default pool. The networks that are peered with the
-#: hosts' network tend to be 10.1, 10.2 and so on.
-_FAR_POOL: Final = "10.213.0.0/16"
+#: The parts of the default pool that are tried first, from 10.213.0.0 to 10.223.255.255. A host cannot answer
+#: clients whose addresses are in one of its overlay networks, and the VLANs and VPNs behind its default route tend
+#: to be in 10.0, 10.1 and so on.
+_RARE_RANGES: Final = ("10.213.0.0/16", "10.214.0.0/15", "10.216.0.0/13")
 
 #: Ranges that a network cannot use, and why.
 _NOT_FOR_HOSTS: Final = (
@@ -288,23 +290,22 @@ def _free_subnet(view: View, *, ingress: bool) -> IPv4Network:
     """Returns the first free subnet of the swarm's address pools. Raises FailedPrecondition if none is free.
 
     A subnet in the /16 around a host's private address or route, which is probably the hosting provider's network,
-    is taken only if the pools have no other. If such a /16 lies in the default pool, ``_FAR_POOL`` is tried first.
+    is taken only if the pools have no other. In the default pool, ``_RARE_RANGES`` are tried first.
     The very first subnet is normally skipped, unless the new subnet is for the ``ingress`` network. With the
     default pool and subnet size, a swarm of many nodes gets subnets larger than a /24 for its other networks.
     """
     pools, prefix = _pools(view.cluster)
     taken = _taken_ranges(view)
     providers = _provider_networks(view.nodes.values())
-    preferred = pools
-    if pools == _pools(None)[0] and any(network.subnet_of(IPv4Network(pools[0])) for network in providers):
-        preferred = (_FAR_POOL, *pools)
+    has_rare_ranges = pools == _pools(None)[0] and prefix >= IPv4Network(_RARE_RANGES[0]).prefixlen
+    preferred = (*_RARE_RANGES, *pools) if has_rare_ranges else pools
     skip_first = keeps_first_subnet(view.cluster) and not ingress
     prefixes = [prefix]
     if (pools, prefix) == _pools(None) and not ingress:
         prefixes.insert(0, min(prefix, _prefix_for(len(view.nodes))))
-    for candidates, avoided in ((preferred, [*taken, *providers]), (pools, taken)):
+    for avoided in ([*taken, *providers], taken):
         for length in prefixes:
-            found = _free_in(candidates, length, _spans(avoided), skip_first=skip_first)
+            found = _free_in(preferred, length, _spans(avoided), skip_first=skip_first)
             if found is not None:
                 return found
     in_the_way = next(filter(None, (_route_into(view, IPv4Network(text)) for text in pools)), "")

@@ -15,7 +15,7 @@ from pyswarm.manager.consensus.raft.disk import Disk
 @pytest.mark.parametrize(
     ("pool", "subnets"),
     [
-        (("10.0.0.0/8",), ["10.0.0.0/24"]),
+        (("10.0.0.0/8",), ["10.213.0.0/24"]),
         (("10.7.0.0/23", "10.9.0.0/16"), ["10.7.0.0/24"]),
         (("10.7.0.0/24",), []),
     ],

@@ -150,7 +150,7 @@ async def test_the_ingress_network_comes_with_the_first_service_and_stays_while_
     web = await client.create_service(published("web", port(8080)))
     (ingress,) = await client.list_networks()
     assert (ingress.spec.name, ingress.spec.ingress, ingress.subnet, ingress.vni) == (
-        "ingress", True, "10.0.0.0/24", 4096,
+        "ingress", True, "10.213.0.0/24", 4096,
     )  # fmt: skip
     assert web.endpoint.mesh_network_id == ingress.id
     assert web.spec.task_template.networks == ()

@@ -34,8 +34,8 @@ async def test_a_service_runs_spread_over_the_nodes(swarm: Swarm) -> None:
     assert [t.slot for t in running] == [1, 2, 3, 4, 5, 6]
     assert sorted(Counter(t.node_id for t in running).values()) == [1, 1, 2, 2]
     addrs = {t.networks[0].addr for t in running}
-    assert addrs == {f"10.0.1.{n}/24" for n in range(2, 8)}
-    assert all(t.networks[0].mac.startswith("02:42:0a:00:01:") for t in running)
+    assert addrs == {f"10.213.1.{n}/24" for n in range(2, 8)}
+    assert all(t.networks[0].mac.startswith("02:42:0a:d5:01:") for t in running)
     assert all(t.reason == "scale" and t.name == f"web.{t.slot}" for t in running)
     assert swarm.update_state(web) == ""
 

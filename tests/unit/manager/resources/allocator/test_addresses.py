@@ -51,13 +51,13 @@ def test_new_networks_get_the_next_free_subnets() -> None:
         spec = NetworkSpec(name=f"net{number}")
         made = allocate_network(view, Network(id=f"id{number}", spec=spec))
         assert (made.subnet, made.gateway, made.vni) == (
-            f"10.0.{number}.0/24",
-            f"10.0.{number}.1",
+            f"10.213.{number}.0/24",
+            f"10.213.{number}.1",
             4096 + number,
         )
         view.networks.put(made)
     view.networks.remove("id2")
-    assert choose_allocation(view, NetworkSpec(name="again")) == ("10.0.2.0/24", "10.0.2.1", 4098)
+    assert choose_allocation(view, NetworkSpec(name="again")) == ("10.213.2.0/24", "10.213.2.1", 4098)
 
 
 @pytest.mark.parametrize("option", ["com.docker.network.driver.mtu", "mtu"])
@@ -104,10 +104,10 @@ def test_chosen_subnets_do_not_overlap_routes_of_hosts() -> None:
 def test_one_of_many_networks_is_found_quickly() -> None:
     view = LiveView()
     for number in range(1, 2001):
-        subnet = f"10.{number // 256}.{number % 256}.0/24"
+        subnet = f"10.{213 + (number // 256)}.{number % 256}.0/24"
         view.networks.put(replace(network(str(number), subnet, 4096 + number), id=str(number)))
     view.networks.remove("1900")
-    assert choose_allocation(view, NetworkSpec(name="again")).subnet == "10.7.108.0/24"
+    assert choose_allocation(view, NetworkSpec(name="again")).subnet == "10.220.108.0/24"
     began_s = time.process_time()
     for _ in range(10):
         choose_allocation(view, NetworkSpec(name="again"))

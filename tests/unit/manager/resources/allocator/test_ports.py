@@ -163,9 +163,9 @@ def test_the_error_says_that_no_port_is_left(view: LiveView) -> None:
 
 def test_the_ingress_network_has_its_reserved_subnet_and_vni() -> None:
     view = LiveView()
-    assert choose_allocation(view, INGRESS) == ("10.0.0.0/24", "10.0.0.1", 4096)
-    view.nodes.put(Node(id="n", underlay_addr="10.0.0.7"))
     assert choose_allocation(view, INGRESS) == ("10.213.0.0/24", "10.213.0.1", 4096)
+    view.nodes.put(Node(id="n", underlay_addr="10.213.0.7"))
+    assert choose_allocation(view, INGRESS) == ("10.214.0.0/24", "10.214.0.1", 4096)
     own = NetworkSpec(name="mine", ingress=True, ipam=(IPAMConfig(subnet="172.20.0.0/16"),))
     assert choose_allocation(view, own) == ("172.20.0.0/16", "172.20.0.1", 4096)
 

@@ -26,7 +26,9 @@ def subnet_of(
     return allocate_network(view, Network(id="n", spec=NetworkSpec(name="app", ingress=ingress))).subnet
 
 
-@pytest.mark.parametrize(("nodes", "subnet"), [(1, "10.0.1.0/24"), (15, "10.0.1.0/24"), (100, "10.0.8.0/21")])
+@pytest.mark.parametrize(
+    ("nodes", "subnet"), [(1, "10.213.1.0/24"), (15, "10.213.1.0/24"), (100, "10.213.8.0/21")]
+)
 def test_a_network_has_room_for_the_tasks_of_all_hosts(nodes: int, subnet: str) -> None:
     assert subnet_of(nodes) == subnet
 
@@ -39,8 +41,9 @@ def test_a_network_gets_a_usual_subnet_if_no_large_one_is_left() -> None:
 
 
 def test_configured_pools_and_subnet_sizes_are_kept() -> None:
-    assert subnet_of(100, ingress=True) == "10.0.0.0/24"
-    assert subnet_of(100, Cluster(id="c", subnet_size=26)) == "10.0.0.64/26"
+    assert subnet_of(100, ingress=True) == "10.213.0.0/24"
+    assert subnet_of(100, Cluster(id="c", subnet_size=26)) == "10.213.0.64/26"
+    assert subnet_of(1, Cluster(id="c", subnet_size=12)) == "10.16.0.0/12"
     assert subnet_of(100, Cluster(id="c", default_addr_pool=("172.30.0.0/16",))) == "172.30.1.0/24"
 
 
@@ -49,10 +52,10 @@ def test_configured_pools_and_subnet_sizes_are_kept() -> None:
     [
         ({"addr": "10.0.16.5"}, "10.213.1.0/24"),
         ({"addr": "10.0.16.5", "ingress": True}, "10.213.0.0/24"),
-        ({"addr": "203.0.113.1", "routes": ["10.0.16.0/24"]}, "10.213.1.0/24"),
-        ({"addr": "10.213.9.9", "routes": ["10.0.0.1/32"]}, "10.1.0.0/24"),
-        ({"addr": "203.0.113.1", "routes": ["10.0.16.0/24"], "device": "docker0"}, "10.0.1.0/24"),
-        ({"addr": "192.168.1.5"}, "10.0.1.0/24"),
+        ({"addr": "203.0.113.1", "routes": ["10.213.16.0/24"]}, "10.214.0.0/24"),
+        ({"addr": "10.213.9.9", "routes": ["10.0.0.1/32"]}, "10.214.0.0/24"),
+        ({"addr": "203.0.113.1", "routes": ["10.213.16.0/24"], "device": "docker0"}, "10.213.1.0/24"),
+        ({"addr": "192.168.1.5"}, "10.213.1.0/24"),
     ],
 )
 def test_the_providers_network_around_a_private_address_is_avoided(host: dict[str, Any], subnet: str) -> None:
