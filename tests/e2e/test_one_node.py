@@ -326,8 +326,8 @@ def test_a_network_that_overlaps_a_route_of_the_host_is_refused_and_the_route_ke
         says = "10.81.0.0/25, to which host h1 has a route (vpn0)"
         wait_until(lambda: says in run(lab, "h1", f"{create} again")[1], 10, "the route to be known")
         lab.sh("h1", "pyswarm", "service", "create", "-d", "--name", "lost", "--network", "late", *SERVER)
-        error = "overlaps with 10.81.0.0/25, to which this host has a route (vpn0)"
-        shown = "pyswarm service ps --no-trunc lost"
+        error = "overlaps with 10.81.0.0/25, to which h1 has a route (vpn0)"
+        shown = "pyswarm service why lost"
         wait_until(lambda: error in run(lab, "h1", shown)[2], 20, "the reason is shown")
     finally:
         lab.sh("h1", "ip", "link", "del", "vpn0", check=False)

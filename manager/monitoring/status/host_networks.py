@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 
 from pyswarm.common.command_lines import command_line, quoted_command
 from pyswarm.common.text import one_line
-from pyswarm.common.types import HostRoute, Network, Node, NodeState, TaskState
+from pyswarm.common.types import HostRoute, Network, Node, NodeAvailability, NodeState
 from pyswarm.common.types.conntrack import ConntrackUsage
 from pyswarm.common.types.network import network_of
 from pyswarm.common.types.node import overlapping_route
@@ -17,6 +17,7 @@ from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.ipv6_ports import ipv6_port_problem
 from pyswarm.manager.nodes.nat import public_addr
+from pyswarm.manager.tasks.scheduler.routes import SwarmRoutes, keeps_network_up
 
 _MAX_DEVICE_CHARS = 15
 
@@ -53,31 +54,36 @@ def host_network_problems(view: View, reports: Mapping[str, HostNetwork]) -> Ite
 
 
 def _covered_networks(view: View) -> Iterator[Problem]:
-    """Yields a warning for each overlay network and each ready host that runs tasks on it and has a route which
-    overlaps the network's subnet.
+    """Yields a warning for each overlay network that has tasks, and each ready host with a route that overlaps the
+    network's subnet. A paused or drained host is left out unless it has containers on the network.
     """
+    nodes = [node for node in view.nodes.values() if node.status.state is NodeState.READY]
+    routes = SwarmRoutes(nodes)
     for network in view.networks.values():
-        if not network.subnet:
+        if not routes.overlap(network.subnet) or not view.tasks.by_network(network.id):
             continue
-        tasks = view.tasks.by_network(network.id)
-        for node_id in {task.node_id for task in tasks if task.status.state is TaskState.RUNNING}:
-            node = view.nodes.get(node_id)
-            if node is None or node.status.state is not NodeState.READY:
-                continue
+        for node in nodes:
             if route := overlapping_route(network_of(network.subnet), node.description.routes):
-                yield _route_problem(node, network, route)
+                is_up = keeps_network_up(view.tasks.by_node(node.id), network.id)
+                if is_up or node.spec.availability is NodeAvailability.ACTIVE:
+                    yield _route_problem(node, network, route, is_up=is_up)
 
 
-def _route_problem(node: Node, network: Network, route: HostRoute) -> Problem:
+def _route_problem(node: Node, network: Network, route: HostRoute, *, is_up: bool) -> Problem:
     name = node.display_name
+    effect = f"So {name} gets no tasks on that network."
+    if is_up:
+        effect = (
+            f"Its tasks on {name} still run, but cannot start again there after a reboot, or after they have all "
+            "stopped."
+        )
     return Problem(
         id=f"network/{node.id}/route/{network.id}",
         severity=Severity.WARNING,
         kind="network",
         name=name,
         title=f"A route of {name} overlaps with the network {network.spec.name}",
-        cause=f"The network's subnet {network.subnet} overlaps with {route.described_for(name)}. Its tasks "
-        f"on {name} still run, but cannot start again there after a reboot, or after they have all stopped.",
+        cause=f"The network's subnet {network.subnet} overlaps with {route.described_for(name)}. {effect}",
         remedy=f"Remove that route on {name}, for example by having its VPN no longer accept the route. Or "
         "remove the network with its services, and deploy them again: a new network without a fixed subnet avoids "
         "all routes.",

@@ -2,7 +2,7 @@
 settings, and checks which nodes can run it. Pure.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from typing import Final
 
 from pyswarm.common.compatibility import features
@@ -100,13 +100,6 @@ def refuse_older_host(view: View, reads: int) -> None:
             "this swarm uses encrypted or routed networks, which the release of pyswarm on this host does not "
             "support: upgrade it, then join"
         )
-
-
-def transports_of(networks: Iterable[Network]) -> dict[str, NetworkTransport]:
-    """Returns the transport of each network that is encrypted or routed instead of using plain VXLAN, by the
-    network's ID. These are the networks that not every node can run.
-    """
-    return {n.id: n.transport for n in networks if n.transport is not NetworkTransport.VXLAN}
 
 
 def why_no_wireguard(node: Node) -> str:

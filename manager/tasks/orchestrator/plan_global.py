@@ -6,6 +6,7 @@
   up-to-date task that may still be running on a node that is down stays, unless it has another reason to leave.
 - A node that is paused, or whose state is not known yet, gets no new task, but does not lose its task for that
   reason.
+- An update leaves out paused nodes, and nodes whose task waits because a route overlaps its network.
 """
 
 from collections.abc import Iterable, Sequence
@@ -16,20 +17,26 @@ from pyswarm.manager.tasks.orchestrator.actions import Plan
 from pyswarm.manager.tasks.orchestrator.plan_replicated import is_calm
 from pyswarm.manager.tasks.orchestrator.plan_slots import PlanContext, PlannedSlot, steps_of
 from pyswarm.manager.tasks.orchestrator.plan_update import begin_update, conclude, hand_over, plan_update
+from pyswarm.manager.tasks.scheduler.routes import waits_for_route
 
 
 def plan_global(planning: PlanContext, tasks: Sequence[Task]) -> Plan:
     """Returns the plan that brings a global service closer to its spec, on all nodes."""
     failure = begin_update(planning, tasks)
     slots = _slots(planning, tasks, planning.nodes)
-    # An update leaves out nodes that are paused.
-    open_slots = [slot for slot in slots if slot.alive and slot.is_open]
-    closed = [slot for slot in slots if slot.alive and not slot.is_open]
+    open_slots = [slot for slot in slots if slot.alive and _can_be_updated(planning, slot)]
+    closed = [slot for slot in slots if slot.alive and not _can_be_updated(planning, slot)]
     status = plan_update(planning, open_slots, closed) or failure
     hand_over(planning, [*open_slots, *(slot for slot in closed if any(t.is_placed for t in slot.wanted))])
     for slot in slots:
         slot.promote()
     return conclude(planning, status, steps_of(planning.service, slots), calm=is_calm(planning, open_slots))
+
+
+def _can_be_updated(planning: PlanContext, slot: PlannedSlot) -> bool:
+    """Returns whether the slot's node takes new tasks, and no route keeps the slot from having a running task."""
+    node = planning.nodes.get(slot.node_id)
+    return slot.is_open and (slot.is_running or not any(waits_for_route(task, node) for task in slot.wanted))
 
 
 def plan_nodes_only(planning: PlanContext, tasks: Sequence[Task], node_ids: Iterable[str]) -> Plan | None:

@@ -9,11 +9,14 @@ from pyswarm.common.drbd.support import why_no_synchronous_volumes
 from pyswarm.common.nodes.engine_support import EngineNeeds, refusal
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Platform
 from pyswarm.common.types.cluster import Policy
+from pyswarm.common.types.network import network_of
+from pyswarm.common.types.node import overlapping_route
 from pyswarm.common.volumes.settings import FILE_SYSTEM_PACKAGES
 from pyswarm.manager.resources.volume_records.mounts import innermost
 from pyswarm.manager.tasks.scheduler import constraints
 from pyswarm.manager.tasks.scheduler.nodes import NodeLoad
 from pyswarm.manager.tasks.scheduler.requirements import TaskRequirements
+from pyswarm.manager.tasks.scheduler.routes import keeps_network_up
 
 
 class Filter(ABC):
@@ -364,6 +367,32 @@ class VolumeSpaceFilter(Filter):
         return f"insufficient disk space for volumes on {count(nodes)}"
 
 
+class RouteFilter(Filter):
+    """Rejects the nodes that cannot set up an overlay network of the task, because a route of the host overlaps
+    the network's subnet.
+    """
+
+    name = "routes"
+
+    @property
+    def applies(self) -> bool:
+        return bool(self.requirements.subnets)
+
+    def check(self, load: NodeLoad) -> bool:
+        return not self.conflict(load)
+
+    def explain(self, nodes: int) -> str:
+        return f"a route overlaps with the task's network on {count(nodes)}"
+
+    def conflict(self, load: NodeLoad) -> str:
+        """Returns a text that names the subnet and the route that rule the node out, or an empty string."""
+        for network_id, subnet in self.requirements.subnets:
+            route = overlapping_route(network_of(subnet), load.node.description.routes)
+            if route is not None and not keeps_network_up(load.placed.values(), network_id):
+                return f"{subnet} overlaps with {route.described_for(load.node.display_name)}"
+        return ""
+
+
 class PolicyFilter(Filter):
     """Accepts the nodes on which the swarm's current policy allows the permissions that the task needs, such as
     bind mounts or added capabilities.
@@ -406,6 +435,7 @@ class NodeFilters:
             VolumesFilter(requirements),
             PolicyFilter(requirements, policy),
             OptionsFilter(requirements),
+            RouteFilter(requirements),
             OutdatedFilter(requirements),
             ShareFilter(requirements),
             FileSystemFilter(requirements),

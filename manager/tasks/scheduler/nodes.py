@@ -12,6 +12,7 @@ from pyswarm.common.types.volume import TaskVolume
 from pyswarm.manager.tasks.scheduler.failures import Failures
 from pyswarm.manager.tasks.scheduler.generic import GenericStock
 from pyswarm.manager.tasks.scheduler.requirements import host_ports
+from pyswarm.manager.tasks.scheduler.routes import SwarmRoutes
 
 #: The least number of node changes that are remembered. A ``NodeOrder`` that has missed a forgotten change checks
 #: every node again.
@@ -31,6 +32,7 @@ class NodeLoad:
         "host_ports",
         "id",
         "node",
+        "placed",
         "reserved_cpus",
         "reserved_memory",
         "tasks",
@@ -42,6 +44,8 @@ class NodeLoad:
         #: processor's cache.
         self.id = node.id
         self.node = node
+        #: The tasks that were placed on the node, by ID. ``ClusterLoad`` keeps them up to date.
+        self.placed: Mapping[str, Task] = {}
         self.tasks = 0
         self.by_service: dict[str, int] = {}
         #: How many tasks publish each (protocol, port) in mode ``host``, those that still stop included.
@@ -136,6 +140,7 @@ class ClusterLoad:
         #: running task's node.
         self._successors: dict[str, tuple[Task, str]] = {}
         self.failures = Failures()
+        self.routes = SwarmRoutes()
         self.touched = ChangedNodes()
         for node in nodes:
             self.observe_node(node.id, node)
@@ -165,16 +170,20 @@ class ClusterLoad:
         None).
         """
         load = self._loads.get(node_id)
+        self.routes.observe_node(self.find(node_id), node)
         if node is not None and load is not None:
             load.node = node
         elif node is not None:
-            self._loads[node_id] = NodeLoad(node)
-            for task in self._tasks.get(node_id, {}).values():
+            load = self._loads[node_id] = NodeLoad(node)
+            load.placed = self._tasks.setdefault(node_id, {})
+            for task in load.placed.values():
                 self._add(node_id, task)
         elif load is not None:
             for task in self._tasks.get(node_id, {}).values():
                 self._add(node_id, task, -1)
             del self._loads[node_id]
+            if not load.placed:
+                del self._tasks[node_id]
             self.failures.forget_node(node_id)
         self.touched.note(node_id)
 
@@ -265,7 +274,7 @@ class ClusterLoad:
         counted = tasks.pop(task_id, None) if tasks is not None else None
         if counted is None:
             return
-        if not tasks:
+        if not tasks and node_id not in self._loads:
             del self._tasks[node_id]
         self._add(node_id, counted, -1)
         self.touched.note(node_id)

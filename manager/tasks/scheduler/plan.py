@@ -17,6 +17,7 @@
    nodes are replaced so that they follow, unless data keeps them there or they cannot run on the group's node.
 7. A task that is to take over from a running task, and fits on no node beside it, goes to that task's node if it
    fits once that task has ended.
+8. A restart that fits on no node is tried once where its slot has run, if only a route rules that node out.
 """
 
 import itertools
@@ -31,7 +32,6 @@ from pyswarm.common.types import Network, Node, Task, TaskSpec, TaskState
 from pyswarm.common.types.cluster import Policy
 from pyswarm.common.types.node import GenericResource
 from pyswarm.manager.consensus.state.taskhistory import TAKES_ROOM
-from pyswarm.manager.resources.allocator.transports import transports_of
 from pyswarm.manager.resources.volume_records.groups import Group, Slot
 from pyswarm.manager.resources.volume_records.index import VolumeIndex, why_closed
 from pyswarm.manager.resources.volume_records.mounts import named_volumes
@@ -43,6 +43,7 @@ from pyswarm.manager.tasks.scheduler.index import NodeIndex
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad, NodeLoad
 from pyswarm.manager.tasks.scheduler.owners import Owners
 from pyswarm.manager.tasks.scheduler.requirements import TaskRequirements, on_networks, requirements_of
+from pyswarm.manager.tasks.scheduler.routes import may_still_have_networks
 from pyswarm.manager.tasks.scheduler.spread import levels_of
 
 _HAS_DATA = "the data of its volumes is on this node"
@@ -73,7 +74,7 @@ class SchedulerSnapshot:
         self.templated = set(templated)
         #: The ids of the tasks that an explanation may name; None for all.
         self.visible = visible
-        self.transports = transports_of(networks)
+        self.networks = {network.id: network for network in networks}
         self.groups = GroupNodes()
         #: The paths on which no task may start, each with its node.
         self.outdated: set[tuple[str, str]] = set()
@@ -118,11 +119,12 @@ class SchedulerSnapshot:
     def requirements_of(self, task: Task, data_nodes: frozenset[str] | None = None) -> TaskRequirements:
         """Returns the task's requirements for a node, including those that depend on the state of the cluster.
 
-        These follow from templated secrets and configs, encrypted or routed networks, host paths that hold
+        These follow from templated secrets and configs, overlay networks, host paths that hold
         outdated data on some nodes, and volumes with pyswarm's own settings, such as a size. ``data_nodes``
         restricts the task to these nodes.
         """
-        found = on_networks(requirements_of(task, data_nodes, self.templated), task, self.transports)
+        found = requirements_of(task, data_nodes, self.templated)
+        found = on_networks(found, task, self.networks, self.cluster.routes.overlap)
         if task.paths and self.outdated:
             mounted = {volume.name for volume in named_volumes(task)}
             node_ids = frozenset(node_id for path, node_id in self.outdated if path in mounted)
@@ -254,9 +256,7 @@ def _confirm(task: Task, snapshot: SchedulerSnapshot) -> TaskPlacement | None:
     if load is not None and failed is None:
         why = "it has fewer tasks" if task.slot else "a task of this service runs on each node that is fit"
         return _assign(task, load, snapshot, requirements, why)
-    return _place_on_predecessor(task, snapshot) or _with_error(
-        task, explain({failed: 1} if failed is not None else {})
-    )
+    return _last_resort(task, snapshot) or _with_error(task, explain({failed: 1} if failed is not None else {}))
 
 
 def _place_alike(tasks: list[Task], snapshot: SchedulerSnapshot, now_s: float) -> Iterator[TaskPlacement | None]:
@@ -285,7 +285,7 @@ def _place_alike(tasks: list[Task], snapshot: SchedulerSnapshot, now_s: float) -
             yield placement
             continue
         if err:
-            yield _place_on_predecessor(task, snapshot) or _with_error(task, err)
+            yield _last_resort(task, snapshot) or _with_error(task, err)
             continue
         kept = snapshot.volumes.preferred(task)
         if kept and not kept <= unfit:
@@ -302,7 +302,7 @@ def _place_alike(tasks: list[Task], snapshot: SchedulerSnapshot, now_s: float) -
             yield _assign(task, load, snapshot, requirements, _describe_fit(chooser))
             continue
         err = chooser.explain()
-        yield _place_on_predecessor(task, snapshot) or _with_error(task, err)
+        yield _last_resort(task, snapshot) or _with_error(task, err)
 
 
 def _place_first_of_group(
@@ -368,6 +368,29 @@ def _fits_only_elsewhere(task: Task, load: NodeLoad, snapshot: SchedulerSnapshot
     return bool(fitting) and load.id not in fitting
 
 
+def _last_resort(task: Task, snapshot: SchedulerSnapshot) -> TaskPlacement | None:
+    """Places a task that fits nowhere on the node of the task that it replaces or restarts, or returns None."""
+    return _place_on_predecessor(task, snapshot) or _restart_despite_route(task, snapshot)
+
+
+def _restart_despite_route(task: Task, snapshot: SchedulerSnapshot) -> TaskPlacement | None:
+    """Places a restart on a node that only a route rules out, and that may still have the task's networks.
+
+    Returns None if the task is no restart, or if there is no such node.
+    """
+    if not task.restarts:
+        return None
+    requirements = snapshot.requirements_of(task, snapshot.nodes_for(task))
+    if not requirements.subnets:
+        return None
+    loads = (load for load in snapshot.cluster.loads.values() if task.node_id in ("", load.id))
+    node_ids = [load.id for load in loads if may_still_have_networks(load.placed.values(), task)]
+    load = _best_of(node_ids, task, msgspec.structs.replace(requirements, subnets=()), snapshot)
+    if load is None:
+        return None
+    return _assign(task, load, snapshot, requirements, "this node may still have its networks")
+
+
 def _place_on_predecessor(task: Task, snapshot: SchedulerSnapshot) -> TaskPlacement | None:
     """Places a task on the node of the running task that it replaces, if it fits there once that task has ended.
 
@@ -418,7 +441,7 @@ def _follow_data(
     load = _best_of(requirements.data_nodes or (), task, requirements, snapshot)
     if load is not None:
         return _assign(task, load, snapshot, requirements, why)
-    return _place_on_predecessor(task, snapshot) or _with_error(task, _data_reason(task, requirements, snapshot))
+    return _last_resort(task, snapshot) or _with_error(task, _data_reason(task, requirements, snapshot))
 
 
 def _best_of(

@@ -4,7 +4,7 @@ filters. Pure.
 Tasks with the same needs have equal ``TaskRequirements``, so the filters' results for one such task apply to all.
 """
 
-from collections.abc import Container, Mapping
+from collections.abc import Callable, Container, Mapping
 
 import msgspec
 
@@ -16,6 +16,7 @@ from pyswarm.common.nodes.engine_support import EngineNeeds, needs_of
 from pyswarm.common.services.published_ports import restricted_host_ports
 from pyswarm.common.types import NetworkTransport, Platform, Task
 from pyswarm.common.types.container import Driver, HostOptions, Privileges
+from pyswarm.common.types.network import Network
 from pyswarm.common.types.service import TaskSpec
 from pyswarm.common.types.volume import TaskVolume
 from pyswarm.manager.access.policy import permissions_of
@@ -60,6 +61,9 @@ class TaskRequirements(msgspec.Struct, frozen=True):
     shares: tuple[tuple[str, str], ...] = ()
     #: The nodes with an outdated copy at one of its paths.
     outdated_nodes: frozenset[str] = frozenset()
+    #: The ID and the subnet of each of its overlay networks that a route of some node overlaps. The other
+    #: networks are left out, so that services on different networks can share one cached ranking of nodes.
+    subnets: tuple[tuple[str, str], ...] = ()
 
     def of_no_service(self) -> "TaskRequirements":
         """Returns a copy of these requirements without the service's ID and its maximum of replicas per node, so
@@ -121,15 +125,17 @@ def platforms_of(spec: TaskSpec, build_architecture: str) -> tuple[Platform, ...
 
 
 def on_networks(
-    found: TaskRequirements, task: Task, transports: Mapping[str, NetworkTransport]
+    found: TaskRequirements, task: Task, networks: Mapping[str, Network], has_route_into: Callable[[str], bool]
 ) -> TaskRequirements:
-    """Returns the requirements ``found``, extended by what the task's overlay networks need: a pyswarm release
-    that supports encrypted or routed networks, and WireGuard for an encrypted network.
-
-    ``transports`` says for each network that is not plain VXLAN how its packets travel between hosts, by network
-    ID.
+    """Returns the requirements ``found``, extended by what the task's overlay networks need: subnets that no
+    route of the host overlaps, a pyswarm release that supports encrypted or routed networks, and WireGuard for an
+    encrypted network. ``networks`` are the swarm's networks by ID, and ``has_route_into`` tells whether a route
+    of any node overlaps a subnet.
     """
-    used = {transports[n] for n in task.network_ids if n in transports} if transports else None
+    joined = [networks[network_id] for network_id in task.network_ids if network_id in networks]
+    if subnets := tuple((network.id, network.subnet) for network in joined if has_route_into(network.subnet)):
+        found = msgspec.structs.replace(found, subnets=subnets)
+    used = {network.transport for network in joined} - {NetworkTransport.VXLAN}
     if not used:
         return found
     newest = max(found.format, features.TRANSPORTS)

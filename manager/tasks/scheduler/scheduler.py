@@ -17,7 +17,6 @@ from pyswarm.common.types.task import TaskEvent
 from pyswarm.manager.consensus.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.consensus.state.loop import Slices
 from pyswarm.manager.consensus.state.taskhistory import MAX_EVENTS, PLACED, STOPPED, with_history_event
-from pyswarm.manager.resources.allocator.transports import transports_of
 from pyswarm.manager.resources.volume_records import VolumeIndex, keep
 from pyswarm.manager.resources.volume_records.copies import remedies
 from pyswarm.manager.resources.volume_records.groups import Groups
@@ -102,7 +101,7 @@ class Scheduler(StoreLoop):
             self._volumes.observe_service(event.obj.id, new if isinstance(new, Service) else None)
             self._plan_waiting()
         elif isinstance(event.obj, Network):
-            self._snapshot.transports = transports_of(self.store.view.networks.values())
+            self._snapshot.networks = {network.id: network for network in self.store.view.networks.values()}
         elif isinstance(event.obj, Operation | Backup):
             self._plan_waiting()
         elif isinstance(event.obj, Secret | Config):

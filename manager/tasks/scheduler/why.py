@@ -32,6 +32,7 @@ from pyswarm.manager.tasks.scheduler.filters import (
     PolicyFilter,
     ReadyFilter,
     ResourceFilter,
+    RouteFilter,
     ShareFilter,
     VolumesFilter,
     VolumeSpaceFilter,
@@ -335,6 +336,11 @@ def _encryption_hint(_: Filter, nodes: Sequence[NodeLoad], __: SchedulerSnapshot
     return f"{_name(nodes[0].node)}: {why_no_wireguard(nodes[0].node)}"
 
 
+def _route_hint(condition: Filter, nodes: Sequence[NodeLoad], _: SchedulerSnapshot) -> str:
+    assert isinstance(condition, RouteFilter)  # noqa: S101 - its own hint
+    return f"{condition.conflict(nodes[0])}: remove that route, or create the network again with another subnet"
+
+
 def _max_hint(condition: Filter, nodes: Sequence[NodeLoad], _: SchedulerSnapshot) -> str:
     most = condition.requirements.max_replicas
     return f"{count(len(nodes))} with at most {most} each are full: raise --replicas-max-per-node or add nodes"
@@ -406,6 +412,7 @@ _HINTS: dict[type[Filter], Callable[[Filter, Sequence[NodeLoad], SchedulerSnapsh
     PolicyFilter: _policy_hint,
     FileSystemFilter: _file_system_hint,
     DrbdFilter: _drbd_hint,
+    RouteFilter: _route_hint,
     ShareFilter: _share_hint,
     OutdatedFilter: _outdated_hint,
     VolumeSpaceFilter: _volume_space_hint,

@@ -50,7 +50,7 @@ def test_the_table_is_named_from_80_percent_on(entries: int, limit: int, expecte
         ("10.0.0.0/16", H2, TaskState.RUNNING, True),
         ("10.0.1.128/25", H2, TaskState.RUNNING, True),
         ("10.1.0.0/16", H2, TaskState.RUNNING, False),
-        ("10.0.0.0/16", H1, TaskState.RUNNING, False),
+        ("10.0.0.0/16", H1, TaskState.RUNNING, True),
         ("10.0.0.0/16", H2, TaskState.SHUTDOWN, False),
     ],
 )
@@ -65,6 +65,7 @@ def test_a_route_that_covers_a_network_is_named_while_its_tasks_run(
     expected = [("warning", "A route of h2 overlaps with the network shop")] if is_named else []
     assert [(problem.severity.value, problem.title) for problem in problems] == expected
     assert all(f"{route}, to which h2 has a route (vpn0)" in problem.cause for problem in problems)
+    assert all(("h2 gets no tasks" in problem.cause) == (task_host is H1) for problem in problems)
 
 
 def test_ports_without_a_relay_are_a_warning() -> None:
