@@ -6,11 +6,12 @@ The rules:
   client passes a relay before the allowlist in the label ``pyswarm.ports.allow`` is in effect.
 - The relay of a port with an allowlist takes only clients that the table of allowlists has admitted.
 - A relay ends as soon as the swarm no longer asks for it, whether or not the mesh is in order.
-- A running relay never gives way to another one. Beyond ``MAX_IPV6_PORTS``, TCP comes before UDP, whose ranges are
-  often large, and lower numbers come first.
+- Beyond ``MAX_IPV6_PORTS``, single ports come before ranges, and short ranges before long ones. A service's ports
+  rank lower the more of them come before, so that no service takes all relays. A running relay gives way only to a
+  port of a better rank. Within a rank, TCP comes before UDP, and lower numbers come first.
 """
 
-from collections.abc import Set
+from collections.abc import Iterable, Mapping, Set
 from typing import NamedTuple
 
 from pyswarm.common.services.port_families import MAX_IPV6_PORTS
@@ -38,13 +39,31 @@ class RelayPlan(NamedTuple):
     beyond_limit: list[RelayPort]
 
 
-def wanted_ports(state: OverlayState) -> frozenset[RelayPort]:
-    """Returns the ports that shall answer over IPv6."""
-    ports = set()
+def wanted_ports(state: OverlayState) -> dict[RelayPort, int]:
+    """Returns the ports that shall answer over IPv6, each with its rank. A lower rank gets a relay first.
+
+    The rank is the number of relays that the port's service needs for the port's range and all ranges before it,
+    with the shortest range first.
+    """
+    ranks: dict[RelayPort, int] = {}
     for service in state.services.values():
-        for port in service.ipv6_ports or ():
-            ports.add(RelayPort(port.protocol, port.published))
-    return frozenset(ports)
+        ranges = _ranges(RelayPort(port.protocol, port.published) for port in service.ipv6_ports or ())
+        needed = 0
+        for ports in sorted(ranges, key=len):
+            needed += len(ports)
+            ranks |= dict.fromkeys(ports, needed)
+    return ranks
+
+
+def _ranges(ports: Iterable[RelayPort]) -> list[list[RelayPort]]:
+    """Groups ports into ranges of one protocol and consecutive numbers. A single port is a range too."""
+    ranges: list[list[RelayPort]] = []
+    for port in sorted(ports):
+        if ranges and ranges[-1][-1] == RelayPort(port.protocol, port.number - 1):
+            ranges[-1].append(port)
+        else:
+            ranges.append([port])
+    return ranges
 
 
 def ports_with_allowlist(state: OverlayState) -> frozenset[RelayPort]:
@@ -56,13 +75,18 @@ def ports_with_allowlist(state: OverlayState) -> frozenset[RelayPort]:
     return frozenset(ports)
 
 
-def plan_relays(*, wanted: Set[RelayPort], in_mesh: Set[RelayPort], running: Set[RelayPort]) -> RelayPlan:
+def plan_relays(*, wanted: Mapping[RelayPort, int], in_mesh: Set[RelayPort], running: Set[RelayPort]) -> RelayPlan:
     """Returns which relays (processes that forward a published port from IPv6 to IPv4) to stop and to start, to
-    get from the ``running`` ports to the ``wanted`` ones.
+    get from the ``running`` ports to the ``wanted`` ones, which come with their ranks.
 
     A relay is started only for a port in ``in_mesh``, which the routing mesh already forwards, and only up to
     ``MAX_IPV6_PORTS`` relays in all.
     """
-    missing = sorted((wanted & in_mesh) - running)
-    room = max(0, MAX_IPV6_PORTS - len(running & wanted))
-    return RelayPlan(stop=sorted(running - wanted), start=missing[:room], beyond_limit=missing[room:])
+    possible = [port for port in wanted if port in in_mesh or port in running]
+    possible.sort(key=lambda port: (wanted[port], port not in running, port))
+    relayed = possible[:MAX_IPV6_PORTS]
+    return RelayPlan(
+        stop=sorted(running - set(relayed)),
+        start=[port for port in relayed if port not in running],
+        beyond_limit=sorted(possible[MAX_IPV6_PORTS:]),
+    )

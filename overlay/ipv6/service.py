@@ -44,7 +44,7 @@ class Ipv6Relays:
         self._retries = TaskGroupOwner("ipv6-retries", on_failure)
         self._is_retry_due = False
         #: None before the first state is known, so that the relays of an earlier daemon stay.
-        self._wanted: frozenset[RelayPort] | None = None
+        self._wanted: dict[RelayPort, int] | None = None
         self._restricted: frozenset[RelayPort] = frozenset()
         self._in_mesh: frozenset[RelayPort] = frozenset()
         self._has_left = False
