@@ -129,7 +129,6 @@ def _host_config(
     }
     if spec.init is not None:
         host["Init"] = spec.init
-    driver = task.spec.log_driver or task.log_driver
     for key, value in (
         ("Mounts", [*map(file_mount, mounts), *(user_mount(m) for m in spec.mounts if not tmpfs_text(m))]),
         ("Tmpfs", {mount.target: text for mount in spec.mounts if (text := tmpfs_text(mount))}),
@@ -137,8 +136,24 @@ def _host_config(
         ("ExtraHosts", extra_hosts(spec.hosts)),
         ("PortBindings", port_bindings(task)),
         ("NetworkMode", network_mode(task, attachments)),
-        ("LogConfig", driver and {"Type": driver.name, "Config": dict(driver.options)}),
+        ("LogConfig", _log_config(task)),
     ):
         if value:
             host[key] = value
     return host
+
+
+def _log_config(task: Task) -> dict[str, Any]:
+    """Returns the ``LogConfig`` of the task's service, or else the swarm's default; empty if there is neither.
+
+    A service that has the swarm's driver, or only options while the swarm has ``json-file``, keeps the swarm's
+    limits on a log's size unless it sets its own size. It inherits no other option, as those may be credentials.
+    """
+    default = task.log_driver
+    driver = task.spec.log_driver or default
+    if driver is None:
+        return {}
+    if default is None or (driver.name or "json-file") != default.name or "max-size" in driver.options:
+        return {"Type": driver.name, "Config": dict(driver.options)}
+    inherited = {key: value for key, value in default.options.items() if key in ("max-size", "max-file")}
+    return {"Type": default.name, "Config": inherited | driver.options}

@@ -4,18 +4,25 @@ import json
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 from support.agents import a_task
 from support.dockerd import IMAGE, Dockerd
 
 from pyswarm.agent.engine import DockerEngine
-from pyswarm.agent.engine.log_rotation import ROTATED
+from pyswarm.common.types import Driver
 
 pytestmark = pytest.mark.integration_docker
 
 
-async def test_a_task_without_log_settings_gets_rotation(dockerd: Dockerd, engine: DockerEngine) -> None:
-    made = await engine.create(a_task("n1", image=IMAGE), (), egress=False)
-    assert json.loads(dockerd.docker("inspect", "-f", "{{json .HostConfig.LogConfig}}", made.id)) == ROTATED
+@pytest.mark.parametrize("options", [{}, {"tag": "web"}])
+async def test_a_task_without_a_log_size_gets_rotation(
+    dockerd: Dockerd, engine: DockerEngine, options: dict[str, str]
+) -> None:
+    task = a_task("n1", image=IMAGE)
+    task = replace(task, spec=replace(task.spec, log_driver=Driver(options=options) if options else None))
+    made = await engine.create(task, (), egress=False)
+    shown = json.loads(dockerd.docker("inspect", "-f", "{{json .HostConfig.LogConfig}}", made.id))
+    assert shown == {"Type": "json-file", "Config": {"max-size": "10m", "max-file": "3", **options}}
     assert dockerd.docker("ps", "-aq", "--no-trunc") == made.id
 
 

@@ -172,7 +172,7 @@ DIFFERENCES: dict[str, Difference] = {
         "`privileged` with `cap_drop` or `security_opt`", "{key} is ignored: the service is privileged"
     ),
     "log-rotation": Difference(
-        "A service has no `logging`, and Docker Engine's default is `json-file` without `max-size`. Only `up "
+        "A service logs with `json-file`, and neither its `logging` nor the engine sets `max-size`. Only `up "
         "--move-in` prints this notice",
         "keeps 30 MB of each container's log, unless its logging or the engine says otherwise",
         affects=_without_notice,
