@@ -17,6 +17,7 @@ from pyswarm.overlay.bridge import bridge_network_options, engine_range
 from pyswarm.overlay.datapath import overhead_bytes, overlay_mtu, peer_addrs, uses_forwarder
 from pyswarm.overlay.dns.nameservers import name_servers, others_servers
 from pyswarm.overlay.dns.probe import RunningContainer, failed_lookups
+from pyswarm.overlay.dns.upstream import ResolvConf
 from pyswarm.overlay.enginerules.plan import EngineContainer, EnginePort
 from pyswarm.overlay.enginerules.service import EngineView
 from pyswarm.overlay.errors import OverlayError
@@ -60,6 +61,7 @@ __all__ = [
     "Overlay",
     "OverlayError",
     "OverlayParts",
+    "ResolvConf",
     "RunningContainer",
     "Sender",
     "TunnelPaths",

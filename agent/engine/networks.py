@@ -15,6 +15,7 @@ from pyswarm.agent.engine.client import EngineClient, EngineRefusal
 from pyswarm.agent.engine.container_info import info_of_listed
 from pyswarm.agent.engine.endpoints import EGRESS
 from pyswarm.agent.engine.errors import NameConflict, NetworkBusy
+from pyswarm.agent.engine.subnets import egress_ipam
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.labels import EGRESS_LABEL, NETWORK_LABEL
 from pyswarm.common.docker.ownership import cluster_network_of, is_network_of_project, is_own_egress
@@ -102,6 +103,7 @@ class LocalNetworks:
                     {
                         "Name": EGRESS,
                         "Driver": "bridge",
+                        "IPAM": await egress_ipam(self._client, await self._list()),
                         "Options": options,
                         "Labels": {EGRESS_LABEL: ""},
                         "CheckDuplicate": True,

@@ -12,6 +12,7 @@ from pyswarm.common.text import escaped
 from pyswarm.daemon.doctor.diagnosis import diagnose
 from pyswarm.daemon.doctor.facts import DoctorFacts
 from pyswarm.daemon.doctor.gather import facts_of_host
+from pyswarm.daemon.doctor.subnets import common_range_notes
 from pyswarm.daemon.membership.preflight import check_root
 
 _WIREGUARD = {
@@ -41,6 +42,8 @@ def main() -> int:
         return 1
     for line in _summary(facts):
         print(escaped(line))
+    for note in common_range_notes(facts):
+        print(escaped(f"note: {note}"))
     problems = diagnose(facts)
     for problem in problems:
         print(escaped(str(problem)))

@@ -13,6 +13,7 @@ from pyswarm.common.nodes.disk_space import has_no_inodes, is_full, is_nearly_fu
 from pyswarm.daemon.addresses import endpoint_of
 from pyswarm.daemon.doctor.facts import DoctorFacts, ListeningProcess
 from pyswarm.daemon.doctor.firewall import SAVED_RULESET, blocked_containers, closed_ports, fails_at_boot
+from pyswarm.daemon.doctor.subnets import route_overlaps
 from pyswarm.manager.resources.allocator.subnets import MIN_MTU
 from pyswarm.overlay.api import RESOLVER_ADDR, overhead_bytes
 from pyswarm.overlay.mesh.firewall.plan import RequiredPort
@@ -363,6 +364,10 @@ def _dns_lookups(facts: DoctorFacts) -> Iterator[HostProblem]:
         )
 
 
+def _subnets(facts: DoctorFacts) -> Iterator[HostProblem]:
+    return map(_warning, route_overlaps(facts))
+
+
 def _disks(facts: DoctorFacts) -> Iterator[HostProblem]:
     for disk in facts.disks:
         lacks_bytes = is_full(disk.free_bytes, disk.size_bytes)
@@ -379,5 +384,5 @@ def _disks(facts: DoctorFacts) -> Iterator[HostProblem]:
 
 _CHECKS = (
     _configuration, _programs, _engine, _daemon, _ports, _metrics, _addresses, _shared_addresses, _conntrack,
-    _mtu, _clock, _managers, _data_path, _wireguard, _replication, _firewall, _dns_lookups, _disks,
+    _mtu, _clock, _managers, _data_path, _wireguard, _replication, _firewall, _dns_lookups, _subnets, _disks,
 )  # fmt: skip

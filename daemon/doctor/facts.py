@@ -2,7 +2,9 @@
 
 import msgspec
 
+from pyswarm.agent.engine.subnets import BridgeSubnet
 from pyswarm.common.drbd.support import DrbdSupport
+from pyswarm.common.types import HostRoute
 from pyswarm.common.types.conntrack import ConntrackUsage
 from pyswarm.overlay.mesh.firewall.rules import BaseChain
 
@@ -110,6 +112,8 @@ class DoctorFacts(msgspec.Struct, frozen=True, kw_only=True):
     own_pids: tuple[int, ...] = ()
     address_error: str = ""
     pool_error: str = ""
+    routes: tuple[HostRoute, ...] = ()
+    bridges: tuple[BridgeSubnet, ...] = ()
     #: The MTU that the interface between hosts leaves for containers, and the configured MTU; 0 if there is none.
     overlay_mtu: int = 1450
     configured_mtu: int = 0

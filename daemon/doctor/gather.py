@@ -16,7 +16,9 @@ import aiohttp
 from cryptography import x509
 
 from pyswarm.agent.engine import ContainerInfo, DockerEngine, EngineError, NativeSwarmActive
+from pyswarm.agent.engine.client import EngineClient
 from pyswarm.agent.engine.endpoints import EGRESS
+from pyswarm.agent.engine.subnets import BridgeSubnet, bridge_subnets
 from pyswarm.agent.host.facts import routes_now
 from pyswarm.common.docker.engine_settings import engine_settings
 from pyswarm.common.drbd.kernel_module import find_drbd, module_version
@@ -26,7 +28,7 @@ from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.system.data_dirs import daemon_dirs, engine_dirs
 from pyswarm.common.system.interfaces import route_device
 from pyswarm.common.system.programs import VOLUME_PACKAGES, find_program
-from pyswarm.common.types import ENGINE_NETWORKS
+from pyswarm.common.types import ENGINE_NETWORKS, HostRoute
 from pyswarm.daemon.addresses import (
     DEFAULT_PORT,
     addrs_for_joining,
@@ -99,6 +101,7 @@ async def facts_of_host(run_dir: str, config: str, managers: Sequence[str]) -> D
     peers = await _peer_addrs() if membership else []
     containers = await _running_tasks(options.engine) if info and membership and not engine.error else []
     firewalls = await asyncio.to_thread(read_firewalls, with_sets=True)
+    routes, pool_error = await _routes_and_pool_error(options)
     return DoctorFacts(
         hostname=socket.gethostname(),
         config_error=config_error,
@@ -135,7 +138,9 @@ async def facts_of_host(run_dir: str, config: str, managers: Sequence[str]) -> D
         metrics_addr=options.metrics_addr,
         own_pids=tuple(pid for name in _CHILDREN if (pid := _pid(folders.run / f"{name}.pid"))),
         address_error=address_error,
-        pool_error=await _pool_error(options),
+        pool_error=pool_error,
+        routes=routes,
+        bridges=await _bridges(options.engine) if membership and not engine.error else (),
         overlay_mtu=room_bytes,
         configured_mtu=options.mtu,
         clock_is_kept=clock_is_kept(),
@@ -346,15 +351,29 @@ async def _narrow_peers(peers: Sequence[str], packet_bytes: int) -> dict[str, in
     return {peer: room_bytes for peer, room_bytes in zip(peers, found, strict=True) if room_bytes}
 
 
-async def _pool_error(options: DaemonOptions) -> str:
-    """Returns why the configured address pools for overlay networks cannot be used on this host, or an empty
-    text.
+async def _routes_and_pool_error(options: DaemonOptions) -> tuple[tuple[HostRoute, ...], str]:
+    """Returns this host's routes, and why the configured address pools for overlay networks cannot be used on this
+    host, or an empty text.
     """
+    routes: tuple[HostRoute, ...] = ()
     try:
-        check_pools(options.default_addr_pool, options.default_addr_pool_mask_length, await routes_now())
+        routes = await routes_now()
+        check_pools(options.default_addr_pool, options.default_addr_pool_mask_length, routes)
     except PyswarmError as exc:
-        return str(exc)
-    return ""
+        return routes, str(exc)
+    return routes, ""
+
+
+async def _bridges(url: str) -> tuple[BridgeSubnet, ...]:
+    """Returns the subnets of pyswarm's bridges on this host, or none if the engine cannot list its networks."""
+    client = EngineClient(url)
+    try:
+        await client.negotiate()
+        return await bridge_subnets(client)
+    except EngineError:
+        return ()
+    finally:
+        await client.close()
 
 
 def _taken_ports(manager_port: int) -> Iterator[tuple[str, str]]:
