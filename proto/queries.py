@@ -105,6 +105,8 @@ FIND_IMAGE = Query("image.find", ImageQuery, ImageCopy)
 IMAGE_VOLUMES: Query[ImageQuery, list[str] | None] = Query(
     "image.volumes", ImageQuery, cast(Any, list[str] | None)
 )
+#: The reply has the CPU architectures for which the image's registry has it.
+IMAGE_ARCHITECTURES = Query("image.architectures", WantedImage, list[str])
 GIVE_IMAGE = Query("image.give", ImageOrder, _EMPTY)
 PUSH_IMAGE = Query("image.push", ImageQuery, ImageArrival)
 LIST_IMAGES = Query("image.list", ImageFilter, list[ImageInfo])

@@ -190,6 +190,12 @@ class Engine(Protocol):
         """
         ...
 
+    async def architectures_in_registry(self, image: str, auth: RegistryAuth) -> list[str]:
+        """Returns the CPU architectures for which the image's registry has it. Raises EngineError if the registry
+        does not show the image.
+        """
+        ...
+
     async def pull_image(self, image: str, auth: RegistryAuth) -> None:
         """Pulls the image even if this host has one of that name. Raises NoSuchImage if the registry does not
         deliver the image.

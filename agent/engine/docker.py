@@ -161,6 +161,17 @@ class DockerEngine:
         """
         await self._images.ensure(image, auth, otherwise)
 
+    async def architectures_in_registry(self, image: str, auth: RegistryAuth) -> list[str]:
+        """Returns the CPU architectures for which the image's registry has it. Raises EngineError if the registry
+        does not show the image.
+        """
+        headers = {"X-Registry-Auth": auth.value} if auth.value else {}
+        async with self._client.call("distribution"):
+            found = await self._client.docker._query_json(f"distribution/{with_tag(image)}/json", headers=headers)
+        return [
+            platform["architecture"] for platform in found.get("Platforms") or () if platform.get("architecture")
+        ]
+
     async def pull_image(self, image: str, auth: RegistryAuth) -> None:
         """Pulls the image, even if this host has an image of that name."""
         await self._images.pull(image, auth)

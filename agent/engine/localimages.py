@@ -38,7 +38,7 @@ from pyswarm.agent.engine.imagestore import DiskSpace, LocalImage
 from pyswarm.agent.engine.pulls import parse_progress
 from pyswarm.agent.engine.volumes import SIZES_TIMEOUT_S
 from pyswarm.common.docker.image import is_image_reference
-from pyswarm.common.docker.image_content import ImageContent, content_from_inspect
+from pyswarm.common.docker.image_content import ImageContent, architecture_of, content_from_inspect
 from pyswarm.common.docker.labels import has_label
 from pyswarm.common.errors import InvalidArgument, PyswarmError
 from pyswarm.common.runtime.limited_client_response import MAX_ERROR_BYTES
@@ -487,6 +487,7 @@ def _info_of(listed: Mapping[str, Any], content: ImageContent | None) -> ImageIn
     return ImageInfo(
         id=str(listed["Id"]),
         key=content.key if content is not None else "",
+        architecture=architecture_of(content) if content is not None else "",
         names=_tags(listed),
         digests=tuple(dict.fromkeys(name for name in references if "@" in name and not name.startswith("<none>"))),
         created_s=int(listed.get("Created") or 0),

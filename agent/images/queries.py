@@ -16,6 +16,9 @@ def register_image_queries(handlers: QueryHandlers, engine: Engine, images: Swar
     """Registers the handlers of the leader's queries that find, list, transfer and remove this node's images."""
     handlers.register(queries.FIND_IMAGE, partial(_find, engine, images))
     handlers.register(queries.IMAGE_VOLUMES, partial(image_volumes, engine))
+    handlers.register(
+        queries.IMAGE_ARCHITECTURES, lambda image: engine.architectures_in_registry(image.name, image.auth)
+    )
     handlers.register(queries.LIST_IMAGES, partial(_list, engine))
     handlers.register(queries.GIVE_IMAGE, images.give)
     handlers.register(queries.PUSH_IMAGE, images.arrival)

@@ -25,7 +25,7 @@ from pyswarm.agent.images.cleanup import ImageCleanup
 from pyswarm.agent.images.owned import OwnedImages
 from pyswarm.agent.images.received import ReceivedImages
 from pyswarm.agent.images.removal import ImageRemoval
-from pyswarm.common.docker.architecture import architecture
+from pyswarm.common.docker.architecture import architecture, can_run
 from pyswarm.common.docker.image import name_in_store, with_tag
 from pyswarm.common.docker.image_content import content_from_configuration
 from pyswarm.common.errors import FailedPrecondition, NotFound, PyswarmError, Unavailable
@@ -433,11 +433,11 @@ class _ImageDownload:
 
 
 def require_architecture(configuration: bytes, machine: str) -> None:
-    """Raises OtherArchitecture if an image's JSON ``configuration`` names another CPU architecture than
-    ``machine``, which is this host's as ``uname -m`` prints it.
+    """Raises OtherArchitecture if a host cannot run the image with this JSON ``configuration``. ``machine`` is the
+    kernel's name for the host's CPU architecture.
     """
     made_for, host_architecture = json.loads(configuration).get("architecture"), architecture(machine)
-    if made_for and made_for != host_architecture:
+    if made_for and not can_run(machine, str(made_for)):
         raise OtherArchitecture(f"the image is made for {made_for}, and this host has {host_architecture}")
 
 

@@ -156,3 +156,6 @@ DRILLS: Final = 7
 PENDING_ALERTS: Final = 7
 #: A notification target remembers why its URL would be refused today.
 URL_FLAWS: Final = 7
+
+#: The record of a node says which images its processor cannot run.
+FOREIGN_IMAGES: Final = 8

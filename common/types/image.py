@@ -108,6 +108,8 @@ class ImageInfo(Object, frozen=True):
     size_bytes: int = 0
     labels: dict[str, str] = {}
     parent: str = ""
+    #: The image's CPU architecture, such as ``amd64``. Empty from nodes before release 0.8.
+    architecture: str = ""
     #: The ``NodeImage.source_tags``, which the leader fills in if a service uses the image.
     source_tags: tuple[str, ...] = ()
 

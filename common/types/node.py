@@ -282,6 +282,9 @@ class Node(Object, frozen=True):
     #: The images of services that the node has and that no registry is known to have, as of the node's last
     #: answer.
     images: Annotated[tuple[NodeImage, ...], Since(4)] = ()
+    #: The images that the node's processor cannot run, although their services' specs do not say so. Each is a
+    #: hash of the image's name and key, with the time at which the leader noted it.
+    foreign_images: Annotated[dict[str, datetime], Since(8)] = {}
 
     @property
     def display_name(self) -> str:

@@ -9,6 +9,7 @@ from typing import Any
 
 from aiohttp import web
 
+from pyswarm.common.docker.architecture import architecture
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.nodes.control import NodeInfo
 from pyswarm.common.types import Cluster, Node
@@ -65,7 +66,7 @@ async def version(request: web.Request) -> web.Response:
         answer = {
             "Version": "unknown (the engine does not answer)",
             "Os": "linux",
-            "Arch": {"x86_64": "amd64", "aarch64": "arm64"}.get(platform.machine(), platform.machine()),
+            "Arch": architecture(platform.machine()),
             "KernelVersion": platform.release(),
         }
     spoken = {

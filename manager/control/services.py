@@ -67,11 +67,14 @@ from pyswarm.manager.resources.volume_records.pins import only_unpins
 from pyswarm.manager.resources.volume_records.settings import check_mounts
 from pyswarm.manager.resources.zones.secrets import require_no_zone_secret
 from pyswarm.manager.tasks.images import ImageCopies
+from pyswarm.manager.tasks.images.foreign import use_of
+from pyswarm.manager.tasks.images.survey import PlatformSurvey
 from pyswarm.manager.tasks.orchestrator.plan_rollback import replaced_spec, rolling_back, updated
 from pyswarm.manager.tasks.orchestrator.plan_stopped import started
 from pyswarm.manager.tasks.orchestrator.schedule import first_status, next_iteration, not_started, updated_status
 from pyswarm.manager.tasks.orchestrator.trial import is_on_trial
 from pyswarm.manager.tasks.orchestrator.version_watch import continues_watch
+from pyswarm.manager.tasks.scheduler.platforms import PlatformNeeds
 from pyswarm.manager.volume_data.synchronous.refusals import check_service
 from pyswarm.manager.volume_data.synchronous.warnings import kept_standbys
 from pyswarm.proto.control import calls
@@ -113,6 +116,7 @@ class ServiceControl:
         spec = decoded(request.spec, ServiceSpec)
         await self._mounted.require(spec, None)
         spec, warnings = await self._copies.settle(spec, None, context.entry_node_id)
+        await self._find_platforms(spec, None, request.registry_auth)
         warnings = [*warnings, *await self._find_data(spec, None)]
         stored = await self._changes.create(spec, request.registry_auth)
         return _reply(stored, [*warnings, *await self._volume_warnings.of(stored.service, None)])
@@ -139,9 +143,23 @@ class ServiceControl:
             resolve=request.resolve_image,
             may_resolve=bool(request.registry_auth_from),
         )
+        await self._find_platforms(spec, present, auth, auth_from)
         warnings = [*warnings, *await self._find_data(spec, present)]
         stored = await self._changes.update(ref, version, spec, auth, auth_from)
         return _reply(stored, [*warnings, *await self._volume_warnings.of(stored.service, present)])
+
+    async def _find_platforms(
+        self, spec: ServiceSpec, present: Service | None, registry_auth: str, auth_from: str = ""
+    ) -> None:
+        """Records which nodes cannot run the image of a spec, unless the service has that image already."""
+        if present is not None and PlatformNeeds.of_service(spec) == PlatformNeeds.of_service(present.spec):
+            return
+        view, given = self._store.view, auth_in_request(registry_auth)
+        if given is None and present is not None:
+            auth = kept_auth(view, present, spec, auth_from)
+        else:
+            auth = callers_auth(view, given or "")
+        await PlatformSurvey(self._store, self._clock, self._queries).prepare(use_of(view, spec, auth.value))
 
     async def _find_data(self, spec: ServiceSpec, present: Service | None) -> list[str]:
         """Records the volumes that the hosts have for a service, and returns warnings about data that it lacks."""

@@ -66,8 +66,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "platform-ignored",
         "a task goes where its image runs",
         "PlatformFilter.check",
-        "        return any(is_platform(actual, wanted) for wanted in self.requirements.platforms)\n",
-        "        return bool(actual)\n",
+        "        return self.requirements.platform.are_met_by(load.node)\n",
+        "        return True\n",
         f"{FILTERS}::test_a_platform_is_known_by_all_its_names",
     ),
     safeguard(

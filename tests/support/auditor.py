@@ -29,6 +29,7 @@ from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
 from pyswarm.manager.tasks.orchestrator.move import MOVED, NOT_MOVED
 from pyswarm.manager.tasks.scheduler import constraints
+from pyswarm.manager.tasks.scheduler.platforms import PlatformNeeds
 from pyswarm.manager.tasks.scheduler.requirements import host_ports
 
 #: A slot: its service, and its number or, for a global service, its node.
@@ -219,6 +220,8 @@ class Auditor(StoreLoop):
         return len(slots) > self.services[task.service_id].spec.replicas
 
     def _meets(self, service: Service, node: Node) -> bool:
+        if service.spec.mode.is_global and not PlatformNeeds.of_service(service.spec).are_met_by(node):
+            return False
         return constraints.fits(constraints.parse(service.spec.task_template.placement.constraints), node)
 
     def _placed(self, key: Key, task: Task) -> None:

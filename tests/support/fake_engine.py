@@ -26,6 +26,7 @@ from pyswarm.agent.engine import (
 )
 from pyswarm.agent.engine.api import NO_AUTH, VOLUME_REMOVED
 from pyswarm.agent.engine.imagestore import LocalImage, Otherwise
+from pyswarm.common.docker.image_content import architecture_of
 from pyswarm.common.docker.log_frames import STDERR, STDOUT, epoch_text, frame, time_text
 from pyswarm.common.errors import NotFound, VolumeInUse
 from pyswarm.common.ids import new_id
@@ -235,6 +236,12 @@ class FakeEngine:
         if otherwise is None:
             raise refused
         await otherwise(refused)
+
+    async def architectures_in_registry(self, image: str, auth: RegistryAuth) -> list[str]:
+        await self._asked("distribution", image)
+        if (found := await self.registry.find(image)) is None:
+            raise EngineError("no route to the registry")
+        return [architecture_of(found.content)]
 
     async def pull_image(self, image: str, auth: RegistryAuth) -> None:
         await self._asked("pull", image)

@@ -14,7 +14,7 @@ from pyswarm.agent.engine import EngineError, LocalImage
 from pyswarm.agent.engine.archives import SavedLayer, parts_of
 from pyswarm.agent.engine.imagestore import DiskSpace
 from pyswarm.common.docker.architecture import architecture
-from pyswarm.common.docker.image_content import ImageContent, content_from_configuration
+from pyswarm.common.docker.image_content import ImageContent, architecture_of, content_from_configuration
 from pyswarm.common.types import ImageFilter, ImageInfo, ImagesPruned
 
 
@@ -22,9 +22,12 @@ def digest_of(layer: bytes) -> str:
     return f"sha256:{hashlib.sha256(layer).hexdigest()}"
 
 
-def a_configuration(*layers: bytes, created: str = "2026-01-01T00:00:00Z", **config: Any) -> bytes:
-    """Returns the configuration file of an image with these layers."""
-    image = {"architecture": architecture(os.uname().machine), "os": "linux", "created": created, "config": config}
+def a_configuration(
+    *layers: bytes, created: str = "2026-01-01T00:00:00Z", made_for: str = "", **config: Any
+) -> bytes:
+    """Returns the configuration file of an image with these layers, by default for this machine's architecture."""
+    made_for = made_for or architecture(os.uname().machine)
+    image = {"architecture": made_for, "os": "linux", "created": created, "config": config}
     return json.dumps({**image, "rootfs": {"type": "layers", "diff_ids": list(map(digest_of, layers))}}).encode()
 
 
@@ -130,7 +133,12 @@ class FakeImageStore:
     async def all(self, wanted: ImageFilter) -> Sequence[ImageInfo]:
         """Returns all images, whatever the filters."""
         found = [image for name in self.images if (image := await self.find(name)) is not None]
-        return [ImageInfo(id=image.id, key=image.content.key, names=image.names) for image in found]
+        return [
+            ImageInfo(
+                id=image.id, key=image.content.key, names=image.names, architecture=architecture_of(image.content)
+            )
+            for image in found
+        ]
 
     async def every(self) -> Sequence[ImageInfo]:
         return await self.all(ImageFilter())

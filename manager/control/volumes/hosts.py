@@ -18,13 +18,16 @@ from pyswarm.manager.consensus.state.loop import Slices
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import list_reply
 from pyswarm.manager.control.requests import decoded
+from pyswarm.manager.control.service_credentials import callers_auth
 from pyswarm.manager.control.volumes.paths import details_of, without_outdated
 from pyswarm.manager.nodes.queries import Answers, QueryBroker
 from pyswarm.manager.resources.volume_records.groups import Group, Slot, slot_count
 from pyswarm.manager.resources.volume_records.index import why_closed
 from pyswarm.manager.tasks.images import ImageCopies
+from pyswarm.manager.tasks.images.foreign import use_of
+from pyswarm.manager.tasks.images.survey import PlatformSurvey
 from pyswarm.manager.tasks.scheduler import constraints
-from pyswarm.manager.tasks.scheduler.filters import is_platform
+from pyswarm.manager.tasks.scheduler.platforms import PlatformNeeds
 from pyswarm.manager.volume_data.operations.targets import TargetCapacity
 from pyswarm.proto.control import calls
 from pyswarm.proto.queries import INSPECT_BINDS, INSPECT_PATHS
@@ -75,8 +78,11 @@ class HostSearch:
         slices = Slices(self._clock)
         fits = await _fits_by_node(nodes, query, slices)
         groups = [_group(await self._copies.with_builds(specs, context.entry_node_id)) for specs in query.groups]
+        auth = callers_auth(view, "").value
+        uses = (use_of(view, service.spec, auth) for group in groups for service in group.services.values())
+        with_foreign_images = await PlatformSurvey(self._store, self._clock, self._queries).preview(uses)
         hosts = []
-        for node in nodes:
+        for node in map(with_foreign_images, nodes):
             await slices.pause()
             host = _host_answer(node, fits[node.id], answers, len(query.paths))
             details = details_of(view, node.id, query.paths, infos.get(node.id, ()))
@@ -107,9 +113,9 @@ async def _fits_by_node(nodes: Sequence[Node], query: HostsQuery, slices: Slices
     for placement in query.placements:
         await slices.pause()
         wanted = constraints.parse(placement.constraints)
+        platform = PlatformNeeds(placement.platforms)
         for node in nodes:
-            matches = [is_platform(node.description.platform, platform) for platform in placement.platforms]
-            fits[node.id].append(constraints.fits(wanted, node) and (any(matches) or not matches))
+            fits[node.id].append(constraints.fits(wanted, node) and platform.are_met_by(node))
     return fits
 
 

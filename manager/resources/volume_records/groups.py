@@ -110,6 +110,7 @@ def next_task(service: Service, slot: int, node_id: str = "") -> Task:
         spec=service.spec.task_template,
         ports=service.endpoint.ports,
         mesh_network_id=service.endpoint.mesh_network_id,
+        image_key=service.spec.pyswarm.image_key,
         build_architecture=service.spec.pyswarm.build_architecture,
         paths=service.paths,
     )

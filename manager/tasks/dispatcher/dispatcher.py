@@ -61,6 +61,7 @@ from pyswarm.manager.tasks.dispatcher.underlay import (
 from pyswarm.manager.tasks.dispatcher.wire import decode_description, decode_report, in_parts
 from pyswarm.manager.tasks.dispatcher.wireguard_keys import without_copied_key
 from pyswarm.manager.tasks.dispatcher.withdrawals import Withdrawals
+from pyswarm.manager.tasks.images.foreign import as_newcomer
 from pyswarm.proto.errors import SessionInvalid
 from pyswarm.proto.v1 import dispatcher_pb2 as pb
 
@@ -223,6 +224,8 @@ class Dispatcher:
             addr = underlay_addr or node.status.addr or peer_host
             own = without_copied_key(tx.view.nodes.values(), node, given)
             heard = described(node, own, tx.now, is_locked=caller.is_locked)
+            if not node.description.platform.architecture and tx.can_store(features.FOREIGN_IMAGES):
+                heard = as_newcomer(tx.view, heard, tx.now)
             changed = replace(
                 heard,
                 status=replace(heard.status, addr=addr),

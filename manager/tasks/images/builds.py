@@ -2,7 +2,7 @@
 Pure.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from pyswarm.common.docker.architecture import architecture
 from pyswarm.common.types import ImageCopy, Node, Service, ServiceSpec
@@ -13,6 +13,11 @@ from pyswarm.manager.tasks.images.holders import holders, is_local, is_of_projec
 def architecture_of(node: Node) -> str:
     """Returns the node's CPU architecture as images name it, such as ``amd64``."""
     return architecture(node.description.platform.architecture)
+
+
+def is_mixed(nodes: Iterable[Node]) -> bool:
+    """Returns whether the nodes have reported more than one CPU architecture."""
+    return len(set(map(architecture_of, nodes)) - {""}) > 1
 
 
 def build_architecture(view: View, spec: ServiceSpec, copies: Sequence[ImageCopy]) -> str:

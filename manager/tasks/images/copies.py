@@ -26,7 +26,7 @@ from pyswarm.manager.consensus.state import Store
 from pyswarm.manager.consensus.state.tables import Table
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.nodes.queries.broker import NodeUnreachable
-from pyswarm.manager.tasks.images.builds import architecture_of, build_architecture
+from pyswarm.manager.tasks.images.builds import build_architecture, is_mixed
 from pyswarm.manager.tasks.images.choice import difference, in_order, is_decided, is_newer_than_tasks, is_outdated
 from pyswarm.proto.queries import FIND_IMAGE, GIVE_IMAGE
 
@@ -107,6 +107,8 @@ class ImageCopies:
                 return await self._with_newest_build(kept, present.id, typed_at)
             warns = may_resolve or spec.task_template != present.spec.task_template
             return ResolvedSpec(kept, await self._warn_of_unused_build(kept, typed_at) if warns else [])
+        if present is not None and is_mixed(self._store.view.nodes.values()):
+            spec = _without_former_platforms(spec, present.spec)
         copies, problem = await self.everywhere(image, typed_at)
         key = copies[0].key if copies and await self._can_be_stored() else ""
         architecture = self._architecture(spec, copies) if key else ""
@@ -124,7 +126,7 @@ class ImageCopies:
         If all nodes have the same architecture, images do not affect placement, and the specs are returned
         unchanged. ``typed_at`` is the ID of the manager that the user talks to.
         """
-        if len(set(map(architecture_of, self._store.view.nodes.values()))) < 2:
+        if not is_mixed(self._store.view.nodes.values()):
             return list(specs)
         return [(await self.settle(spec, None, typed_at)).spec for spec in specs]
 
@@ -355,6 +357,16 @@ def _copies(replies: Mapping[str, ImageCopy], nodes: Table[Node]) -> Iterable[Im
 def _with_key(spec: ServiceSpec, key: str, architecture: str = "", *, rebuilt: bool = False) -> ServiceSpec:
     extras = replace(spec.pyswarm, image_key=key, image_rebuilt=rebuilt, build_architecture=architecture)
     return replace(spec, pyswarm=extras)
+
+
+def _without_former_platforms(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
+    """Returns a spec whose image has no digest without the platforms that came with the digest of the ``present``
+    image. Clients send these platforms back if no registry has told them others.
+    """
+    template = spec.task_template
+    if "@" not in present.image or template.placement.platforms != present.task_template.placement.platforms:
+        return spec
+    return replace(spec, task_template=replace(template, placement=replace(template.placement, platforms=())))
 
 
 def _may_be_new(spec: ServiceSpec, present: ServiceSpec) -> bool:

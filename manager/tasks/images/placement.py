@@ -18,6 +18,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from pyswarm.common.docker.architecture import can_run
 from pyswarm.common.docker.image import name_in_store, repository_of, source_tags_in, with_tag
 from pyswarm.common.types import ImageArrival, ImageInfo, Node, NodeAvailability, NodeState, ServiceSpec
 from pyswarm.common.types.image import COMING, FAILED, ImageInventory, WantedImage
@@ -150,6 +151,12 @@ def plan_copies(
     return CopyPlan(planner.orders, list(awaited.values()), background)
 
 
+def _can_take(node: Node, made_for: str) -> bool:
+    """Returns False if the node is known to refuse an image of that CPU architecture."""
+    machine = architecture_of(node)
+    return not machine or can_run(machine, made_for)
+
+
 class _Planner:
     """Decides for ``plan_copies`` which nodes are told to fetch which images, from an index of the nodes that have
     or are fetching each image.
@@ -165,10 +172,14 @@ class _Planner:
         #: The ids of the nodes that have an image, by each of its identifiers.
         self._holders: dict[str, set[str]] = {}
         self._sizes_bytes: dict[str, int] = {}
+        #: The CPU architecture of each image, by its key.
+        self._made_for: dict[str, str] = {}
         #: By the image's key or else its name, and the node's id.
         self._arrivals: dict[str, dict[str, ImageArrival]] = {}
         for node_id, inventory in inventories.items():
             for image in inventory.images:
+                if image.key and image.architecture:
+                    self._made_for[image.key] = image.architecture
                 for identifier in identifiers(image):
                     self._sizes_bytes[identifier] = image.size_bytes
                     self._holders.setdefault(identifier, set()).add(node_id)
@@ -184,12 +195,16 @@ class _Planner:
         """Plans a fetch of the service's image on each node that keeps a standby copy of the service's volumes,
         lacks the image, and has sent its list of images. A fetch that is under way or has failed is only reported.
 
-        An image that is pinned to a node's copy is skipped while no node has it.
+        An image that is pinned to a node's copy is skipped while no node has it. It is also skipped for a node of
+        another architecture, which would run another image of that name.
         """
         image = demand.image
         having = self._holder_ids(image)
-        for node_id in sorted(set(demand.standby_nodes) - having):
-            if node_id in self._inventories and (having or not image.key):
+        if image.key and not having:
+            return
+        made_for = self._made_for.get(image.key)
+        for node_id in sorted(set(demand.standby_nodes).intersection(self._inventories) - having):
+            if made_for is None or _can_take(self._nodes[node_id], made_for):
                 self._order(node_id, image)
 
     def add_copies(self, demand: Demand) -> None:
@@ -243,7 +258,7 @@ class _Planner:
         The best nodes have a task of the service, meet its constraints, are active, and have an earlier build, in
         that order.
         """
-        built_for = demand.spec.pyswarm.build_architecture
+        built_for = demand.spec.pyswarm.build_architecture or self._made_for.get(demand.image.key)
         architectures = {built_for} if built_for else {architecture_of(self._nodes[node_id]) for node_id in having}
         rules = constraints.readable(demand.spec.task_template.placement.constraints)
         # An earlier build has most of the layers.
@@ -259,7 +274,7 @@ class _Planner:
             )
 
         others = (self._nodes[node_id] for node_id in self._inventories.keys() - having)
-        able = (node for node in others if architecture_of(node) in architectures)
+        able = (node for node in others if any(_can_take(node, made_for) for made_for in architectures))
         return [node.id for node in sorted(able, key=rank)]
 
     def _order(self, node_id: str, image: WantedImage) -> None:

@@ -1,7 +1,7 @@
 """The leader's loop that copies images to nodes and has old images removed. ``placement.py`` has the rules.
 
 It keeps a second copy of images, sends a service's image to the nodes with standby copies of its volumes, has
-nodes remove images that newer images have replaced, and notices images that no node has.
+nodes remove images that newer images have replaced, and notices images that no node has or that a node cannot run.
 """
 
 from collections.abc import Collection, Iterator, Mapping
@@ -24,6 +24,7 @@ from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.groups import Groups
 from pyswarm.manager.tasks.deployments.history import protected_specs, recorded_specs
 from pyswarm.manager.tasks.images.builds import unmarked_builds
+from pyswarm.manager.tasks.images.foreign import all_uses
 from pyswarm.manager.tasks.images.holders import is_local, needs_reserve, source_tags
 from pyswarm.manager.tasks.images.placement import (
     CopyPlan,
@@ -34,6 +35,7 @@ from pyswarm.manager.tasks.images.placement import (
     records,
     removable,
 )
+from pyswarm.manager.tasks.images.survey import PlatformSurvey
 from pyswarm.proto.queries import FETCH_IMAGES, IMAGE_INVENTORY, REMOVE_IMAGES
 
 #: The time between two rounds: its base, its increase for each node, and its limit. Regular rounds are needed
@@ -160,6 +162,7 @@ class ImageLoop(StoreLoop):
     def __init__(self, store: Store, clock: Clock, queries: QueryBroker) -> None:
         super().__init__(store, clock)
         self._upkeep = ImageUpkeep(store, queries)
+        self._survey = PlatformSurvey(store, clock, queries)
         self._due_s = 0.0
         #: The content hashes of the pinned images of services and recorded deployments that no node had in the
         #: last round.
@@ -176,13 +179,15 @@ class ImageLoop(StoreLoop):
         if self.clock.monotonic() >= self._due_s:
             # The keys are read first, because a service that is created meanwhile may have an image that the
             # answers lack.
-            keys = _local_keys(self.store.view)
+            keys, doubtful = _local_keys(self.store.view), self._survey.doubtful(all_uses(self.store.view))
             inventories = await self._upkeep.inventories()
             nodes = {node.id: node for node in self.store.view.nodes.values()}
             self.missing = missing_keys(keys, self.missing, nodes, inventories) if inventories else frozenset()
             await self._upkeep.mark_builds()
             plan = await self._upkeep.copy(inventories)
             await self._upkeep.remove_superseded(inventories)
+            if inventories:
+                await self._survey.refresh(doubtful, inventories)
             is_copying = any(arrival.state == COMING for arrival in (*plan.arrivals, *plan.background))
             interval_s = min(INTERVAL_S + INTERVAL_PER_NODE_S * len(nodes), MAX_INTERVAL_S)
             self._due_s = self._soon_s() if is_copying else self.clock.monotonic() + interval_s

@@ -9,9 +9,10 @@ from pyswarm.manager.resources.volume_records.mounts import keeps_data
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.drain import drains_start_first
 from pyswarm.manager.tasks.scheduler import constraints
-from pyswarm.manager.tasks.scheduler.filters import ResourceFilter, is_platform
+from pyswarm.manager.tasks.scheduler.filters import ResourceFilter
 from pyswarm.manager.tasks.scheduler.nodes import NodeLoad
-from pyswarm.manager.tasks.scheduler.requirements import platforms_of, requirements_of
+from pyswarm.manager.tasks.scheduler.platforms import PlatformNeeds
+from pyswarm.manager.tasks.scheduler.requirements import requirements_of
 
 _NOTHING = Resources()
 
@@ -30,21 +31,16 @@ class Fitness:
         self._overbooked = overbooked
         self._placement = service.spec.task_template.placement
         self._constraints = constraints.readable(self._placement.constraints)
-        self._platforms = platforms_of(service.spec.task_template, service.spec.pyswarm.build_architecture)
+        self._platform = PlatformNeeds.of_service(service.spec)
         self._matching: dict[str, bool] = {}
         self._can_keep_tasks: dict[str, bool] = {}
         self.late_refusal = _why_not_start_first(service)
         self._may_fit_one_node = _may_fit_one_node_only(service)
-        if (
-            self._platforms
-            and service.spec.mode.is_global
-            and nodes
-            and not any(map(self._is_active_and_matches, nodes.values()))
-        ):
+        if service.spec.mode.is_global and nodes and not any(map(self._is_active_and_matches, nodes.values())):
             # No node can run this image, so platforms are ignored here. Otherwise an update to the image would
             # stop all tasks at once, and complete. This way the scheduler refuses the first new task, and the
             # other tasks keep running.
-            self._platforms = ()
+            self._platform = PlatformNeeds()
 
     def _is_active_and_matches(self, node: Node) -> bool:
         return node.spec.availability is NodeAvailability.ACTIVE and self.matches(node)
@@ -71,10 +67,7 @@ class Fitness:
         A node that has not reported its platform passes, and is left to the scheduler. So does every node if the
         service is global and no active node matches its constraints and platforms.
         """
-        actual = node.description.platform
-        if not self._platforms or not actual.architecture:
-            return True
-        return any(is_platform(actual, wanted) for wanted in self._platforms)
+        return not node.description.platform.architecture or self._platform.are_met_by(node)
 
     def meets_constraints(self, node: Node) -> bool:
         """Returns whether the node meets the service's placement constraints. The result is cached for each

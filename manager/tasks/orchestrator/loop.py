@@ -43,6 +43,7 @@ from pyswarm.manager.tasks.orchestrator.recovery_order import (
 from pyswarm.manager.tasks.orchestrator.timers import PlanTimers
 from pyswarm.manager.tasks.orchestrator.update_progress import GROUP_WAIT_S, UpdateProgress
 from pyswarm.manager.tasks.orchestrator.version_order import dependency_gone_back, waits_for_versions
+from pyswarm.manager.tasks.scheduler.platforms import PlatformNeeds
 
 #: A plan of a whole service, or of its rolling update, is made in a thread if it covers more tasks or slots than
 #: this, as it would hold up the event loop.
@@ -341,6 +342,10 @@ class Orchestrator(StoreLoop):
         for key in keys:
             if isinstance(key, str) and (node := view.nodes.get(key)) is not None:
                 nodes[key] = node
+        platform = PlatformNeeds.of_service(service.spec)
+        if service.spec.mode.is_global and not all(map(platform.are_met_by, nodes.values())):
+            # Whether such a node gets a task depends on whether any other node can run the image.
+            return None
         now_s, since_s = self._times()
         return plan_touched(
             service,
@@ -524,6 +529,7 @@ def _planning_fields(node: Node | None) -> tuple[object, ...]:
         node.spec,
         about.hostname,
         about.platform,
+        set(node.foreign_images),
         about.engine.labels,
         about.resources,
     )

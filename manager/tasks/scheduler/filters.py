@@ -4,15 +4,15 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping
 
 from pyswarm.common.compatibility.node_formats import read_by
-from pyswarm.common.docker.architecture import architecture
 from pyswarm.common.drbd.support import why_no_synchronous_volumes
 from pyswarm.common.nodes.engine_support import EngineNeeds, refusal
-from pyswarm.common.types import Node, NodeAvailability, NodeState, Platform
+from pyswarm.common.types import Node, NodeAvailability, NodeState
 from pyswarm.common.types.cluster import Policy
 from pyswarm.common.volumes.settings import FILE_SYSTEM_PACKAGES
 from pyswarm.manager.resources.volume_records.mounts import innermost
 from pyswarm.manager.tasks.scheduler import constraints
 from pyswarm.manager.tasks.scheduler.nodes import NodeLoad
+from pyswarm.manager.tasks.scheduler.platforms import PlatformNeeds
 from pyswarm.manager.tasks.scheduler.requirements import TaskRequirements
 
 
@@ -196,11 +196,10 @@ class PlatformFilter(Filter):
 
     @property
     def applies(self) -> bool:
-        return bool(self.requirements.platforms)
+        return self.requirements.platform != PlatformNeeds()
 
     def check(self, load: NodeLoad) -> bool:
-        actual = load.node.description.platform
-        return any(is_platform(actual, wanted) for wanted in self.requirements.platforms)
+        return self.requirements.platform.are_met_by(load.node)
 
     def explain(self, nodes: int) -> str:
         return f"unsupported platform on {count(nodes)}"
@@ -438,7 +437,9 @@ def facts_of(node: Node | None) -> tuple[object, ...]:
     """Returns the fields of a node that the scheduler's filters read, or an empty tuple for None. While these
     fields and the node's tasks stay the same, a filter's result stays valid.
     """
-    return (node.spec, node.description, node.status.state, node.status.addr) if node is not None else ()
+    if node is None:
+        return ()
+    return node.spec, node.description, node.status.state, node.status.addr, node.foreign_images
 
 
 def explain(ruled_out: Mapping[Filter, int]) -> str:
@@ -468,10 +469,3 @@ def explain_all(filters: NodeFilters, loads: Iterable[NodeLoad]) -> str:
 def count(nodes: int) -> str:
     """Returns ``1 node`` or ``N nodes``."""
     return f"{nodes} node" if nodes == 1 else f"{nodes} nodes"
-
-
-def is_platform(actual: Platform, wanted: Platform) -> bool:
-    """Returns whether a node of the ``actual`` platform can run images for the ``wanted`` platform."""
-    if wanted.architecture and architecture(wanted.architecture) != architecture(actual.architecture):
-        return False
-    return not wanted.os or wanted.os.lower() == actual.os.lower()

@@ -14,12 +14,13 @@ from pyswarm.common.docker.recorded_paths import PATHS_LABEL
 from pyswarm.common.docker.secrets_configs import FileKey
 from pyswarm.common.nodes.engine_support import EngineNeeds, needs_of
 from pyswarm.common.services.published_ports import restricted_host_ports
-from pyswarm.common.types import NetworkTransport, Platform, Task
+from pyswarm.common.types import NetworkTransport, Task
 from pyswarm.common.types.container import Driver, HostOptions, Privileges
 from pyswarm.common.types.service import TaskSpec
 from pyswarm.common.types.volume import TaskVolume
 from pyswarm.manager.access.policy import permissions_of
 from pyswarm.manager.resources.volume_records.mounts import shares_in
+from pyswarm.manager.tasks.scheduler.platforms import PlatformNeeds
 
 _NO_OPTIONS, _NO_PRIVILEGES = HostOptions(), Privileges()
 #: Drivers every engine has without a plugin.
@@ -42,7 +43,7 @@ class TaskRequirements(msgspec.Struct, frozen=True):
     generic: tuple[tuple[str, int], ...] = ()
     host_ports: tuple[tuple[str, int], ...] = ()
     constraints: tuple[str, ...] = ()
-    platforms: tuple[Platform, ...] = ()
+    platform: PlatformNeeds = PlatformNeeds()
     volume_drivers: tuple[str, ...] = ()
     log_driver: str = ""
     permissions: tuple[str, ...] = ()
@@ -95,7 +96,7 @@ def requirements_of(
         generic_of(spec) if reserved.generic_resources else (),
         host_ports(task),
         placement.constraints,
-        platforms_of(spec, task.build_architecture),
+        PlatformNeeds.of_task(task),
         _volume_drivers(spec) if spec.container_spec.mounts else (),
         _log_driver(spec.log_driver or task.log_driver),
         _permissions(spec),
@@ -108,16 +109,6 @@ def requirements_of(
         engine=needs_of(spec),
         shares=shares_in(task.service_labels.get(PATHS_LABEL, "")),
     )
-
-
-def platforms_of(spec: TaskSpec, build_architecture: str) -> tuple[Platform, ...]:
-    """Returns the platforms on which a task's image runs, or an empty tuple if any platform will do.
-
-    That is ``build_architecture``, which is set for an image that ``pyswarm compose`` has built, or else the
-    platforms in the spec's placement, which the client that deploys the service usually takes from the image's
-    registry.
-    """
-    return (Platform(architecture=build_architecture),) if build_architecture else spec.placement.platforms
 
 
 def on_networks(

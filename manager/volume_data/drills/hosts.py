@@ -18,8 +18,7 @@ from pyswarm.common.types import Node, NodeAvailability, NodeState, Task
 from pyswarm.common.types.usage import Usage
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.tasks.scheduler import constraints
-from pyswarm.manager.tasks.scheduler.filters import is_platform
-from pyswarm.manager.tasks.scheduler.requirements import platforms_of
+from pyswarm.manager.tasks.scheduler.platforms import PlatformNeeds
 from pyswarm.manager.volume_data.drills.copies import ServiceCopy
 
 
@@ -57,7 +56,4 @@ def fits(task: Task, node: Node) -> bool:
     ``compose up`` keeps a service with its live data does not count.
     """
     own = [text for text in task.spec.placement.constraints if text != task.service_labels.get(HOST_LABEL)]
-    platforms = platforms_of(task.spec, task.build_architecture)
-    if platforms and not any(is_platform(node.description.platform, wanted) for wanted in platforms):
-        return False
-    return constraints.fits(constraints.readable(own), node)
+    return PlatformNeeds.of_task(task).are_met_by(node) and constraints.fits(constraints.readable(own), node)

@@ -112,7 +112,10 @@ class Rounds:
         if not target_id:
             for member in volumes:
                 self.targets.pop(member.uid, None)
-            general = "no other active node meets the constraints of its services and has no volume of that name"
+            general = (
+                "no other active node meets the constraints of its services, can run their images, "
+                "and has no volume of that name"
+            )
             raise FailedPrecondition(next(iter(refused.values()), general))
         self.targets |= {member.uid: target_id for member in volumes}
         return target_id

@@ -11,6 +11,7 @@ QUERIES = [value for value in vars(queries).values() if isinstance(value, Query)
 def test_the_names_are_those_of_release_0_3() -> None:
     later = (
         queries.IMAGE_INVENTORY,
+        queries.IMAGE_ARCHITECTURES,
         queries.FETCH_IMAGES,
         queries.REMOVE_IMAGES,
         queries.SIGNAL_CONTAINER,

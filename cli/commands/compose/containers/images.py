@@ -17,12 +17,12 @@ from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import Row, emit, emit_lines, fail_with, table, truncated_id, warn
 from pyswarm.cli.shared.units import ago, human_size
 from pyswarm.cli.tasks.running import RunningTask, ask_each
+from pyswarm.common.docker.architecture import architecture
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Task
 
 _HEADINGS = ("CONTAINER", "REPOSITORY", "TAG", "PLATFORM", "IMAGE ID", "SIZE", "CREATED")
-_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 _UNKNOWN = "N/A"
 
 
@@ -80,7 +80,7 @@ def _row(task: Task, snapshot: ProjectSnapshot, image: dict[str, Any]) -> Row:
         "ContainerName": snapshot.name(task),
         "Repository": repository,
         "Tag": tag,
-        "Platform": f"linux/{_ARCHITECTURES.get(machine, machine)}" if machine else "",
+        "Platform": f"linux/{architecture(machine)}" if machine else "",
         "Size": image.get("Size", 0),
     }
     if "Created" in image:

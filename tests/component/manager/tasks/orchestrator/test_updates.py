@@ -13,6 +13,7 @@ from pyswarm.common.types import (
     EndpointSpec,
     GlobalService,
     Mount,
+    Platform,
     PortConfig,
     ResourceRequirements,
     Resources,
@@ -25,9 +26,11 @@ from pyswarm.common.types import (
     Ulimit,
     UpdateConfig,
 )
+from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.tasks.orchestrator import loop as orchestrator_loop
 from pyswarm.manager.tasks.orchestrator.actions import Plan
 from pyswarm.manager.tasks.orchestrator.plan import plan_service
+from pyswarm.manager.tasks.scheduler.platforms import PlatformNeeds
 
 
 async def test_a_rolling_update_replaces_one_task_at_a_time(swarm: Swarm) -> None:
@@ -266,6 +269,26 @@ async def test_a_lost_engine_does_not_hold_up_the_update_of_a_global_service(swa
     await swarm.agents.lose_engine(begun.node_id)
     await swarm.clock.advance(120)
     assert user.status("web") == ("completed", "update completed")
+
+
+async def test_a_global_service_has_a_task_on_a_node_only_while_that_can_run_its_image(swarm: Swarm) -> None:
+    web = await swarm.create("web", mode=ServiceMode(everywhere=GlobalService()))
+    await swarm.clock.advance(SETTLE_S)
+    node_id, mark = swarm.running(web)[0].node_id, PlatformNeeds.of_service(web.spec).image_mark
+
+    async def has_task_with(*marks: str) -> bool:
+        def change(tx: Transaction) -> None:
+            node = tx.view.nodes.find(node_id)
+            description = replace(node.description, platform=Platform(architecture="aarch64"))
+            tx.update(replace(node, description=description, foreign_images=dict.fromkeys(marks, tx.now)))
+
+        await swarm.store.update(change)
+        await swarm.clock.advance(SETTLE_S)
+        return any(task.is_wanted and task.node_id == node_id for task in swarm.tasks(web))
+
+    assert not await has_task_with(mark)
+    assert not await has_task_with(mark, "another")
+    assert await has_task_with()
 
 
 async def test_a_service_removed_during_an_update_leaves_nothing(swarm: Swarm, user: User) -> None:

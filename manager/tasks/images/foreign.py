@@ -1,0 +1,141 @@
+"""Decides to which nodes an image is *foreign*, which means that their processors cannot run it. This concerns the
+images whose platforms are not in their service's spec, in a swarm with several CPU architectures. Pure.
+
+1. An image is not foreign to a node on which a task runs it, so that no task loses its host.
+2. A node that has the service's image uses that copy, so the copy's architecture decides.
+3. Any other node needs an image that it can run: the service's image from another node, the registry's image, or
+   its own image of that name.
+4. An image that no node can run is meant for emulation on the nodes that have it.
+5. An image of which nothing is known is foreign to no node.
+6. All these images are foreign to a new node, until the leader has looked at them for that node.
+"""
+
+from collections.abc import Collection, Iterator, Mapping
+from datetime import datetime, timedelta
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from pyswarm.common.docker.architecture import can_run
+from pyswarm.common.types import Node, RegistryAuth, ServiceSpec, TaskState
+from pyswarm.common.types.image import ImageInventory
+from pyswarm.manager.access.registries import login_for
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.tasks.deployments.history import recorded_specs
+from pyswarm.manager.tasks.images.builds import architecture_of, is_mixed
+from pyswarm.manager.tasks.images.holders import holders
+from pyswarm.manager.tasks.images.placement import identifiers, needed_as
+from pyswarm.manager.tasks.scheduler.platforms import PlatformNeeds
+
+#: How long a node's record keeps an image that no service has. The record is written before the service is stored.
+UNUSED_KEPT = timedelta(minutes=10)
+
+
+class ImageUse(NamedTuple):
+    """The image of one version of a service's spec, with the credentials for its registry."""
+
+    name: str
+    key: str
+    #: The ``PlatformNeeds.image_mark``, which is empty if the spec has the image's platforms.
+    mark: str
+    auth: RegistryAuth
+    spec_version: int
+
+
+def use_of(view: View, spec: ServiceSpec, auth: str = "", spec_version: int = 0) -> ImageUse:
+    """Returns the image of a spec. Without ``auth``, the service's own credentials, it gets the swarm's."""
+    credentials = RegistryAuth(value=auth) if auth else login_for(view.cluster, spec.image)
+    mark = PlatformNeeds.of_service(spec).image_mark
+    return ImageUse(spec.image, spec.pyswarm.image_key, mark, credentials, spec_version)
+
+
+def all_uses(view: View) -> Iterator[ImageUse]:
+    """Yields the images of all services, and of the specs to which they can be rolled back."""
+    for service in view.services.values():
+        yield use_of(view, service.spec, service.pull_auth.value, service.spec_version)
+        if service.previous_spec is not None:
+            yield use_of(view, service.previous_spec, service.previous_pull_auth.value, service.spec_version)
+    for spec in recorded_specs(view):
+        yield use_of(view, spec)
+
+
+def as_newcomer(view: View, node: Node, now: datetime) -> Node:
+    """Returns a node that has just reported its platform for the first time, with the images that are foreign to
+    it until the leader has looked at them.
+    """
+    if not is_mixed([*view.nodes.values(), node]):
+        return node
+    return replace(node, foreign_images={use.mark: now for use in all_uses(view) if use.mark})
+
+
+class ImageArchitectures:
+    """The architectures of the nodes' images, from the lists of images that the nodes have sent."""
+
+    def __init__(self, view: View, inventories: Mapping[str, ImageInventory]) -> None:
+        self._machines = {node.id: architecture_of(node) for node in view.nodes.values() if architecture_of(node)}
+        self._recorded = holders(view.nodes.values())
+        running = (task for task in view.tasks.values() if task.status.state is TaskState.RUNNING)
+        self._running = {(PlatformNeeds.of_task(task).image_mark, task.node_id) for task in running}
+        #: The architecture of each copy, by each identifier of the image and the node's ID.
+        self._copies: dict[str, dict[str, str]] = {}
+        for node_id in inventories.keys() & self._machines.keys():
+            for image in inventories[node_id].images:
+                for identifier in identifiers(image):
+                    made_for = image.architecture or self._machines[node_id]
+                    self._copies.setdefault(identifier, {})[node_id] = made_for
+
+    def needs_registry(self, use: ImageUse) -> bool:
+        """Returns whether it depends on the image's registry which nodes can run the image."""
+        exact = self._copies_of(use.name, use.key)
+        return not exact or bool(self.foreign_to(use, ()) - exact.keys())
+
+    def foreign_to(self, use: ImageUse, in_registry: Collection[str]) -> set[str]:
+        """Returns the IDs of the nodes that cannot run the image. ``in_registry`` are the architectures for which
+        its registry has it.
+        """
+        exact, named = self._copies_of(use.name, use.key), self._copies_of(use.name, "")
+        obtainable = {*exact.values(), *in_registry}
+        if not obtainable:
+            return set()
+        able = set()
+        for node_id, machine in self._machines.items():
+            choices = {exact[node_id]} if node_id in exact else {*obtainable, named.get(node_id, "")}
+            if (use.mark, node_id) in self._running or any(can_run(machine, made_for) for made_for in choices):
+                able.add(node_id)
+        return self._machines.keys() - (able or exact.keys())
+
+    def _copies_of(self, name: str, key: str) -> dict[str, str]:
+        """Returns the architecture of each node's copy of an image, by node ID. If only silent nodes have the
+        image, it is taken to have their architecture.
+        """
+        found: dict[str, str] = {}
+        for identifier in needed_as(name, key):
+            found |= self._copies.get(identifier, {})
+        silent = self._machines.keys() & self._recorded.get(key, frozenset())
+        return found or {node_id: self._machines[node_id] for node_id in silent}
+
+
+def with_findings(node: Node, foreign_to: Mapping[str, Collection[str]], now: datetime) -> Node:
+    """Returns the node with its record brought up to date for some images. ``foreign_to`` has the IDs of the nodes
+    that cannot run each of these images, by the image's mark.
+    """
+    images = {mark: noted_at for mark, noted_at in node.foreign_images.items() if mark not in foreign_to}
+    images |= {mark: now for mark, node_ids in foreign_to.items() if node.id in node_ids}
+    return replace(node, foreign_images=images)
+
+
+def after_round(
+    node: Node, foreign_to: Mapping[str, Collection[str]], now: datetime, *, has_answered: bool
+) -> Node:
+    """Returns the node with its record brought up to date, where ``foreign_to`` covers all images in use.
+
+    No image becomes foreign to a node that has not answered, because the node may have its own.
+    """
+    images = {}
+    for mark, noted_at in node.foreign_images.items():
+        if mark not in foreign_to and abs(now - noted_at) < UNUSED_KEPT:
+            images[mark] = noted_at
+    for mark, node_ids in foreign_to.items():
+        if node.id in node_ids and (has_answered or mark in node.foreign_images):
+            images[mark] = node.foreign_images.get(mark, now)
+    return replace(node, foreign_images=images)

@@ -1,0 +1,137 @@
+"""The leader finds the nodes that cannot run an image, through real managers and agents over loopback."""
+
+from collections.abc import AsyncIterator
+from pathlib import Path
+from unittest import mock
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+from support.image_hosts import APP, BASE, OTHER, Hosts, running
+
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.formats import format_of
+from pyswarm.common.compatibility.node_formats import with_format
+from pyswarm.common.types import Node, Placement, Platform, Service
+from pyswarm.common.types.base import timestamp
+from pyswarm.manager.consensus.state import Transaction, entry
+from pyswarm.manager.resources.volume_records.groups import next_task
+from pyswarm.manager.tasks.images import ImageCopies, ImageUpkeep
+from pyswarm.manager.tasks.images.foreign import all_uses
+from pyswarm.manager.tasks.images.survey import RETRY_S, PlatformSurvey
+from pyswarm.manager.volume_data.operations.targets import TargetCapacity
+
+GOLDEN = Path(__file__).parents[4] / "golden" / "state" / "foreign_images_v8.hex"
+MACHINES = {"m1": "x86_64", "w1": "x86_64", "w2": "aarch64"}
+
+
+async def report(hosts: Hosts, machines: dict[str, str]) -> None:
+    def change(tx: Transaction) -> None:
+        for name, machine in machines.items():
+            node = tx.view.nodes.find(hosts[name].identity.node_id)
+            described = replace(node.description, platform=Platform(architecture=machine, os="linux"))
+            tx.update(replace(node, description=with_format(described, features.FOREIGN_IMAGES)))
+
+    await hosts.cluster.store.update(change)
+
+
+@pytest.fixture
+async def hosts(tmp_path: Path) -> AsyncIterator[Hosts]:
+    async with running(tmp_path) as made:
+        await report(made, MACHINES)
+        yield made
+
+
+def able(hosts: Hosts, service: Service) -> list[str]:
+    """Returns the hosts that the scheduler accepts for a task of the service."""
+    view = hosts.cluster.store.view
+    capacity = TargetCapacity(view, view.nodes.values())
+    return [name for name in MACHINES if capacity.fits(next_task(service, 1), hosts[name].identity.node_id)]
+
+
+class Rounds:
+    """The leader's rounds, at times that the test chooses."""
+
+    def __init__(self, hosts: Hosts) -> None:
+        self._store, queries = hosts.cluster.store, hosts.cluster.managers[0].queries
+        self._clock = mock.Mock()
+        self._survey = PlatformSurvey(self._store, self._clock, queries)
+        self._upkeep = ImageUpkeep(self._store, queries)
+
+    async def run(self, at_s: float = 0.0) -> None:
+        self._clock.now.return_value = self._clock.monotonic.return_value = at_s
+        uses = self._survey.doubtful(all_uses(self._store.view))
+        await self._survey.refresh(uses, await self._upkeep.inventories())
+
+
+async def test_a_loaded_image_stays_off_another_architecture_until_that_host_has_its_own(hosts: Hosts) -> None:
+    key = hosts["m1"].store.add(APP, BASE, made_for="amd64")
+    service, _ = await hosts.service()
+    assert able(hosts, service) == ["m1", "w1"]
+    assert key not in repr(hosts.cluster.store.view.nodes.find(hosts["w2"].identity.node_id))
+    hosts["w2"].store.add(APP, OTHER, made_for="arm64")
+    await Rounds(hosts).run()
+    assert able(hosts, service) == ["m1", "w1", "w2"]
+    assert hosts.cluster.store.view.services.find(service.id).spec == service.spec
+
+
+async def test_an_update_to_an_image_for_arm_leaves_the_x86_host_that_has_loaded_it(hosts: Hosts) -> None:
+    hosts["m1"].store.add(APP, BASE, made_for="amd64")
+    old, _ = await hosts.service()
+    hosts["m1"].store.add(APP, OTHER, made_for="arm64")
+    new = await hosts.cluster.client().update_service(old.id, old.version.index, old.spec, resolve_image=True)
+    assert (able(hosts, old), able(hosts, new)) == (["m1", "w1"], ["w2"])
+    upkeep = ImageUpkeep(hosts.cluster.store, hosts.cluster.managers[0].queries)
+    assert list((await upkeep.copy(await upkeep.inventories())).orders) == [hosts["w2"].identity.node_id]
+
+
+async def test_the_registry_is_asked_for_an_image_that_the_client_has_not_resolved(hosts: Hosts) -> None:
+    hosts["m1"].engine.registry.add(APP, BASE, made_for="arm64")
+    service, _ = await hosts.service()
+    assert able(hosts, service) == ["w2"]
+
+
+async def test_a_registry_is_asked_again_only_some_time_after_it_has_failed(hosts: Hosts) -> None:
+    hosts["m1"].store.add(APP, BASE, made_for="amd64")
+    (service, _), rounds, registry = await hosts.service(), Rounds(hosts), hosts["m1"].engine.registry
+    await rounds.run()
+    registry.add(APP, OTHER, made_for="arm64")
+    await rounds.run(RETRY_S - 1)
+    assert "w2" not in able(hosts, service)
+    await rounds.run(RETRY_S)
+    registry.images.clear()
+    await rounds.run(10 * RETRY_S)
+    assert "w2" in able(hosts, service)
+
+
+async def test_no_registry_is_asked_in_a_swarm_of_one_architecture(hosts: Hosts) -> None:
+    await report(hosts, {"w2": "amd64"})
+    await hosts.service()
+    await Rounds(hosts).run()
+    assert hosts["m1"].engine.calls == []
+
+
+async def test_nothing_is_stored_until_all_managers_are_upgraded(hosts: Hosts) -> None:
+    hosts["m1"].store.add(APP, BASE, made_for="amd64")
+    with mock.patch.object(hosts.cluster.store, "can_store", lambda number: number < features.FOREIGN_IMAGES):
+        service, _ = await hosts.service()
+        await Rounds(hosts).run()
+        assert "w2" in able(hosts, service)
+    await Rounds(hosts).run()
+    assert "w2" not in able(hosts, service)
+
+
+async def test_the_platforms_of_a_registrys_image_do_not_outlast_that_image(hosts: Hosts) -> None:
+    service, _ = await hosts.service("db:16@sha256:" + "a" * 64)
+    old = replace(service.spec.task_template, placement=Placement(platforms=(Platform(architecture="amd64"),)))
+    new = replace(old, container_spec=replace(old.container_spec, image=APP))
+    present = replace(service, spec=replace(service.spec, task_template=old))
+    copies = ImageCopies(hosts.cluster.store, hosts.cluster.managers[0].queries)
+    settled = await copies.settle(replace(service.spec, task_template=new), present, hosts["m1"].identity.node_id)
+    assert settled.spec.task_template.placement.platforms == ()
+
+
+def test_foreign_images_are_stored_in_format_8() -> None:
+    node, golden = Node(id="n", foreign_images={"mark": timestamp(1.0)}), GOLDEN.read_text().strip()
+    assert (bytes(entry.encode_object(node)).hex(), format_of(node)) == (golden, 8)
+    assert entry.decode_object(entry.kind_of(node), msgspec.Raw(bytes.fromhex(golden))) == node
