@@ -60,6 +60,9 @@ def deploy_project(
     if build != "never" and build_images(client, project, force=build == "always", quiet=quiet_build):
         # Another clone may have deployed its password during the builds.
         generate_secrets(client, project)
+        if planner.had_choice_of_hosts:
+            # Only now do the managers know which hosts can run the builds.
+            planner = Planner(client, project, translation, choices)
         plan = planner.plan()
     moves = dict(planner.moves)
     renames = planner.guard_data(plan)

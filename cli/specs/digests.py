@@ -48,10 +48,14 @@ class ImageResolver:
             return [_warning(image, is_known)] if is_first and "@" not in image else []
         if "@" not in image:
             container["Image"] = f"{image}@{found['Descriptor']['digest']}"
-        if found.get("Platforms"):
-            platforms = [_platform(platform) for platform in found["Platforms"]]
+        if platforms := self.platforms(image, auth):
             template["Placement"] = {**(template.get("Placement") or {}), "Platforms": platforms}
         return []
+
+    def platforms(self, image: str, auth: str) -> list[dict[str, str]]:
+        """Returns the image's platforms as a service's placement has them, or none if the lookup fails."""
+        found = self.find(image, auth) or {}
+        return [_platform(platform) for platform in found.get("Platforms") or ()]
 
     def find(self, image: str, auth: str) -> Any:
         """Returns the registry's answer with the image's digest and platforms, or None if the lookup fails."""

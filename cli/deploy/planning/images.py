@@ -90,7 +90,7 @@ class ProjectImages:
         """
         self._is_pull = is_pull
         self._client, self._project, self._deployed = client, project, deployed
-        self._resolver = ImageResolver(client)
+        self.resolver = ImageResolver(client)
         self.recorded = load_images(client, project.name)
         self._held = held_images(deployed.values())
         #: By tag, the images that this command has pulled, and those that ``--move-in`` keeps.
@@ -127,9 +127,9 @@ class ProjectImages:
                 template["Placement"] = {**(template.get("Placement") or {}), "Platforms": known.platforms}
         unresolved = []
         if known is None or service.policy == "always":
-            unresolved = self._resolver.put(template, tag, service.auth, ask=service.policy != "never")
+            unresolved = self.resolver.put(template, tag, service.auth, ask=service.policy != "never")
             found = TagImage(tag, image_of(spec), _platforms(spec))
-            if found.name != tag and self._resolver.find(tag, service.auth) is not None:
+            if found.name != tag and self.resolver.find(tag, service.auth) is not None:
                 # A pull policy applies at each ``up``, and must not undo a rollback until the tag moves.
                 if self._is_pull or all(found.name != held.name for held in self._held.values()):
                     self._pulled.setdefault(tag, found)
@@ -190,9 +190,9 @@ class ProjectImages:
                 self._host_images is not None and not self._host_images["Warnings"] and not self._tagged(name)
             )
         elif service.policy == "changed":
-            self._resolver.put(template, name, service.auth, ask=True)
-            if self._resolver.find(name, service.auth) is None:
-                newest = self._resolver.find(tag, service.auth)
+            self.resolver.put(template, name, service.auth, ask=True)
+            if self.resolver.find(name, service.auth) is None:
+                newest = self.resolver.find(tag, service.auth)
                 is_gone = newest is not None and f"{tag}@{newest['Descriptor']['digest']}" != name
         if is_gone:
             notice = DIFFERENCES["forgotten-image"].notice()
@@ -209,7 +209,7 @@ class ProjectImages:
             image["Pyswarm"]["Key"] != pinned[0]["Pyswarm"]["Key"] and image["Created"] >= pinned[0]["Created"]
             for image in self._tagged(pin.tag)
         )
-        return has_newer and (service.policy == "never" or self._resolver.find(pin.tag, service.auth) is None)
+        return has_newer and (service.policy == "never" or self.resolver.find(pin.tag, service.auth) is None)
 
     def _tagged(self, tag: str) -> list[Any]:
         """Returns the hosts' images that are known to have the tag."""

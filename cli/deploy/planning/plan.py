@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from pyswarm.cli.api.client import Client
@@ -194,14 +195,15 @@ class Planner:
         require_one_writer((spec for spec in translation.stack.services if spec["Name"] not in skipped), present)
         stack, unrouted = with_routes(client, translation.stack)
         moved_in = project.moved_in or MovedIn({}, {}, (), is_finished=True)
-        self._stack, self._seeds, self._notices, self._recordings = place_data(
-            client, stack, translation.storage, present, skipped, moved_in.node_id
+        self._images = ProjectImages(client, project, present, is_pull=choices.resolve_image == "always")
+        platforms_of = partial(self._private_platforms, _built_images(project, stack.services))
+        self._stack, self._seeds, self._notices, self._recordings, self.had_choice_of_hosts = place_data(
+            client, stack, translation.storage, present, skipped, moved_in.node_id, platforms_of
         )
         self._notices += unrouted
         specs = {spec["Name"]: spec for spec in self._stack.services}
         self._volumes, notices = check_image_data(client, [specs[n] for n in specs if n not in skipped], present)
         self._notices += notices
-        self._images = ProjectImages(client, project, present, is_pull=choices.resolve_image == "always")
         self._requests = self._service_requests(specs, translation.resolve_image)
         self._notices += self._images.notices
         #: By service, what has become of the data at paths that its image no longer uses.
@@ -403,15 +405,21 @@ class Planner:
                     )
         return steps._replace(present_files=[file for file in updated if file.key not in contents.same])
 
+    def _private_platforms(self, built: Collection[str], spec: Spec) -> list[dict[str, str]]:
+        """Returns the platforms of a service's image if it is pulled with the user's credentials, which the
+        managers do not have yet. ``built`` are the images that the project builds.
+        """
+        image = with_tag(image_of(spec))
+        if not self._choices.with_registry_auth or image in built:
+            return []
+        return self._images.resolver.platforms(image, registry_auth(image))
+
     def _service_requests(self, specs: dict[str, Spec], policies: dict[str, str]) -> dict[str, ServiceRequest]:
         """Returns the request of each service that may be deployed, by name, with its image resolved. ``policies``
         says for each service when to ask the registry.
         """
         project, choices = self._project, self._choices
-        built = set()
-        for key, service in project.model["services"].items():
-            if "build" in service and (name := service_name(project.name, key)) in specs:
-                built.add(with_tag(image_of(specs[name])))
+        built = _built_images(project, specs.values())
         pulled = {}
         if choices.may_pull_builds:
             deployed, recorded = self._deployment.services.values(), self._images.recorded.values()
@@ -524,6 +532,13 @@ class Planner:
             yield line
         if self._files and not is_compared:
             yield "secrets and configs count as changed, as a manager of an earlier release cannot compare them"
+
+
+def _built_images(project: Project, specs: Iterable[Spec]) -> set[str]:
+    """Returns the tagged names of the images that the project builds for these services."""
+    services = project.model["services"]
+    names = {service_name(project.name, key) for key, service in services.items() if "build" in service}
+    return {with_tag(image_of(spec)) for spec in specs if spec["Name"] in names}
 
 
 def _needed_files(files: list[StackFile], specs: list[Spec], left_out: Collection[str]) -> list[StackFile]:

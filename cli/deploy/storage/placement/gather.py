@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -34,6 +34,8 @@ if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node, Service, Volume
 
 Spec = dict[str, Any]
+#: Returns the platforms of a service's image, if the managers could not find them out themselves.
+PlatformLookup = Callable[[Spec], list[dict[str, str]]]
 
 _HOSTS_ROUTE = "/pyswarm/stacks/hosts"
 _PLAIN_HOSTNAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
@@ -55,6 +57,7 @@ def gather_facts(
     skipped: Collection[str],
     volumes: Sequence[Volume],
     server_id: str,
+    platforms_of: PlatformLookup,
 ) -> PlacementFacts:
     """Returns the facts from which the hosts of a stack's data are chosen: its services, the swarm's volumes, and
     what the hosts have at the mounted paths.
@@ -75,7 +78,7 @@ def gather_facts(
     if server_id and any(service.has_host_ports for service in facts.wanted.values()):
         facts = facts._replace(members={node["ID"]: _member(node) for node in client.listed("nodes")})
     facts = _with_hosts(client, facts, specs)
-    return _with_room(client, facts, specs)
+    return _with_room(client, facts, specs, platforms_of)
 
 
 def _wanted_service(spec: Spec, *, is_sent: bool) -> WantedService:
@@ -167,14 +170,17 @@ def _with_hosts(client: Client, facts: PlacementFacts, specs: Mapping[str, Spec]
     )
 
 
-def _with_room(client: Client, facts: PlacementFacts, specs: Mapping[str, Spec]) -> PlacementFacts:
+def _with_room(
+    client: Client, facts: PlacementFacts, specs: Mapping[str, Spec], platforms_of: PlatformLookup
+) -> PlacementFacts:
     """Asks the managers which nodes have no room for each group that has no host yet and for which the client
-    chooses among several hosts. Returns ``facts`` with the answers in ``full_node_ids``.
+    chooses among several hosts. Returns ``facts`` with the answers in ``full_node_ids``. A node that cannot run
+    an image of the group has no room either.
     """
     full_node_ids = {}
     # One request for each group, because the leader limits the number of tasks in a request.
     for group in groups_needing_room(facts):
-        demands = [_scheduling_demands(specs[name]) for name in facts.wanted_names(group)]
+        demands = [_scheduling_demands(specs[name], platforms_of) for name in facts.wanted_names(group)]
         nodes = _ask_nodes(client, {"Groups": [demands]})
         full_node_ids[group.services] = frozenset(node.id for node in nodes if not node.has_room[0])
     return facts._replace(full_node_ids=full_node_ids)
@@ -213,12 +219,14 @@ def _constraints_of(spec: Spec) -> list[str]:
     return list(spec["TaskTemplate"].get("Placement", {}).get("Constraints", ()))
 
 
-def _scheduling_demands(spec: Spec) -> Spec:
+def _scheduling_demands(spec: Spec, platforms_of: PlatformLookup) -> Spec:
     """Returns the parts of a service's spec from which the managers judge whether a node has room for its tasks,
     such as its mode, resources and published ports.
     """
     template = {key: value for key, value in spec["TaskTemplate"].items() if key in ("Placement", "Resources")}
     template["ContainerSpec"] = {"Image": spec["TaskTemplate"]["ContainerSpec"]["Image"]}
+    if platforms := platforms_of(spec):
+        template["Placement"] = {**template.get("Placement", {}), "Platforms": platforms}
     demands: Spec = {key: value for key, value in spec.items() if key in ("Mode", "EndpointSpec")}
     demands["TaskTemplate"] = template
     demands["Labels"] = {PROJECT_LABEL: spec["Labels"].get(PROJECT_LABEL, "")}

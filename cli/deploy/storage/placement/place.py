@@ -14,7 +14,7 @@ from pyswarm.cli.composefile.convert.stack import Stack
 from pyswarm.cli.deploy.storage.placement import shadowing
 from pyswarm.cli.deploy.storage.placement.apply import with_placement
 from pyswarm.cli.deploy.storage.placement.decide import Recording, Seed, decide
-from pyswarm.cli.deploy.storage.placement.gather import complete_volumes, gather_facts
+from pyswarm.cli.deploy.storage.placement.gather import PlatformLookup, complete_volumes, gather_facts
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
@@ -32,6 +32,8 @@ class Placed(NamedTuple):
     seeds: list[Seed]
     notices: list[str]
     recordings: list[Recording]
+    #: Whether new data had a choice of hosts, which depends on the platforms of the images.
+    had_choice: bool
 
 
 def place_data(
@@ -41,6 +43,7 @@ def place_data(
     deployed: Mapping[str, Service],
     skipped: Collection[str] = (),
     server_id: str = "",
+    platforms_of: PlatformLookup = lambda _spec: [],
 ) -> Placed:
     """Chooses the hosts of the stack's data, without changing the swarm. Returns the stack with the constraints
     and labels for that, the volumes to fill, and the host paths that the managers are to track.
@@ -56,7 +59,7 @@ def place_data(
     may_use_volumes = bool(storage.groups) or any(is_directory(path) for path in storage.sent)
     volumes = complete_volumes(client) if may_use_volumes else []
 
-    facts = gather_facts(client, stack, storage, deployed, skipped, volumes, server_id)
+    facts = gather_facts(client, stack, storage, deployed, skipped, volumes, server_id, platforms_of)
     decision = decide(facts)
 
     seeded = [seed.directory for seed in decision.seeds]
@@ -64,4 +67,5 @@ def place_data(
     notices = [*decision.notices, *shadowing.check_earlier(stack.name, storage, volumes, seeded)]
     if may_use_volumes:
         shadowing.require_same_volumes(stack, storage, seeded, deployed)
-    return Placed(with_placement(stack, decision), decision.seeds, notices, decision.recordings)
+    had_choice = bool(facts.full_node_ids)
+    return Placed(with_placement(stack, decision), decision.seeds, notices, decision.recordings, had_choice)

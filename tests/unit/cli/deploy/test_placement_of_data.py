@@ -4,6 +4,7 @@ import json
 import shutil
 from pathlib import Path
 from typing import Any, cast
+from unittest import mock
 
 import pytest
 from support.mounted_project import files, template_of, translated
@@ -155,6 +156,14 @@ def test_a_shared_directory_is_seeded_where_the_group_has_room(swarm: Swarm) -> 
     swarm.full = {"h1"}
     placed = swarm.plan(a=["./data:/d"], b=["./data:/d"])
     assert (seeds(placed), constraints(placed)) == ([("./data", "h2")], [])
+
+
+def test_the_question_for_room_has_the_platforms_that_only_the_client_knows(swarm: Swarm) -> None:
+    found, platforms = translated(swarm.directory, a=["./data:/d"]), [{"Architecture": "arm64"}]
+    client = mock.Mock(wraps=swarm)
+    assert place_data(client, found.stack, found.storage, {}, platforms_of=lambda _spec: platforms).had_choice
+    ((asked,),) = client.post.call_args.args[1]["Groups"]
+    assert asked["TaskTemplate"]["Placement"]["Platforms"] == platforms
 
 
 def test_with_an_earlier_manager_services_that_share_data_get_the_host_that_suits_all(swarm: Swarm) -> None:
