@@ -6,7 +6,7 @@ import shutil
 from asyncio.subprocess import DEVNULL, PIPE
 
 from pyswarm.common.runtime.log import get_logger
-from pyswarm.overlay.etcd.server import BINARY, Release, release_of
+from pyswarm.overlay.etcd.server import ALLOW_ARM, BINARY, Release, release_of
 
 log = get_logger("etcd")
 _TIMEOUT_S = 20.0
@@ -41,7 +41,8 @@ async def _ask(path: str) -> Release | None:
     """Runs ``etcd --version``, and returns the major and minor version, or None if the program reports none in
     time.
     """
-    process = await asyncio.create_subprocess_exec(path, "--version", stdin=DEVNULL, stdout=PIPE, stderr=DEVNULL)
+    argv = ("env", ALLOW_ARM, path, "--version")
+    process = await asyncio.create_subprocess_exec(*argv, stdin=DEVNULL, stdout=PIPE, stderr=DEVNULL)
     try:
         async with asyncio.timeout(_TIMEOUT_S):
             output, _ = await process.communicate()

@@ -19,6 +19,8 @@ import msgspec
 CLIENT_PORT = 2379
 PEER_PORT = 2380
 BINARY = "etcd"
+#: etcd 3.4 exits on 64-bit Arm without this variable, even for ``--version``. Other builds only log it.
+ALLOW_ARM = "ETCD_UNSUPPORTED_ARCH=arm64"
 #: How large etcd lets its data become before it refuses writes.
 QUOTA_BYTES = 512 * 1024 * 1024
 
@@ -27,14 +29,14 @@ QUOTA_BYTES = 512 * 1024 * 1024
 Release = tuple[int, int]
 #: From this release on, there is no API version 2, and options have lost the prefix "experimental".
 _WITHOUT_V2: Release = (3, 6)
-_VERSION = re.compile(r"(?:etcd Version: )?(\d+)\.(\d+)\.")
+_VERSION = re.compile(r"^(?:etcd Version: )?(\d+)\.(\d+)\.", re.MULTILINE)
 
 
 def release_of(text: str) -> Release | None:
     """Parses the major and minor version from a text such as ``3.4.23``, or from the output of ``etcd --version``.
-    Returns None if the text begins with no version.
+    Returns None if no line begins with a version. On Arm, etcd 3.4 prints a remark before that line.
     """
-    found = _VERSION.match(text)
+    found = _VERSION.search(text)
     return (int(found[1]), int(found[2])) if found else None
 
 
@@ -107,6 +109,7 @@ def etcd_argv(config: EtcdServerConfig, release: Release | None) -> list[str]:
         # Go lets a heap grow to twice what is in use. Most of that is the buffers for the other members, and
         # etcd makes little garbage here, so more frequent collections cost little.
         "GOGC=25",
+        ALLOW_ARM,
         *("setpriv", "--pdeathsig", "KILL", "--", config.program),
         f"--name={config.node_id}",
         f"--data-dir={config.data_dir}",

@@ -56,3 +56,13 @@ async def test_the_log_is_rotated_while_etcd_keeps_it_open(tmp_path: Path) -> No
         assert log.read_bytes() == b"third"
     finally:
         await runner.stop()
+
+
+async def test_the_release_is_found_of_an_etcd_that_does_not_support_arm(tmp_path: Path) -> None:
+    program = tmp_path / "etcd"
+    program.write_text(
+        '#!/bin/sh\n[ "$ETCD_UNSUPPORTED_ARCH" = arm64 ] || exit 1\n'
+        "echo running etcd on unsupported architecture\necho etcd Version: 3.4.30\n"
+    )
+    program.chmod(0o755)
+    assert await InstalledEtcd(str(program)).release() == (3, 4)
