@@ -23,9 +23,10 @@ class FileSystem(NamedTuple):
 
 # -K: no discard, which would give up the file's reserved space. btrfs writes less for each fsync with small nodes,
 # one copy of its metadata, and files that are overwritten in place unless a snapshot shares them.
+# Debian 12's mkfs.btrfs would take the page size for its sectors, which on some Arm kernels exceeds a node.
 FILE_SYSTEMS = {
     BTRFS: FileSystem(
-        make=("mkfs.btrfs", "-q", "-K", "-m", "single", "-n", "4096"),
+        make=("mkfs.btrfs", "-q", "-K", "-m", "single", "-s", str(SECTOR_BYTES), "-n", "4096"),
         grow=("btrfs", "filesystem", "resize", "max"),
         mount_options="noatime,nodev,nodiscard,nodatacow",
     ),
