@@ -81,6 +81,18 @@ services:
 volumes: {data: {}}
 secrets: {password: {file: first}}
 """
+#: A project for a restore drill, whose result format 7 added.
+DRILLED_PROJECT = """
+name: notes
+services:
+  db:
+    image: busybox
+    command: sh -c 'echo one >/data/file; exec httpd -f'
+    stop_grace_period: 1s
+    volumes: ["data:/data"]
+    healthcheck: {test: ["CMD", "true"], interval: 1s}
+volumes: {data: {}}
+"""
 #: Snapshots are frequent at first, so that the later changes are only in the journal.
 COMMANDS = """
 pyswarm swarm init --snapshot-interval 10
@@ -122,6 +134,12 @@ pyswarm secret create dns-key dns.key
 pyswarm domain zone add {ZONE} --provider rfc2136 --server "$DNS_SERVER" --secret dns-key
 pyswarm service update -q --domain-add www.{ZONE} ledger
 """,
+    7: """
+pyswarm compose -f drilled.yaml up
+pyswarm compose -f drilled.yaml backup
+pyswarm compose -f drilled.yaml drill
+pyswarm swarm update --large-backups hosts --volume-trash 3d --drill-every 7d
+""",
 }
 BACKUP = "pyswarm swarm backup --passphrase-file passphrase data/swarm.backup"
 #: The files that the commands read.
@@ -129,6 +147,7 @@ FILES = {
     "stack.yml": STACK,
     "compose.yaml": PROJECT,
     "moved.yaml": MOVED_PROJECT,
+    "drilled.yaml": DRILLED_PROJECT,
     "first": "one",
     "second": "two",
     "dns.key": KEY,

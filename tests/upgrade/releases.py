@@ -62,5 +62,6 @@ RELEASES = {
         Release("0.4", "9ef7cb9a", 4),
         Release("0.5", "0b206c9c", 5),
         Release("0.6", "0a5c05cb", 6),
+        Release("0.7", "144f6ed7", 7),
     )
 }

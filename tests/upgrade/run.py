@@ -65,6 +65,7 @@ def main(versions: list[str]) -> int:
             failed += upgrade(lab, RELEASES[version])
         if RELEASES[version].format >= old_volumes.FIRST_FORMAT:
             failed += upgrade_volumes(RELEASES[version])
+        if old_volumes.FIRST_FORMAT <= RELEASES[version].format < features.LARGE_BACKUPS:
             upgrade_large_data(RELEASES[version])
     return int(failed > 0)
 

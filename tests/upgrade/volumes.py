@@ -34,6 +34,7 @@ from support.env import wait_until  # noqa: E402
 from support.lab import Lab  # noqa: E402
 from support.steps import step  # noqa: E402
 
+from pyswarm.common.compatibility import features  # noqa: E402
 from pyswarm.common.types.copies import CopyState, Provenance, SetAside, SetAsideReason  # noqa: E402
 
 #: In the order of their upgrade: one worker meets the earlier leader, and the other stays behind the new leader.
@@ -42,6 +43,7 @@ HOSTS = (SERVER, "h1", RETURNED)
 SETTLE_S = 30.0
 EXTERNAL = (f"{SERVER}/shared", f"{SERVER}/press_archive")
 MOVED_OUT = f"{SERVER}/forum_data"
+REMOVED = f"{SERVER}/trial_data"
 
 
 def upgrade_volumes(release: Release) -> int:
@@ -55,13 +57,14 @@ def upgrade_volumes(release: Release) -> int:
             lab.sh("h1", release.program("pyswarm"), "service", "create", "-q", "--no-resolve-image", *keeper)
         with step("they get a standby, and unsent, replaced, external and moved-out volumes"):
             old = make_old_volumes(lab, release)
-        return Scenario(lab, old).run()
+        return Scenario(lab, release, old).run()
 
 
 class Scenario:
     """Upgrades the hosts and checks their data, with this release's client."""
 
-    def __init__(self, lab: Lab, old: OldVolumes) -> None:
+    def __init__(self, lab: Lab, release: Release, old: OldVolumes) -> None:
+        self._release = release
         self._lab, self._hosts, self._old = lab, Hosts(lab), old
         self._failed: list[str] = []
         self._mounted = old.replaced["press_notes"]
@@ -73,8 +76,9 @@ class Scenario:
     def run(self) -> int:
         """Prints each check and what came of it. Returns how many checks failed."""
         containers, mounted_files = self._containers(), self._mounted_files()
+        had_trash = self._release.format >= features.VOLUME_TRASH
         for host in HOSTS:
-            if host != SERVER:
+            if host != SERVER and not had_trash:
                 with self._check(f"before {host} is upgraded, volume rm says that {RETURNED} cannot keep data"):
                     self._remove_without_trash()
             with step(f"{host} is upgraded"):
@@ -97,6 +101,10 @@ class Scenario:
         with self._check("a prune on each engine's own socket loses no data that is set aside"):
             self._prune()
             self._check_set_aside_rows()
+        if had_trash:
+            with self._check("a volume comes back from the trash of the earlier release"):
+                self._hosts.pyswarm("volume", "undelete", REMOVED)
+                assert self._row(REMOVED) == "removed"
         with self._check("services mount the copies by their old names"):
             self._mount(self._old.replaced["press_pages"])
             self._mount(self._old.replaced["press_files"])
@@ -176,7 +184,8 @@ class Scenario:
         wanted: dict[str, object] = dict.fromkeys((*in_use, *EXTERNAL), CopyState.CURRENT)
         wanted |= dict.fromkeys(self._set_aside, CopyState.SET_ASIDE)
         # Release 0.6 stores the same for a volume that has moved out as for a volume that was deleted.
-        wanted[MOVED_OUT] = CopyState.UNMANAGED
+        is_recorded = self._release.format >= features.DATA_IDENTITY
+        wanted[MOVED_OUT] = CopyState.MOVED_OUT if is_recorded else CopyState.UNMANAGED
         self._wait_for_details("State", CopyState, wanted)
 
     def _check_reasons(self) -> None:
@@ -245,6 +254,6 @@ class Scenario:
 
 
 if __name__ == "__main__":
-    chosen = RELEASES[sys.argv[1] if len(sys.argv) > 1 else "0.6"]
+    chosen = RELEASES[sys.argv[1] if len(sys.argv) > 1 else "0.7"]
     chosen.install()
     sys.exit(int(upgrade_volumes(chosen) > 0))
