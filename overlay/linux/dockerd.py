@@ -17,6 +17,8 @@ _PROC = Path("/proc")
 _PROGRAM = b"dockerd"
 _CONFIG = "/etc/docker/daemon.json"
 _FALSE = frozenset({"0", "f", "F", "false", "FALSE", "False"})  # as Go parses it
+#: The options read here whose value may be the next argument. A boolean option takes a value only after "=".
+_TEXT_OPTIONS = ("--config-file", "--firewall-backend")
 _STARTED_FIELD = 19  # of /proc/PID/stat, behind the program's name
 
 
@@ -71,22 +73,27 @@ def makes_rules(arguments: Sequence[str], configuration: Mapping[str, Any]) -> b
     """Returns whether dockerd makes iptables rules, given its arguments and the content of its ``daemon.json``.
     Pure.
     """
-    options = {}
-    for argument in arguments:
-        name, _, value = argument.removeprefix("--").partition("=")
-        options[name] = value
+    options = _options(arguments)
     backend = options.get("firewall-backend") or configuration.get("firewall-backend", "")
     refused = options.get("iptables") in _FALSE or configuration.get("iptables") is False
     return not refused and backend != "nftables"
+
+
+def _options(arguments: Sequence[str]) -> dict[str, str]:
+    """Returns the values of dockerd's long options by name. An option that is repeated has its last value."""
+    options = {}
+    for argument, following in pairwise([*arguments, ""]):
+        if argument.startswith("--"):
+            name, _, value = argument.removeprefix("--").partition("=")
+            options[name] = following if argument in _TEXT_OPTIONS else value
+    return options
 
 
 def _configuration(folder: Path, arguments: Sequence[str]) -> Mapping[str, Any]:
     """Returns the content of the ``daemon.json`` that a dockerd process uses, read through that process's root
     directory. The result is empty if the file cannot be read.
     """
-    following = dict(pairwise(arguments))
-    named = next((a.partition("=")[2] for a in arguments if a.startswith("--config-file=")), "")
-    path = named or following.get("--config-file", _CONFIG)
+    path = _options(arguments).get("config-file") or _CONFIG
     try:
         found = json.loads((folder / "root" / path.lstrip("/")).read_bytes())
     except (OSError, ValueError):

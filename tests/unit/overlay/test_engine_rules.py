@@ -266,6 +266,10 @@ def test_the_basic_rules_of_an_engine_without_userland_proxy_are_recognized() ->
         ([], {"iptables": False}, False),
         ([], {"firewall-backend": "nftables"}, False),
         (["--firewall-backend=iptables"], {}, True),
+        (["--firewall-backend=nftables"], {}, False),
+        (["--firewall-backend", "nftables", "-H", "fd://"], {}, False),
+        (["--firewall-backend=nftables", "--firewall-backend", "iptables"], {}, True),
+        (["--iptables=false", "--firewall-backend", "iptables"], {}, False),
     ],
 )
 def test_an_engine_may_be_told_to_make_no_rules(
