@@ -32,9 +32,9 @@ class DrbdSupport(NamedTuple):
         reasons = []
         if not self.module_version:
             reasons.append(
-                "its kernel has no module drbd: on Debian boot Debian's own kernel, and on Ubuntu run "
-                "'apt-get install linux-modules-extra-$(uname -r) linux-image-extra-virtual' (for a cloud's "
-                "kernel, the second package is named like linux-modules-extra-aws)"
+                "its kernel has no module drbd: boot the distribution's own kernel, and if that is a kernel 6 of "
+                "Ubuntu 24.04, run 'apt-get install linux-modules-extra-$(uname -r) linux-image-extra-virtual' "
+                "(for a cloud's kernel, the second package is named like linux-modules-extra-aws)"
             )
         elif not self.module_version.startswith(f"{SUPPORTED_SERIES}."):
             reasons.append(

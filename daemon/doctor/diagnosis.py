@@ -173,9 +173,13 @@ def _replication(facts: DoctorFacts) -> Iterator[HostProblem]:
         yield _warning(f"this host cannot keep synchronous volumes, as {facts.drbd.error}")
         return
     if release := facts.next_kernel_without_drbd:
+        remedy = "install a kernel that has it"
+        # From kernel 7.0 on, and for the Raspberry Pi, Ubuntu has no package of extra modules.
+        if release.startswith("6.") and not release.endswith("-raspi"):
+            remedy += f", or on Ubuntu 24.04 run 'apt-get install linux-modules-extra-{release}'"
         yield _warning(
             f"the newest kernel, {release}, has no module drbd, so synchronous volumes fail here after a reboot: "
-            f"on Ubuntu run 'apt-get install linux-modules-extra-{release}'"
+            f"{remedy}"
         )
     conflicts = set()
     for listener in facts.listeners:

@@ -245,6 +245,12 @@ def test_drbd_is_a_problem_only_in_a_swarm_with_synchronous_volumes(facts: Docto
     assert (says in problem.text, problem.broken) == (True, False)
 
 
+@pytest.mark.parametrize("release", ["7.0.0-31-generic", "6.8.0-1010-raspi"])
+def test_no_package_of_extra_modules_is_advised_for_a_kernel_that_has_none(release: str) -> None:
+    (problem,) = diagnose(member(next_kernel_without_drbd=release, replicates=True))
+    assert problem.text.endswith("install a kernel that has it")
+
+
 def test_the_summary_says_what_drbd_needs() -> None:
     assert program._summary(WELL)[-1] == "DRBD for synchronous standbys: 8.4.11"
     assert "install --no-install-recommends drbd-utils" in program._summary(without(drbd=DrbdSupport()))[-1]
