@@ -13,6 +13,7 @@ readonly BIN_DIR=/usr/local/bin
 readonly UNIT_DIR=/etc/systemd/system
 readonly TIMER=pyswarm-backup.timer
 readonly NETWORKD_CONF=/etc/systemd/networkd.conf.d/pyswarm.conf
+readonly NEEDRESTART_CONF=/etc/needrestart/conf.d/pyswarm.conf
 readonly PID_FILE=/run/pyswarm/pyswarmd.pid
 readonly APT_LOCK_TIMEOUT_S=600 # a new host often installs its updates meanwhile
 # Shell, the folder where it looks for completions, and the file's name there.
@@ -26,7 +27,7 @@ readonly PARTS=(cli gateway manager agent overlay daemon proto common deploy LIC
 
 usage() {
   cat <<'TEXT'
-usage: deploy/install.sh [--with-packages] [--upgrade] [--no-doctor] [SOURCE]
+usage: deploy/install.sh [--with-packages] [--upgrade] [--no-doctor] [--no-capture | --capture] [SOURCE]
        deploy/install.sh --uninstall [--force]
 
 Installs pyswarm on this host, and starts its daemon where systemd runs.
@@ -35,6 +36,8 @@ Installs pyswarm on this host, and starts its daemon where systemd runs.
   --with-packages  install what is missing (Docker Engine, etcd, haproxy, restic, ...) with apt
   --upgrade        replace the pyswarm that is installed; containers and the cluster keep running
   --no-doctor      do not run 'pyswarm doctor' and print the next steps at the end
+  --no-capture     leave out scapy (GPL-2.0), which only 'pyswarm network capture' needs; upgrades remember this
+  --capture        include scapy again after --no-capture
   --uninstall      leave the swarm, and remove pyswarm and all that it made on this host
   --force          with --uninstall: also where the host is a manager, and the swarm's state may be lost
 TEXT
@@ -227,18 +230,24 @@ PYTHON
   fi
 }
 
+# Prints whether the environment $1 was made with scapy, as 1 or 0. Installers before 0.8 did not record that.
+capture_of() { cat "$1/capture" 2>/dev/null; }
+
 # Makes a new environment, and sets `made` to its folder.
 build() {
+  local wanted=$package
+  ((!capture)) || wanted+='[capture]'
   made=$HOME_DIR/$(date -u +%Y%m%d-%H%M%S)
   say "installing Python packages into $made"
   mkdir -p "$made"
   if ! { constraints >"$scratch/constraints.txt" && python3 -m venv "$made" &&
-    "$made/bin/python" -m pip install -q --disable-pip-version-check -c "$scratch/constraints.txt" "$package" &&
+    "$made/bin/python" -m pip install -q --disable-pip-version-check -c "$scratch/constraints.txt" "$wanted" &&
     works "$made"; } >"$scratch/pip" 2>&1; then
     cat "$scratch/pip" >&2
     rm -rf "$made"
     fail "pyswarm could not be installed, for the reason above; nothing else was changed"
   fi
+  echo "$capture" >"$made/capture"
 }
 
 # Sets `before` to the environment of the last installation that was completed, if there is one that works.
@@ -275,6 +284,15 @@ ManageForeignRoutingPolicyRules=no
 TEXT
 }
 
+# The file is written without needrestart too, which may be installed later.
+prevent_automatic_restarts() {
+  mkdir -p "${NEEDRESTART_CONF%/*}" && cat >"$NEEDRESTART_CONF" <<'TEXT'
+# Otherwise an automatic update of a library restarts pyswarm on all hosts on the same day. That interrupts backups, and
+# locks every manager of a swarm with autolock.
+$nrconf{override_rc}{qr(^pyswarm)} = 0;
+TEXT
+}
+
 # Puts the environment $1 to use. Fails if its daemon does not start. (Callers use `if`, so Bash does not stop at other
 # failures in here.)
 switch_to() {
@@ -289,7 +307,7 @@ switch_to() {
     _PYSWARM_COMPLETE=${shell}_source "$BIN_DIR/pyswarm" >"$folder/$name"
   done
   has systemctl || return 0
-  keep_routing_rules || return
+  keep_routing_rules && prevent_automatic_restarts || return
   install -m 644 "$1"/lib/systemd/system/* "$UNIT_DIR/" && systemctl enable -q pyswarmd || return
   # An upgrade leaves the timer as it is, because an operator may have disabled it.
   [[ -n $before ]] || systemctl enable -q "$TIMER"
@@ -308,13 +326,14 @@ install_pyswarm() {
   check_python
   take_source "$1"
   find_installed
+  : "${capture:=$(capture_of "$CURRENT" || echo 1)}"
   if [[ -n $before ]]; then
-    if [[ $(readlink "$CURRENT") == "$before" && $(<"$before/source") == "$mark" ]]; then
+    if [[ $(readlink "$CURRENT") == "$before" && $(<"$before/source") == "$mark" && $(capture_of "$before") == "$capture" ]]; then
       say "$(pyswarmd --version) is installed already; nothing was changed."
       return
     fi
     ((upgrade)) ||
-      fail "$("$before/bin/pyswarmd" --version) is installed, from another source: add --upgrade to replace it"
+      fail "$("$before/bin/pyswarmd" --version) is installed, from another source or with other options: add --upgrade to replace it"
   fi
   build
   if ! switch_to "$made"; then
@@ -404,8 +423,9 @@ uninstall_pyswarm() {
     rm -f "$folder/$name"
     rmdir --ignore-fail-on-non-empty "$folder" "${folder%/*}" 2>/dev/null || true
   done
-  rm -f "$BIN_DIR"/pyswarm{,d} "$NETWORKD_CONF"
+  rm -f "$BIN_DIR"/pyswarm{,d} "$NETWORKD_CONF" "$NEEDRESTART_CONF"
   rmdir --ignore-fail-on-non-empty "${NETWORKD_CONF%/*}" 2>/dev/null || true
+  has needrestart || rmdir "${NEEDRESTART_CONF%/*}" "${NEEDRESTART_CONF%/*/*}" 2>/dev/null || true
   [[ ! -s $PACKAGES ]] || say "These Debian packages came with pyswarm. If nothing else needs them:
   apt-get purge --autoremove $(sort -u "$PACKAGES" | tr '\n' ' ')"
   rm -rf "$HOME_DIR" /etc/pyswarm
@@ -417,12 +437,14 @@ uninstall_pyswarm() {
     say "Deleted volumes, and copies that were set aside, stay in /var/lib/docker/pyswarm."
 }
 
-with_packages=0 upgrade=0 doctor=1 uninstall=0 force=0 source=''
+with_packages=0 upgrade=0 doctor=1 uninstall=0 force=0 capture='' source=''
 while (($#)); do
   case $1 in
     --with-packages) with_packages=1 ;;
     --upgrade) upgrade=1 ;;
     --no-doctor) doctor=0 ;;
+    --capture) capture=1 ;;
+    --no-capture) capture=0 ;;
     --uninstall) uninstall=1 ;;
     --force) force=1 ;;
     -h | --help)

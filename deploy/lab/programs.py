@@ -6,6 +6,7 @@ installed. Debian 12 runs the engine, containerd and its shim of newer releases 
 
 import fcntl
 import os
+import platform
 import re
 import shutil
 import subprocess
@@ -86,6 +87,19 @@ HAPROXY = Program(
     ),
     {"3.0": "trixie", "3.2": "sid"},
 )
+#: needrestart, with the Perl modules that it imports. The system's Perl runs it.
+NEEDRESTART = Program(
+    "needrestart",
+    "needrestart",
+    (
+        "needrestart",
+        *(
+            f"lib{name}-perl"
+            for name in ("intl", "module-find", "proc-processtable", "sort-naturally", "term-readkey")
+        ),
+    ),
+    {},
+)
 
 
 def chosen(program: Program, text: str) -> list[Path | None]:
@@ -102,6 +116,11 @@ def chosen(program: Program, text: str) -> list[Path | None]:
 def newest(program: Program) -> Path:
     """Returns the folder with the version of the program that Debian unstable had at its first download."""
     return _unpacked(program, "", "sid")
+
+
+def native(program: Program) -> Path:
+    """Returns the folder with the version of the program that the machine's own Debian release has."""
+    return _unpacked(program, "", platform.freedesktop_os_release()["VERSION_CODENAME"])
 
 
 def _folder_of(program: Program, version: str) -> Path | None:

@@ -1,16 +1,33 @@
 """``deploy/install.sh``: what it installs on a host, and that it removes all of it."""
 
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from lab import programs
 from support.env import require_binary, require_root
 from support.installing import InstallHost, library, wheel
+from support.repository import ROOT
 
 pytestmark = pytest.mark.integration_netns
 
 SCRIPT = "/run/deploy/install.sh"
 NEXT = "pyswarm swarm init"
+#: Runs a program in each unit that is named, deletes the program as an update does, and runs needrestart as
+#: Ubuntu does. The host has no systemd, so a file stands in for each process's control group.
+_UPDATE = """
+ln -sf /lib/systemd/systemd /sbin/init
+cp /bin/sleep /usr/bin/outdated
+for unit; do
+  pid=$(setsid outdated 600 >/dev/null 2>&1 & echo $!)
+  until [ /proc/$pid/exe -ef /usr/bin/outdated ]; do :; done
+  echo "0::/$unit" >/run/$unit
+  mount --bind /run/$unit /proc/$pid/cgroup
+done
+rm /usr/bin/outdated
+needrestart -l -r a
+"""
 
 
 @pytest.fixture
@@ -45,6 +62,7 @@ def test_install_sh_installs_upgrades_and_uninstalls_without_leaving_anything(
     assert machine.read("/etc/systemd/system/pyswarmd.service").endswith("Description=1.0\n")
     assert machine.read("/usr/local/share/zsh/site-functions/_pyswarm") == "zsh_source\n"
     assert "ManageForeignRoutingPolicyRules=no" in machine.read("/etc/systemd/networkd.conf.d/pyswarm.conf")
+    assert "override_rc" in machine.read("/etc/needrestart/conf.d/pyswarm.conf")
 
     installed = machine.changed()
     for again in ((first,), ("--upgrade", first)):
@@ -264,3 +282,45 @@ def test_the_libraries_are_those_that_the_wheel_was_tested_with(machine: Install
     done = machine.run("env", "PIP_FIND_LINKS=/run/index", SCRIPT, release)
     assert done.returncode == 0, done.stderr
     assert "library==1.0\n" in machine.run("/opt/pyswarm/current/bin/python", "-m", "pip", "freeze").stdout
+
+
+@pytest.mark.long
+def test_scapy_is_installed_unless_the_host_has_opted_out(machine: InstallHost, tmp_path: Path) -> None:
+    machine.take(library(tmp_path / "index", "1.0"))
+    first, second = (machine.take(wheel(tmp_path, release, has_extra=True)) for release in ("1.0", "1.1"))
+
+    def has_extra_after(*arguments: str) -> bool:
+        done = machine.run("env", "PIP_FIND_LINKS=/run/index", SCRIPT, "--upgrade", *arguments)
+        assert done.returncode == 0, done.stderr
+        return "library==" in machine.run("/opt/pyswarm/current/bin/python", "-m", "pip", "freeze").stdout
+
+    assert has_extra_after(first)
+    assert not has_extra_after("--no-capture", first)
+    assert not has_extra_after(second)
+    assert has_extra_after("--capture", second)
+    assert not has_extra_after("--no-capture", first)
+    machine.run("rm", "/opt/pyswarm/current/capture")
+    assert has_extra_after(first), "an earlier installer has recorded no choice"
+
+
+@pytest.mark.long
+def test_needrestart_restarts_none_of_our_units_after_an_upgrade(machine: InstallHost, tmp_path: Path) -> None:
+    first, second = (machine.take(wheel(tmp_path, release)) for release in ("1.0", "1.1"))
+    shutil.copytree(programs.native(programs.NEEDRESTART), machine.root / "run/needrestart", symlinks=True)
+    assert machine.run("cp", "-a", "/run/needrestart/etc", "/run/needrestart/usr", "/").returncode == 0
+    ours = {path.name for path in ROOT.glob("deploy/*.service")}
+    units = {*ours, "docker.service", "other.service"}
+
+    def restarted() -> set[str]:
+        machine.told()
+        done = machine.run("sh", "-ec", _UPDATE, "-", *units)
+        assert done.returncode == 0, done.stderr
+        return units & {word for told in machine.told() if " restart " in told for word in told.split()}
+
+    assert machine.run(SCRIPT, first).returncode == 0
+    assert restarted() == {"other.service"}
+    machine.run("rm", "/etc/needrestart/conf.d/pyswarm.conf")  # Earlier releases had no such file.
+    assert machine.run(SCRIPT, "--upgrade", second).returncode == 0
+    assert restarted() == {"other.service"}
+    assert machine.run(SCRIPT, "--uninstall").returncode == 0
+    assert restarted() == {*ours, "other.service"}

@@ -60,12 +60,12 @@ esac
 _PATH = "/run/stand-ins:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
-def wheel(folder: Path, release: str, tested_with: str = "") -> Path:
+def wheel(folder: Path, release: str, tested_with: str = "", *, has_extra: bool = False) -> Path:
     """Makes a fake wheel of pyswarm, with stub scripts for ``pyswarm`` and ``pyswarmd`` and a systemd unit, and
     returns its path.
 
     The stub of ``systemctl`` fails to restart a release called ``broken``. With the constraint ``tested_with``,
-    the wheel depends on ``library``.
+    the wheel depends on ``library``. With ``has_extra``, its extra ``capture`` does.
     """
     name = f"pyswarm_cluster-{release.partition('-')[0]}"
     files = {
@@ -77,6 +77,9 @@ def wheel(folder: Path, release: str, tested_with: str = "") -> Path:
     if tested_with:
         files[f"{name}.dist-info/METADATA"] += "Requires-Dist: library\n"
         files[f"{name}.data/data/share/pyswarm/constraints.txt"] = tested_with
+    if has_extra:
+        extra = 'Provides-Extra: capture\nRequires-Dist: library; extra == "capture"\n'
+        files[f"{name}.dist-info/METADATA"] += extra
     return _pack(folder / release, name, files)
 
 
