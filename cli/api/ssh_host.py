@@ -112,13 +112,13 @@ class SshHost:
         return self._start(dial_command(), timeout_s)
 
     def close(self) -> None:
-        """Logs out, without waiting for the scripts that still run on the host, and without killing them."""
+        """Ends the sessions, without waiting for the scripts that still run on the host or killing them."""
         self.is_closed = True
         self._transport.close()
 
     def stop_sharing(self) -> None:
-        """Makes later commands log in again instead of reusing a shared connection (``ControlMaster``) from the
-        user's ssh configuration, so that they run with the Unix groups to which the user was just added.
+        """Makes later commands log in again instead of reusing the shared connection (``ControlMaster``), so
+        that they run with the Unix groups to which the user was just added.
         """
         self._transport.stop_sharing()
 

@@ -274,8 +274,12 @@ def _reached_addrs(host: SshHost, first: ServerFacts, addrs: Sequence[str]) -> s
 
     The host key proves that it is that server, as private networks of different providers use the same addresses.
     """
-    _, lines = host.run(f"ssh-keyscan -T {_SCAN_TIMEOUT_S} -p {first.ssh_port} {shlex.join(addrs)} 2>/dev/null")
-    return plan.addrs_with_key(lines, first.host_keys)
+    # ssh-keyscan connects once for each type of key, and all types at once would exceed a firewall's limit.
+    for key_type in ("ed25519", "ecdsa", "rsa"):
+        scan = f"ssh-keyscan -t {key_type} -T {_SCAN_TIMEOUT_S} -p {first.ssh_port} {shlex.join(addrs)}"
+        if reached := plan.addrs_with_key(host.run(f"{scan} 2>/dev/null").lines, first.host_keys):
+            return reached
+    return set()
 
 
 def _use_context(name: str, url: str) -> None:

@@ -40,7 +40,7 @@ class Hosts:
     """The SSH sessions to the hosts that a command works on, with what was found on each host (``facts``) and
     which hosts have failed.
 
-    It collects the failures of all hosts, so that one run names them all. ``close`` logs out.
+    It collects the failures of all hosts, so that one run names them all. ``close`` ends the sessions.
     """
 
     def __init__(self, destinations: Iterable[str]) -> None:
@@ -49,7 +49,7 @@ class Hosts:
         self._failed: dict[str, None] = {}
 
     def close(self) -> None:
-        """Logs out of all hosts."""
+        """Ends the sessions on all hosts."""
         for host in self.all:
             host.close()
 

@@ -108,7 +108,7 @@ def test_commands_go_to_another_manager_when_the_first_host_is_off(swarm: Cluste
     swarm.lab.cut("h1")  # so that packets vanish, and nothing refuses them
     swarm.lab.off("h1")
     status_after(laptop, "the first host is off")
-    assert not list((laptop.home / "tmp").iterdir())
+    assert all((left / "ctl").is_socket() for left in Path(laptop.env["TMPDIR"]).iterdir())
     other = answering(laptop)
     assert other != "h1"
     assert laptop.run(*for_docker).stdout == dockers_host, "'docker volume rm' must not go to another engine"

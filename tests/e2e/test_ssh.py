@@ -8,8 +8,7 @@ from pathlib import Path
 
 import pytest
 from support.cluster import Cluster
-from support.env import wait_until
-from support.laptop import Laptop, ssh_access
+from support.laptop import Laptop, log_out, ssh_access
 from support.steps import step
 
 pytestmark = pytest.mark.e2e
@@ -24,19 +23,16 @@ def single() -> Iterator[Cluster]:
         yield cluster
 
 
-def test_a_swarm_is_managed_over_ssh_with_one_login_for_each_command(single: Cluster, tmp_path: Path) -> None:
+def test_a_swarm_is_managed_over_ssh_with_one_login_for_all_commands(single: Cluster, tmp_path: Path) -> None:
     laptop = Laptop(single.lab, tmp_path / "laptop")
     url = f"ssh://root@manager{single.socket('h1')}"
     with ssh_access(laptop, "h1", tmp_path / "sshd") as log:
 
         @contextmanager
-        def one_login(title: str) -> Iterator[None]:
-            logins = log.read_text().count("Accepted publickey") + 1
+        def one_login(title: str, logins: int = 1) -> Iterator[None]:
             with step(title):
                 yield
             assert log.read_text().count("Accepted publickey") == logins
-            wait_until(lambda: log.read_text().count("Disconnected from user") == logins, 5, "ssh has logged out")
-            assert not list((laptop.home / "tmp").iterdir())
 
         # A laptop's pyswarm would follow Docker's current context too, but this machine may have a daemon.
         laptop.run("docker", "context", "create", "far", "--docker", f"host={url}")
@@ -71,7 +67,7 @@ def test_a_swarm_is_managed_over_ssh_with_one_login_for_each_command(single: Clu
             finally:
                 shell.kill()
 
-        with one_login("the user's own shared connection"):
+        with one_login("the user's own shared connection", logins=2):
             config = laptop.home / "ssh_config"
             usual = config.read_text()
             config.write_text(
@@ -90,6 +86,7 @@ def test_a_swarm_is_managed_over_ssh_with_one_login_for_each_command(single: Clu
         assert "is not pyswarm but Docker" in error_of("-H", f"ssh://root@manager{single.lab.engine('h1')}")
         odd = f"{tmp_path}/no socket;'$HOME"
         assert odd in error_of("-H", f"ssh://root@manager{odd}")
+        log_out(laptop.env["TMPDIR"])
         (laptop.home / "known_hosts").write_text(f"{single.lab.ip('h1')} {(laptop.home / 'key.pub').read_text()}")
         assert "Host key verification failed" in error_of()
         config.write_text(f"{usual}ProxyCommand false\n")

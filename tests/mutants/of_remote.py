@@ -16,6 +16,14 @@ MUTANTS: tuple[Mutant, ...] = (
         f"{_TLS}::test_a_failure_of_tls_is_one_line_with_its_cause",
     ),
     safeguard(
+        "foreign-ssh-socket-is-used",
+        "a command takes over only an SSH connection of its own user",
+        "_claim_directory",
+        "found.st_uid == os.geteuid() and ",
+        "",
+        "integration/test_ssh_logins.py::test_a_socket_that_another_user_could_have_made_is_not_used",
+    ),
+    safeguard(
         "remote-changes-are-silent",
         "a command that changes a remote swarm names it",
         "Client._send_change",

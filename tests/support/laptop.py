@@ -5,6 +5,7 @@ import re
 import shlex
 import shutil
 import subprocess
+import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -49,6 +50,14 @@ class Laptop:
         return subprocess.CompletedProcess(argv, process.returncode, out, err)
 
 
+def log_out(temporary_directory: str) -> None:
+    """Ends the SSH connections that commands with this ``TMPDIR`` have left open."""
+    for path in Path(temporary_directory).glob("pyswarm-*/ctl"):
+        subprocess.run(
+            ["ssh", "-F", os.devnull, "-S", path, "-O", "exit", "any"], capture_output=True, check=False
+        )
+
+
 @contextmanager
 def ssh_access(laptop: Laptop, host: str, directory: Path, *, own_socket: bool = False) -> Iterator[Path]:
     """Runs an sshd on a host, and yields its log. The laptop knows the first as ``manager`` in its ``ssh_config``.
@@ -86,11 +95,15 @@ def ssh_access(laptop: Laptop, host: str, directory: Path, *, own_socket: bool =
     Path("/run/sshd").mkdir(exist_ok=True)  # sshd needs this empty directory, which its service would make
     log.touch()
     argv = (str(shutil.which("sshd")), "-D", "-f", f"{directory}/sshd_config", "-E", str(log))
-    with laptop.lab.popen(host, *argv) as sshd:
+    with laptop.lab.popen(host, *argv) as sshd, tempfile.TemporaryDirectory(dir="/tmp") as short:
+        # pytest's directory has too long a path for ssh's control socket.
+        usual, laptop.env["TMPDIR"] = laptop.env["TMPDIR"], short
         try:
             wait_until(lambda: "Server listening" in log.read_text(), 10, "sshd listens")
             yield log
         finally:
+            log_out(short)
+            laptop.env["TMPDIR"] = usual
             sshd.terminate()
 
 

@@ -77,6 +77,11 @@ class Failover:
         return self._known.own_node_id if self.url != self._endpoint.url else ""
 
     @property
+    def transport(self) -> Remote:
+        """The transport to the manager in use."""
+        return self._transport
+
+    @property
     def has_alternatives(self) -> bool:
         """Whether there is another manager to try."""
         return len(self._candidates()) > 1

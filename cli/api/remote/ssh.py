@@ -2,17 +2,17 @@
 
 Each connection is an SSH session that runs ``docker system dial-stdio`` on the host, as with ``docker -H ssh://``,
 so it works on servers that forbid forwarding. All sessions of one ``SshTransport`` share one SSH connection
-(``ControlMaster``), so the user logs in once for all of them.
+(``ControlMaster``), so the user logs in once for all of them. ``ssh_logins`` passes it on to the next command.
 """
 
 import os
 import shlex
-import shutil
 import signal
 import socket
 import subprocess
 import tempfile
 import threading
+from collections.abc import Callable
 from contextlib import suppress
 from io import BufferedReader, RawIOBase
 from typing import Any, ClassVar, Literal
@@ -29,6 +29,7 @@ from pyswarm.cli.api.remote.ssh_config import (
     run_ssh,
     without_alias,
 )
+from pyswarm.cli.api.remote.ssh_logins import SSH_FAILED, LoginPause, SharedLogin
 
 #: These options turn off the settings that a user's configuration has for interactive logins, as scp does.
 _OPTIONS = ("-T", "-oClearAllForwardings=yes", "-oRemoteCommand=none", "-oPermitLocalCommand=no")
@@ -36,19 +37,12 @@ _CONNECT_TIMEOUT_S = 30
 #: The interval of ssh's keepalives, which keep a silent connection open in NAT routers. ssh gives up after three
 #: intervals without a response.
 _KEEPALIVE_INTERVAL_S = 30
-#: How long the connection outlasts its last session if the command is killed.
-_PERSIST_S = 30
 _EXIT_TIMEOUT_S = 2.0
-#: The longest temporary directory that can hold the control socket. A socket's path has at most 103 bytes on
-#: macOS, and ssh appends 17 to it.
-_MAX_TMPDIR_BYTES = 60
 _TERMINAL_SIGNALS = (signal.SIGINT, signal.SIGQUIT)
 #: The signals that end the command without unwinding its stack.
 _FATAL_SIGNALS = (signal.SIGTERM, signal.SIGHUP)
 #: How much of the end of ssh's messages is read.
 _ERRORS_BYTES = 4096
-#: The exit code with which ssh reports its own failure, as opposed to a failure of the remote command.
-_SSH_FAILED = 255
 #: Phrases in ssh's errors which show that a password, or the confirmation of a host key, may help.
 _LOGIN_FAILURES = ("Permission denied", "Host key verification failed", "jump host")
 
@@ -78,6 +72,8 @@ class SshTransport:
     #: All transports that are not closed. They share one signal handler, as a process has only one for each
     #: signal.
     _open: ClassVar[set["SshTransport"]] = set()
+    #: The pause of each host and port. It outlasts a transport, as each search for a manager makes new transports.
+    _pauses: ClassVar[dict[tuple[str, int], LoginPause]] = {}
 
     def __init__(self, url: str, connect_timeout_s: int = _CONNECT_TIMEOUT_S, like: str = "") -> None:
         self._address = parse_address(url)
@@ -93,9 +89,9 @@ class SshTransport:
         self._command = dial_command(self._address.path)
         self._lock = threading.Lock()
         self._options: list[str] = []
-        #: The temporary directory with the shared connection's control socket; empty if the user's configuration
-        #: has its own.
-        self._directory = ""
+        #: None before the first session, and if the user's configuration has its own shared connection.
+        self._login: SharedLogin | None = None
+        self._keeps_login = True
         self._sessions: list[_SshSession] = []
         self._open.add(self)
         self._replace_handlers(signal.SIG_DFL, self._die)
@@ -112,11 +108,12 @@ class SshTransport:
 
     @classmethod
     def _die(cls, number: int, _frame: object) -> None:
-        """Handles SIGTERM or SIGHUP: ends the shared SSH connections that open transports have created, and then
+        """Handles SIGTERM or SIGHUP: ends the shared SSH connections that open transports have claimed, and then
         lets the signal kill the process. It takes no lock, as the interrupted code may hold that lock.
         """
         for transport in tuple(cls._open):
-            transport._end_connection()
+            if login := transport._login:
+                login.end()
         signal.signal(number, signal.SIG_DFL)
         os.kill(os.getpid(), number)
 
@@ -137,25 +134,44 @@ class SshTransport:
                 self._sessions.remove(ended)
             try:
                 self._options = self._options or self._choose_options()
-                session = _SshSession([*self._options, *self._destination, command], may_prompt=self.may_prompt)
+                self._pause().admit()
+                arguments = [*self._options, *self._destination, command]
+                session = _SshSession(arguments, self._record, may_prompt=self.may_prompt)
+            except ConnectionFailed:
+                raise
             except OSError as exc:
                 raise ConnectionFailed(f"cannot run ssh: {exc.strerror}. Is OpenSSH's client installed?") from exc
             self._sessions.append(session)
         session.settimeout(timeout_s)
         return session
 
+    def docker_environment(self) -> dict[str, str]:
+        """Returns the variables with which ``docker`` shares the login of the sessions that were started."""
+        return self._login.docker_environment() if self._login else {}
+
+    def _pause(self) -> LoginPause:
+        return self._pauses.setdefault((self.resolved.host, self.resolved.port), LoginPause())
+
+    def _record(self, error: str) -> None:
+        """Records that a session has failed or, with an empty ``error``, that the host has answered."""
+        self._pause().record(error)
+        if error:
+            # The remedy may need a new login, as joining the group docker does.
+            self._keeps_login = False
+
     def _choose_options(self) -> list[str]:
         """Returns the ssh options for all sessions. They add timeouts and a shared connection (``ControlMaster``),
         unless the user's configuration has its own.
 
         Also sets ``self.resolved`` to the address with any ssh alias replaced by the real user, host and port, and
-        creates the directory for the shared connection's control socket if one is added.
+        claims the directory for the shared connection's control socket if one is added.
         """
         config = effective_config(self._address, *_OPTIONS)
         self.resolved = without_alias(self._address, config)
         options = [*_OPTIONS]
         if self._like:
             options += inherited_options(config, effective_config(parse_address(self._like), *_OPTIONS))
+        settings = repr((config, options))
         is_proxied = any(option.startswith("-oProxy") for option in options)
         if config.get("connecttimeout", "none") == "none":
             # The time in which the user types the password of a jump host counts too.
@@ -166,46 +182,41 @@ class SshTransport:
         path = config.get("controlpath")
         if path and (config.get("controlmaster") in ("auto", "autoask") or os.path.exists(path)):
             return options
-        is_short = len(os.fsencode(tempfile.gettempdir())) <= _MAX_TMPDIR_BYTES
-        self._directory = tempfile.mkdtemp(prefix="pyswarm-", dir=None if is_short else "/tmp")  # noqa: S108
-        return [*options, "-oControlMaster=auto", f"-oControlPersist={_PERSIST_S}", "-S", self._control_path()]
-
-    def _control_path(self) -> str:
-        return os.path.join(self._directory, "ssh").replace("%", "%%")
+        self._login = SharedLogin(settings, self._destination)
+        return [*options, *self._login.options]
 
     def close(self) -> None:
-        """Ends all sessions, and the shared SSH connection unless the user's configuration manages it."""
+        """Ends all sessions. The shared SSH connection is left for the next command, unless a session has failed
+        or ``stop_sharing`` was called.
+        """
         with self._lock:
             self._is_closed = True
             for session in self._sessions:
                 session.stop(0)
             self._sessions.clear()
-            self._end_connection()
-            self._options, self._directory = [], ""
+            login, self._login = self._login, None
+            if login:
+                login.release(keep=self._keeps_login)
         self._open.discard(self)
         if not self._open:
             self._replace_handlers(self._die, signal.SIG_DFL)
 
     def stop_sharing(self) -> None:
-        """Tells a shared connection from the user's ssh configuration to accept no more sessions, so that later
-        commands log in again. Its open sessions continue.
-        """
-        if not self._directory:
+        """Makes later commands log in again instead of using the shared connection. Open sessions continue."""
+        self._keeps_login = False
+        if not self._login:
             run_ssh("-O", "stop", *self._destination)
-
-    def _end_connection(self) -> None:
-        if self._directory:
-            with suppress(OSError):
-                run_ssh("-F", os.devnull, "-S", self._control_path(), "-O", "exit", *self._destination)
-            shutil.rmtree(self._directory, ignore_errors=True)
 
 
 class _SshSession(RawIOBase):
     """One ``ssh`` process, used like a socket through its standard input and output. Both are socket pairs instead
-    of pipes, because sockets have timeouts.
+    of pipes, because sockets have timeouts. ``on_result`` gets the reason of a failure, and an empty text after
+    each successful read.
     """
 
-    def __init__(self, arguments: list[str], *, may_prompt: bool) -> None:
+    def __init__(self, arguments: list[str], on_result: Callable[[str], None], *, may_prompt: bool) -> None:
+        self._on_result = on_result
+        self._reading, self._writing = threading.RLock(), threading.RLock()
         argv = ["ssh", *arguments] if may_prompt else ["ssh", "-oBatchMode=yes", *arguments]
         # The ssh of a jump host does not get BatchMode, so it has neither a terminal nor a dialog to ask with.
         env = None if may_prompt else {**os.environ, "SSH_ASKPASS_REQUIRE": "never"}
@@ -232,14 +243,19 @@ class _SshSession(RawIOBase):
         return True
 
     def readinto(self, buffer: Any) -> int:
-        size = self._output.recv_into(buffer)
+        with self._reading:
+            size = self._output.recv_into(buffer)
+        if self.closed:
+            raise ConnectionFailed("the connection was closed")
         if not size:
             self._raise_failure()
+        self._on_result("")
         return size
 
     def sendall(self, data: bytes, /) -> None:
         try:
-            self._input.sendall(data)
+            with self._writing:
+                self._input.sendall(data)
         except (BrokenPipeError, ConnectionResetError):
             self._raise_failure()
             raise
@@ -256,7 +272,8 @@ class _SshSession(RawIOBase):
                 # With a shared connection, ssh discards what its proxy prints, and names it UNKNOWN.
                 if "closed by UNKNOWN" in reason:
                     reason = "the jump host or ProxyCommand failed. Log in with ssh itself to see why"
-                is_login = code == _SSH_FAILED and any(words in reason for words in _LOGIN_FAILURES)
+                self._on_result(reason)
+                is_login = code == SSH_FAILED and any(words in reason for words in _LOGIN_FAILURES)
                 raise (LoginFailed if is_login else ConnectionFailed)(reason)
 
     def shutdown(self, how: int, /) -> None:
@@ -273,9 +290,14 @@ class _SshSession(RawIOBase):
         """Closes the session's sockets and the temporary file with ssh's stderr. ssh then exits by itself, unless
         the remote side hangs.
         """
-        for stream in (self._input, self._output, self._errors):
-            stream.close()
         super().close()
+        # A thread that waits on a socket has to leave first, or it would go on with the next file of that number.
+        for stream, in_use in ((self._input, self._writing), (self._output, self._reading)):
+            with suppress(OSError):
+                stream.shutdown(socket.SHUT_RDWR)
+            with in_use:
+                stream.close()
+        self._errors.close()
 
     def stop(self, grace_s: float) -> None:
         """Closes the session, and ends the process if it has not ended after ``grace_s``."""

@@ -8,7 +8,9 @@ import sys
 from collections.abc import Iterator
 
 from pyswarm.cli.api.endpoint import DEFAULT_SOCKET, DaemonEndpoint
+from pyswarm.cli.api.host import DaemonHost
 from pyswarm.cli.api.remote.address import parse_address
+from pyswarm.cli.api.remote.ssh import SshTransport
 from pyswarm.cli.deploy.builds.sources import BuildSource
 from pyswarm.cli.shared.errors import CliError
 
@@ -34,11 +36,15 @@ def is_usable() -> bool:
         return False
 
 
-def build(endpoint: DaemonEndpoint, source: BuildSource, *, quiet: bool) -> None:
-    """Builds one image by running ``docker buildx build`` against the daemon at ``endpoint``. Without ``quiet``,
+def build(host: DaemonHost, source: BuildSource, *, quiet: bool) -> None:
+    """Builds one image by running ``docker buildx build`` against the daemon ``host``. Without ``quiet``,
     the progress goes to standard error. Raises CliError if the build fails.
     """
     environment = {name: value for name, value in os.environ.items() if name not in _ENDPOINT_VARIABLES}
+    transport = host.failover.transport if host.failover else host.transport
+    if isinstance(transport, SshTransport):
+        # Otherwise buildx logs in several times for each image, which a firewall may refuse.
+        environment |= transport.docker_environment()
     # Attestations have the time of the build, so each build from the cache would be another image.
     environment["BUILDX_NO_DEFAULT_ATTESTATIONS"] = "1"
     secrets = []
@@ -49,7 +55,7 @@ def build(endpoint: DaemonEndpoint, source: BuildSource, *, quiet: bool) -> None
             variable = f"PYSWARM_BUILD_SECRET_{number}"
             environment[variable] = secret["content"]
             secrets.append(_secret_flag(secret["id"], f"env={variable}"))
-    argv = ["docker", *endpoint_flags(endpoint), "buildx", "build", "--builder=default", "--load", *secrets]
+    argv = ["docker", *endpoint_flags(host.endpoint), "buildx", "build", "--builder=default", "--load", *secrets]
     argv += [*(["--quiet"] if quiet else []), *flags(source), "--", source.build.options["context"]]
     inline = b"" if source.path else source.content
     output = subprocess.DEVNULL if quiet else sys.stderr

@@ -70,7 +70,7 @@ def run_builds(client: Client, project: Project, sources: list[BuildSource], *, 
         _remove_source_tags(client, image, tags)
         try:
             if has_buildx:
-                buildx.build(client.host.endpoint, source, quiet=quiet)
+                buildx.build(client.host, source, quiet=quiet)
             else:
                 classic.build(client, source, quiet=quiet)
         except CliError as exc:
