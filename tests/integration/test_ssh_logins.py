@@ -159,3 +159,14 @@ def test_a_command_that_keeps_trying_outlasts_the_firewalls_block(server: Space)
     server.sh("ssh-keyscan", "-t", "ed25519", *["127.0.0.1"] * 5)
     assert "Connection refused" in error_of_command()
     assert wait_while(error_of_command, 60) == ""
+
+
+@pytest.mark.usefixtures("server")
+def test_the_sessions_of_a_command_end_although_its_connection_stays() -> None:
+    with closing(SshTransport(URL)) as transport:
+        port = port_of(transport)
+        commands = ("echo $$; exec cat", "while echo $$; do sleep 0.1; done")
+        outputs = [transport.start(command, 30).makefile("rb") for command in commands]
+        processes = [Path("/proc", output.readline().decode().strip()) for output in outputs]
+    wait_until(lambda: not any(map(Path.exists, processes)), 10, "the host's processes have ended")
+    assert port_of_command() == port
