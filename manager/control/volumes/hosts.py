@@ -9,11 +9,11 @@ from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
-from pyswarm.common.types import Endpoint, Node, Service, ServiceSpec
+from pyswarm.common.types import Endpoint, NetworkAttachmentConfig, Node, Service, ServiceSpec
 from pyswarm.common.types.hosts import HostAnswer, HostsQuery, PathState
-from pyswarm.manager.access.users import require_bind, require_caller
+from pyswarm.manager.access.users import callers_view, require_bind, require_caller
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store
+from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.consensus.state.loop import Slices
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import list_reply
@@ -77,7 +77,10 @@ class HostSearch:
             infos = (await self._queries.ask_all(INSPECT_PATHS, requests)).replies
         slices = Slices(self._clock)
         fits = await _fits_by_node(nodes, query, slices)
-        groups = [_group(await self._copies.with_builds(specs, context.entry_node_id)) for specs in query.groups]
+        groups, visible = [], callers_view(view)
+        for specs in query.groups:
+            built = await self._copies.with_builds(specs, context.entry_node_id)
+            groups.append(_group([_on_existing_networks(spec, visible) for spec in built]))
         auth = callers_auth(view, "").value
         uses = (use_of(view, service.spec, auth) for group in groups for service in group.services.values())
         with_foreign_images = await PlatformSurvey(self._store, self._clock, self._queries).preview(uses)
@@ -117,6 +120,15 @@ async def _fits_by_node(nodes: Sequence[Node], query: HostsQuery, slices: Slices
         for node in nodes:
             fits[node.id].append(constraints.fits(wanted, node) and platform.are_met_by(node))
     return fits
+
+
+def _on_existing_networks(spec: ServiceSpec, view: View) -> ServiceSpec:
+    """Returns the spec with the IDs of its overlay networks instead of their names. A network that does not exist
+    yet is left out, as its subnet will avoid all hosts' routes.
+    """
+    networks = (view.networks.by_name(attached.target) for attached in spec.task_template.networks)
+    attachments = tuple(NetworkAttachmentConfig(target=network.id) for network in networks if network is not None)
+    return replace(spec, task_template=replace(spec.task_template, networks=attachments))
 
 
 def _group(specs: Sequence[ServiceSpec]) -> Group:

@@ -221,10 +221,12 @@ def _constraints_of(spec: Spec) -> list[str]:
 
 def _scheduling_demands(spec: Spec, platforms_of: PlatformLookup) -> Spec:
     """Returns the parts of a service's spec from which the managers judge whether a node has room for its tasks,
-    such as its mode, resources and published ports.
+    such as its mode, resources, networks and published ports.
     """
     template = {key: value for key, value in spec["TaskTemplate"].items() if key in ("Placement", "Resources")}
     template["ContainerSpec"] = {"Image": spec["TaskTemplate"]["ContainerSpec"]["Image"]}
+    attachments = spec["TaskTemplate"].get("Networks") or ()
+    template["Networks"] = [{"Target": attached["Target"]} for attached in attachments]
     if platforms := platforms_of(spec):
         template["Placement"] = {**template.get("Placement", {}), "Platforms": platforms}
     demands: Spec = {key: value for key, value in spec.items() if key in ("Mode", "EndpointSpec")}

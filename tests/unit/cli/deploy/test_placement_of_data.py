@@ -164,6 +164,7 @@ def test_the_question_for_room_has_the_platforms_that_only_the_client_knows(swar
     assert place_data(client, found.stack, found.storage, {}, platforms_of=lambda _spec: platforms).had_choice
     ((asked,),) = client.post.call_args.args[1]["Groups"]
     assert asked["TaskTemplate"]["Placement"]["Platforms"] == platforms
+    assert asked["TaskTemplate"]["Networks"] == [{"Target": f"{found.stack.name}_default"}]
 
 
 def test_with_an_earlier_manager_services_that_share_data_get_the_host_that_suits_all(swarm: Swarm) -> None:

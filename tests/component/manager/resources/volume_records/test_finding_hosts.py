@@ -11,7 +11,15 @@ from support.volume_hosts import running
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.recorded_paths import PathUse, encode_paths
-from pyswarm.common.types import ResourceRequirements, Resources, Volume, VolumeClaim, VolumeSpec
+from pyswarm.common.types import (
+    HostRoute,
+    NetworkSpec,
+    ResourceRequirements,
+    Resources,
+    Volume,
+    VolumeClaim,
+    VolumeSpec,
+)
 from pyswarm.common.types.hosts import HostAnswer, HostsQuery
 from pyswarm.common.types.service import Placement
 from pyswarm.manager.consensus.state import Transaction
@@ -64,6 +72,22 @@ async def test_a_node_has_room_for_a_group_only_if_it_has_for_the_sum() -> None:
         reply = await cluster.client(0).call(calls.FIND_HOSTS, request)
     (host,) = (msgspec.msgpack.decode(host, type=HostAnswer) for host in reply.objects)
     assert host.has_room == (True, False)
+
+
+async def test_a_node_has_no_room_for_a_group_whose_network_overlaps_its_route() -> None:
+    groups = tuple((service_spec("db", networks=[name]),) for name in ("app", "not_yet_created"))
+    async with running(1) as (cluster, _):
+        routes = (HostRoute((await cluster.client(0).create_network(NetworkSpec(name="app"))).subnet, "vpn0"),)
+
+        def add_route(tx: Transaction) -> None:
+            (node,) = tx.view.nodes.values()
+            tx.update(replace(node, description=replace(node.description, routes=routes)))
+
+        await cluster.store.update(add_route)
+        request = pb.FindHostsRequest(query=msgspec.msgpack.encode(HostsQuery(groups=groups)))
+        reply = await cluster.client(0).call(calls.FIND_HOSTS, request)
+    (host,) = (msgspec.msgpack.decode(host, type=HostAnswer) for host in reply.objects)
+    assert host.has_room == (False, True)
 
 
 async def test_an_operator_gains_no_access_to_a_path_of_its_stack(tmp_path: Path) -> None:
