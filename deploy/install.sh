@@ -14,6 +14,7 @@ readonly UNIT_DIR=/etc/systemd/system
 readonly TIMER=pyswarm-backup.timer
 readonly NETWORKD_CONF=/etc/systemd/networkd.conf.d/pyswarm.conf
 readonly NEEDRESTART_CONF=/etc/needrestart/conf.d/pyswarm.conf
+readonly ENGINE_CONF=/etc/docker/daemon.json
 readonly PID_FILE=/run/pyswarm/pyswarmd.pid
 readonly APT_LOCK_TIMEOUT_S=600 # a new host often installs its updates meanwhile
 # Shell, the folder where it looks for completions, and the file's name there.
@@ -145,6 +146,18 @@ install_packages() {
   printf '%s\n' "$@" >>"$PACKAGES"
 }
 
+# This is only for an engine that this script has just installed. With live-restore, engine 20.10 forgets the address of
+# host-gateway when it restarts.
+turn_on_live_restore() {
+  [[ ! -e $ENGINE_CONF && ! -L $ENGINE_CONF ]] || return 0
+  [[ $(dockerd --version 2>/dev/null) =~ version\ ([0-9]+) ]] && ((BASH_REMATCH[1] >= 26)) || return 0
+  say "turning on live-restore in $ENGINE_CONF, so that containers keep running while Docker Engine restarts"
+  mkdir -p "${ENGINE_CONF%/*}"
+  echo '{"live-restore": true}' >"$ENGINE_CONF"
+  ! systemd_runs || systemctl try-reload-or-restart docker ||
+    say "Docker Engine did not reload its settings, so live-restore is on from its next start"
+}
+
 need_packages() {
   local missing
   mapfile -t missing < <(
@@ -158,6 +171,7 @@ need_packages() {
 Add --with-packages to have them installed, or run
   apt-get install --no-install-recommends ${missing[*]}"
     install_packages "${missing[@]}"
+    [[ " ${missing[*]} " != *' docker.io '* ]] || turn_on_live_restore
   fi
   # Connections over SSH need Docker's client, which docker.io does not contain from Debian 13 on.
   if ((with_packages)) && ! has docker && dpkg -s docker.io &>/dev/null; then

@@ -26,7 +26,7 @@ def install(host: SshHost, release: Release) -> None:
     """Sends the release to the host and installs it in place of any other, which restarts the daemon."""
 
     def show_progress(line: str) -> None:
-        if line.startswith("installing "):
+        if line.startswith(("installing ", "turning on ")):
             report(host, line)
 
     report(host, f"sending pyswarm {VERSION}")

@@ -194,6 +194,36 @@ def test_missing_programs_are_named_and_installed_if_asked(machine: InstallHost,
 
 
 @pytest.mark.long
+@pytest.mark.parametrize(
+    ("version", "is_new", "settings", "is_turned_on"),
+    [
+        ("26.1.5", True, "", True),
+        ("20.10.24", True, "", False),
+        ("28.5.2", True, "{}", False),
+        ("26.1.5", False, "", False),
+    ],
+)
+def test_live_restore_is_turned_on_only_for_a_new_recent_engine_without_settings(
+    machine: InstallHost, tmp_path: Path, version: str, is_new: bool, settings: str, is_turned_on: bool
+) -> None:
+    path = "/etc/docker/daemon.json"
+    machine.run("sh", "-c", f"rm {path} /usr/sbin/haproxy; while p=$(command -v dockerd); do rm $p; hash -r; done")
+    machine.put("/run/dockerd", f"#!/bin/sh\necho 'Docker version {version}+dfsg1, build 411e817'\n")
+    machine.put("/run/stand-ins/apt-get", "#!/bin/sh\ncp /run/dockerd /usr/sbin/\n")
+    if not is_new:
+        machine.run("apt-get")
+    if settings:
+        machine.put(path, settings)
+
+    done = machine.run(SCRIPT, "--with-packages", machine.take(wheel(tmp_path, "1.0")))
+
+    assert done.returncode == 0, done.stderr
+    assert machine.run("cat", path).stdout == ('{"live-restore": true}\n' if is_turned_on else settings)
+    assert ("turning on live-restore" in done.stderr) == is_turned_on
+    assert ("systemctl try-reload-or-restart docker" in machine.told()) == is_turned_on
+
+
+@pytest.mark.long
 def test_haproxy_is_optional_and_is_installed_without_its_service(machine: InstallHost, tmp_path: Path) -> None:
     release = machine.take(wheel(tmp_path, "1.0"))
     machine.run("rm", "/usr/sbin/haproxy", "/usr/sbin/policy-rc.d")
