@@ -113,6 +113,8 @@ LIST_IMAGES = Query("image.list", ImageFilter, list[ImageInfo])
 PRUNE_IMAGES = Query("image.prune", ImageFilter, ImagesPruned)
 IMAGE_INVENTORY = Query("image.inventory", _EMPTY, ImageInventory)
 FETCH_IMAGES = Query("image.fetch", list[WantedImage], _EMPTY)
+#: The request has the content hashes of all images that the node has to keep saved outside its engine.
+SAVE_IMAGES = Query("image.save", list[str], _EMPTY)
 #: Takes the ids of superseded images.
 REMOVE_IMAGES = Query("image.remove", list[str], _EMPTY)
 

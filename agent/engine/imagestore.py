@@ -63,6 +63,10 @@ class ImageStore(Protocol):
         """Makes sure that the image stays, without a name, when a new build takes its name."""
         ...
 
+    async def tag(self, image_id: str, name: str) -> None:
+        """Gives an image a further name, unless the engine refuses that."""
+        ...
+
     def assume(self, image_id: str, content: ImageContent) -> None:
         """Records ``content`` (platform, configuration and layer digests) for an image, to be used from now on in
         place of what the engine reports. An engine drops the settings that it does not know, so it may show an

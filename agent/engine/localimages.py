@@ -356,7 +356,7 @@ class LocalImages:
         if failed := _NOT_UNPACKED.search(output):
             await self._remove(failed[1])
             if before:
-                await self._tag(before["Id"], name)
+                await self.tag(before["Id"], name)
             raise EngineError(f"the image cannot be unpacked: {error_text(failed[2])}")
         loaded = _LOADED.search(output)
         image = await self._named(loaded[1] if loaded else name)
@@ -364,7 +364,8 @@ class LocalImages:
             raise EngineError("the engine does not have the image that it has just loaded")
         return image
 
-    async def _tag(self, image_id: str, name: str) -> None:
+    async def tag(self, image_id: str, name: str) -> None:
+        """Gives an image a further name, unless the engine refuses that."""
         repository, _, tag = name.rpartition(":")
         with suppress(EngineRefusal):
             async with self._client.call("image_tag"):

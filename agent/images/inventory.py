@@ -8,14 +8,15 @@ from contextlib import nullcontext
 
 from msgspec.structs import replace
 
-from pyswarm.agent.engine import Engine, NoSuchImage
+from pyswarm.agent.engine import Engine, LocalImage, NoSuchImage
 from pyswarm.agent.images.cleanup import is_low_on_space
 from pyswarm.agent.images.owned import superseded
 from pyswarm.agent.images.transfer import MAX_REMEMBERED, SwarmImages, TransferProgress
+from pyswarm.common.docker.image_content import architecture_of
 from pyswarm.common.errors import FailedPrecondition, PyswarmError
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.recent import remember
-from pyswarm.common.types.image import COMING, FAILED, ImageInventory, WantedImage
+from pyswarm.common.types.image import COMING, FAILED, ImageInfo, ImageInventory, WantedImage
 
 log = get_logger("images")
 
@@ -31,7 +32,7 @@ KEEP_FREE_BYTES = 2**30
 
 
 class NodeImages:
-    """Answers the leader's queries that list this node's images and that have it prefetch images."""
+    """Answers the leader's queries that list this node's images and that have it prefetch or save images."""
 
     def __init__(self, engine: Engine, images: SwarmImages) -> None:
         self._engine = engine
@@ -63,12 +64,21 @@ class NodeImages:
         owned.forget(known - {image.id for image in images})
         owned.add_known(images, self._images.received)
         superseded_ids = tuple(image.id for image in superseded(images, owned.names))
+        saved, present = self._images.saved.images, {image.key for image in images}
+        # A saved image counts while the engine lacks it, because this host can still run it and pass it on.
+        images = [*images, *(_info_of(image) for key, image in saved.items() if key not in present)]
         return ImageInventory(
+            saved=tuple(saved),
+            room_to_save_bytes=self._images.saved.room_bytes(),
             images=tuple(replace(image, labels={}, parent="") for image in images),
             superseded=superseded_ids,
             arrivals=arrivals,
             is_low_on_space=bool(superseded_ids) and await is_low_on_space(self._engine.image_store),
         )
+
+    def save(self, keys: Sequence[str]) -> None:
+        """Starts to make the images with these content digests the saved images of this host."""
+        self._images.tasks.spawn(self._images.saved.keep(keys), "save")
 
     def fetch(self, images: Sequence[WantedImage]) -> None:
         """Starts to fetch each of the images in the background, unless it is being fetched or has recently
@@ -109,3 +119,11 @@ class NodeImages:
             await self._images.take_copy(image, progress)
         elif await store.find(image.name) is None:
             await self._engine.pull_image(image.name, image.auth)
+
+
+def _info_of(image: LocalImage) -> ImageInfo:
+    """Describes an image that is only saved. It has no names, because other images may have taken them."""
+    content = image.content
+    return ImageInfo(
+        id=image.id, key=content.key, size_bytes=image.size_bytes, architecture=architecture_of(content)
+    )

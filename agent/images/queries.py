@@ -26,6 +26,7 @@ def register_image_queries(handlers: QueryHandlers, engine: Engine, images: Swar
     node = NodeImages(engine, images)
     handlers.register(queries.IMAGE_INVENTORY, node.inventory)
     handlers.register(queries.FETCH_IMAGES, node.fetch)
+    handlers.register(queries.SAVE_IMAGES, node.save)
     handlers.register(queries.REMOVE_IMAGES, images.cleanup.remove)
 
 
@@ -35,6 +36,7 @@ async def _find(engine: Engine, images: SwarmImages, query: ImageQuery) -> Image
     """
     store = engine.image_store
     image = await store.find(query.name, query.key) or await images.pinned(query.name)
+    image = image or images.saved.images.get(query.key)
     if image is None:
         return ImageCopy(is_incomplete=await store.is_incomplete(query.name))
     key = image.content.key

@@ -84,6 +84,8 @@ class TaskImages:
                 # Somebody may have built or loaded the image in place of an image from the swarm.
                 received.put(with_tag(name), "")
             image = named if named is not None and named.content.key == key else await self._store.find(name, key)
+            if image is None and key in self._swarm.saved.images:
+                image = await self._swarm.saved.restore(key)
             if image is not None:
                 return image
             if task.build_architecture:

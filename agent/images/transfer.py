@@ -25,6 +25,7 @@ from pyswarm.agent.images.cleanup import ImageCleanup
 from pyswarm.agent.images.owned import OwnedImages
 from pyswarm.agent.images.received import ReceivedImages
 from pyswarm.agent.images.removal import ImageRemoval
+from pyswarm.agent.images.saved import SavedImages
 from pyswarm.common.docker.architecture import architecture, can_run
 from pyswarm.common.docker.image import name_in_store, with_tag
 from pyswarm.common.docker.image_content import content_from_configuration
@@ -77,8 +78,8 @@ class SwarmImages:
     """Exchanges images between this node and the swarm's managers, and holds the objects that track and remove the
     node's images.
 
-    ``folder`` is the directory for the files that list which images pyswarm has added to this host, and for layers
-    while they are read from the engine.
+    ``folder`` is the directory for the files that list which images pyswarm has added to this host, for saved
+    images, and for layers while they are read from the engine.
     """
 
     def __init__(
@@ -101,6 +102,7 @@ class SwarmImages:
         self.received = ReceivedImages(folder / "brought")
         for image_id, content in self.received.contents().items():
             store.assume(image_id, content)
+        self.saved = SavedImages(store, self.owned, self.received, folder / "saved")
         #: The lock that lets one image arrive at a time. A manager lets a node read only two layers at once, and
         #: images often have layers in common.
         self._download_lock = asyncio.Lock()
@@ -276,7 +278,7 @@ class SwarmImages:
             call = stub.Give()
             try:
                 try:
-                    image = await self._store.find(order.name, order.key)
+                    image = await self._store.find(order.name, order.key) or self.saved.images.get(order.key)
                     if image is None:
                         raise NotFound(f"this host has no such image {order.name} any more")
                     await call.write(pb.GivenData(order_id=order.order_id, content=image.content.text))
@@ -299,7 +301,12 @@ class SwarmImages:
         messages while the engine prepares them.
         """
         self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        async with aclosing(self._store.parts(image, wanted, self._folder)) as parts:
+        key = image.content.key
+        if key in self.saved.images and await self._store.find(image.id, key) is None:
+            source = self.saved.parts(key, wanted)
+        else:
+            source = self._store.parts(image, wanted, self._folder)
+        async with aclosing(source) as parts:
             while True:
                 preparing = asyncio.ensure_future(anext(parts, None))
                 try:

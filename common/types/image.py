@@ -124,6 +124,10 @@ class ImageInventory(Object, frozen=True):
     arrivals: tuple[ImageArrival, ...] = ()
     #: Whether the disk with the images is low on space. Only a node with superseded images checks that.
     is_low_on_space: bool = False
+    #: The content hashes of the images that the node has saved outside its engine, and its room for further
+    #: images. A node before release 0.8 has no room.
+    saved: tuple[str, ...] = ()
+    room_to_save_bytes: int = 0
 
 
 class ImageFilter(Object, frozen=True):

@@ -117,6 +117,9 @@ class FakeImageStore:
     async def retain(self, image: LocalImage) -> None:
         """Does nothing, as ``rebuild`` deletes no image."""
 
+    async def tag(self, image_id: str, name: str) -> None:
+        self.images[name] = next(image for image in self.images.values() if digest_of(image[0]) == image_id)
+
     def assume(self, image_id: str, content: ImageContent) -> None:
         self._assumed[image_id] = content
 

@@ -107,9 +107,17 @@ class ImageCopies:
                 return await self._with_newest_build(kept, present.id, typed_at)
             warns = may_resolve or spec.task_template != present.spec.task_template
             return ResolvedSpec(kept, await self._warn_of_unused_build(kept, typed_at) if warns else [])
+        copies, problem = await self.everywhere(image, typed_at)
+        if (
+            present is not None
+            and not copies
+            and not problem
+            and await self._has_only_lost_its_name(image, present)
+        ):
+            old = present.spec.pyswarm
+            return ResolvedSpec(_with_key(spec, old.image_key, old.build_architecture))
         if present is not None and is_mixed(self._store.view.nodes.values()):
             spec = _without_former_platforms(spec, present.spec)
-        copies, problem = await self.everywhere(image, typed_at)
         key = copies[0].key if copies and await self._can_be_stored() else ""
         architecture = self._architecture(spec, copies) if key else ""
         if problem and architecture:
@@ -118,6 +126,17 @@ class ImageCopies:
         if copies and not key and copies[0].node_id not in self._managers():
             warnings.append(_STAYS_ON_WORKERS.format(image))
         return ResolvedSpec(_with_key(spec, key, architecture), warnings)
+
+    async def _has_only_lost_its_name(self, name: str, service: Service) -> bool:
+        """Returns whether ``name``, under which no node has an image, is that of the service's pinned image, and
+        some node still has that content. A prune takes tags even from images in use, and leaves saved copies.
+        """
+        key = service.spec.pyswarm.image_key
+        if not key or name != service.spec.image:
+            return False
+        search = _Search(self._store, self._queries, name, SETTLE_S)
+        managers, workers = search.listening()
+        return bool(await search.ask(managers + workers, key))
 
     async def with_builds(self, specs: Sequence[ServiceSpec], typed_at: str) -> list[ServiceSpec]:
         """Returns the service specs with their images pinned to the nodes' images as for new services, so that

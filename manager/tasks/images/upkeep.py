@@ -5,6 +5,7 @@ nodes remove images that newer images have replaced, and notices images that no 
 """
 
 from collections.abc import Collection, Iterator, Mapping
+from datetime import datetime
 from itertools import islice
 
 from msgspec.structs import replace
@@ -14,7 +15,17 @@ from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.image import with_tag
 from pyswarm.common.docker.labels import PROJECT_LABEL
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.types import ImageArrival, Node, NodeState, RegistryAuth, Service, Task, TaskState, Volume
+from pyswarm.common.types import (
+    ImageArrival,
+    Node,
+    NodeState,
+    RegistryAuth,
+    Service,
+    Task,
+    TaskState,
+    Volume,
+    timestamp,
+)
 from pyswarm.common.types.deployment import Deployment
 from pyswarm.common.types.image import COMING, ImageInventory, WantedImage
 from pyswarm.common.types.node import NodeImage
@@ -26,6 +37,7 @@ from pyswarm.manager.tasks.deployments.history import protected_specs, recorded_
 from pyswarm.manager.tasks.images.builds import unmarked_builds
 from pyswarm.manager.tasks.images.foreign import all_uses
 from pyswarm.manager.tasks.images.holders import is_local, needs_reserve, source_tags
+from pyswarm.manager.tasks.images.needs import needs_in
 from pyswarm.manager.tasks.images.placement import (
     CopyPlan,
     Demand,
@@ -35,8 +47,9 @@ from pyswarm.manager.tasks.images.placement import (
     records,
     removable,
 )
+from pyswarm.manager.tasks.images.saving import plan_saving
 from pyswarm.manager.tasks.images.survey import PlatformSurvey
-from pyswarm.proto.queries import FETCH_IMAGES, IMAGE_INVENTORY, REMOVE_IMAGES
+from pyswarm.proto.queries import FETCH_IMAGES, IMAGE_INVENTORY, REMOVE_IMAGES, SAVE_IMAGES
 
 #: The time between two rounds: its base, its increase for each node, and its limit. Regular rounds are needed
 #: because images also come and go without a change in the store, as by a prune.
@@ -134,6 +147,11 @@ class ImageUpkeep:
         await self._queries.ask_all(FETCH_IMAGES, plan.orders)
         return plan
 
+    async def save(self, inventories: Mapping[str, ImageInventory], now: datetime) -> None:
+        """Tells nodes which images to keep saved outside their engines, where no prune finds them."""
+        keys = {need.key for need in needs_in(self._store.view, now) if need.key}
+        await self._queries.ask_all(SAVE_IMAGES, plan_saving(keys, inventories))
+
     async def remove_superseded(self, inventories: Mapping[str, ImageInventory]) -> None:
         """Tells nodes to remove the images that pyswarm has put there and that newer images have replaced, unless
         a service, rollback or task anywhere in the swarm needs them.
@@ -184,6 +202,7 @@ class ImageLoop(StoreLoop):
             nodes = {node.id: node for node in self.store.view.nodes.values()}
             self.missing = missing_keys(keys, self.missing, nodes, inventories) if inventories else frozenset()
             await self._upkeep.mark_builds()
+            await self._upkeep.save(inventories, timestamp(self.clock.now()))
             plan = await self._upkeep.copy(inventories)
             await self._upkeep.remove_superseded(inventories)
             if inventories:

@@ -1,0 +1,69 @@
+"""An image that is in no registry outlasts a prune on all hosts."""
+
+from pathlib import Path
+
+from msgspec.structs import replace
+from support.image_hosts import APP, BASE, OTHER, TOP, running
+from support.managers import eventually
+
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT
+from pyswarm.common.compatibility.node_formats import with_format
+from pyswarm.common.types import EPOCH, ImageInfo
+from pyswarm.common.types.image import ImageInventory
+from pyswarm.manager.consensus.state import Transaction
+from pyswarm.manager.tasks.images import ImageUpkeep
+from pyswarm.manager.tasks.images.holders import holders
+from pyswarm.manager.tasks.images.saving import plan_saving
+
+
+def upgrade(tx: Transaction) -> None:
+    for node in list(tx.view.nodes.values()):
+        tx.update(replace(node, description=with_format(node.description, NEWEST_FORMAT)))
+
+
+async def test_tasks_on_all_hosts_get_an_image_that_no_engine_has_any_more(tmp_path: Path) -> None:
+    async with running(tmp_path, workers=1) as hosts:
+        store, builder = hosts.cluster.store, hosts["m1"]
+        await store.update(upgrade)
+        upkeep = ImageUpkeep(store, hosts.cluster.managers[0].queries)
+        key = builder.store.add(APP, BASE, TOP)
+        service, _ = await hosts.service(name="job")
+        await upkeep.save(await upkeep.inventories(), EPOCH)
+        await eventually(lambda: key in builder.images.saved.images, "the image is saved")
+
+        builder.store.images.clear()
+        await upkeep.inventories()
+        assert key in holders(store.view.nodes.values())
+        service = store.view.services.find(service.id)
+        forced = replace(service.spec, task_template=replace(service.spec.task_template, force_update=1))
+        await hosts.cluster.client().update_service(service.id, service.version.index, forced)
+        assert store.view.services.find(service.id).spec.pyswarm.image_key == key
+        assert (await hosts["w1"].run(service))[0] == key
+        assert await builder.run(service) == (key, "")
+
+        await hosts.cluster.client().remove_service(service.id)
+        await upkeep.save(await upkeep.inventories(), EPOCH)
+        await eventually(lambda: not list(tmp_path.glob("*/saved/*")), "the saved image is deleted")
+
+
+async def test_builds_share_layers_and_an_earlier_build_does_not_take_the_name_back(tmp_path: Path) -> None:
+    async with running(tmp_path, workers=0) as hosts:
+        engine, saved = hosts["m1"].store, hosts["m1"].images.saved
+        first = engine.add(APP, BASE, TOP)
+        await saved.keep([first])
+        engine.images.clear()
+        second = engine.add(APP, BASE, OTHER)
+        await saved.keep([first, second])
+        assert (engine.key(APP), bool(await engine.find(APP, first))) == (second, True)
+        assert len(list(tmp_path.glob("*/saved/*.layer"))) == 3
+        await saved.keep([second])
+        engine.images.clear()
+        await saved.keep([second])
+        assert (engine.key(APP), len(list(tmp_path.glob("*/saved/*.layer")))) == (second, 2)
+
+
+def test_one_node_with_the_image_and_with_room_saves_it() -> None:
+    full = ImageInventory(images=(ImageInfo(key="k", size_bytes=10),))
+    roomy, saving = replace(full, room_to_save_bytes=21), replace(full, saved=("k", "old"))
+    assert plan_saving(["k"], {"a": full, "b": replace(roomy, images=()), "c": roomy, "d": roomy}) == {"c": ["k"]}
+    assert plan_saving(["k"], {"a": roomy, "b": saving, "c": saving}) == {"b": ["k"], "c": []}
