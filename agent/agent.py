@@ -47,6 +47,7 @@ from pyswarm.agent.volumes.backups.sources import BackupSources
 from pyswarm.agent.volumes.conversion import Conversions
 from pyswarm.agent.volumes.drbd.volumes import SynchronousVolumes
 from pyswarm.agent.volumes.jobs import Jobs
+from pyswarm.agent.volumes.local.claimed import ClaimedVolumes
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.local.monitor import VolumeMonitor
 from pyswarm.agent.volumes.local.store import VolumeStore
@@ -83,8 +84,8 @@ DATABASE = "tasks.db"
 TASK_VOLUMES = "task-volumes"
 #: The file that names the volumes of which the swarm has records.
 RECORDED_VOLUMES = "recorded-volumes"
-#: The directory for image layers on their way to other hosts, and for the lists of images that pyswarm has added
-#: here.
+#: The directory for image layers on their way to other hosts, for saved images, and for the lists of images that
+#: pyswarm has added here.
 IMAGES = "images"
 #: The directory with a file for each pause of containers that has not ended. Containers are paused while their
 #: volumes are copied, as for a backup.
@@ -164,6 +165,7 @@ class Agent:
         self._volumes = HostVolumes(engine, volumes, own_dirs=(str(data_dir), str(run_dir)))
         self.task_use = TaskUseRecord(engine, Path(data_dir) / TASK_VOLUMES)
         self._recorded_volumes = RecordedVolumes(engine, Path(data_dir) / RECORDED_VOLUMES)
+        self._claimed_volumes = ClaimedVolumes()
         self.volume_removal = LocalVolumeRemoval(self._volumes, self.task_use, self._recorded_volumes)
         self._volume_monitor = VolumeMonitor(self._volumes, clock, collectors, self._description_changed)
         self._worker = Worker(
@@ -281,7 +283,7 @@ class Agent:
             feature.register_queries(handlers)
         handlers.register(queries.ORDER_COPIES, self._synchronous.take_orders)
         register_image_queries(handlers, self._engine, self._images)
-        register_network_queries(handlers, self._overlay)
+        register_network_queries(handlers, self._overlay, self._worker.repair_networks)
         register_listeners_query(handlers, self._engine)
         register_signal_query(handlers, self._engine)
         handlers.register(queries.INSPECT_BINDS, path_states)
@@ -305,6 +307,8 @@ class Agent:
             self._tasks.spawn(self._backup_sources.remove_leftovers(), "backups")
         if self._drills is not None:
             self._tasks.spawn(self._drills.remove_leftovers(), "drills")
+        if isinstance(self._engine, DockerEngine):
+            self._tasks.spawn(self._claimed_volumes.run(self._engine.keeper, self._clock), "claimed-volumes")
         self._tasks.spawn(self._volume_monitor.run(), "volumes")
         self._tasks.spawn(self._volumes.foreign_use.run(self._clock), "foreign-use")
         self._tasks.spawn(self.task_use.run(self._clock), "task-use")
@@ -338,6 +342,7 @@ class Agent:
         if message.HasField("volumes"):
             self._volumes.trash.set_retention(message.volumes.trash_s)
             self._recorded_volumes.set(message.volumes.recorded)
+            self._claimed_volumes.set(message.volumes.claimed)
         self._on_session(message)
 
     async def _serve_leader(self, identity: TLSIdentity, addr: str) -> None:
@@ -379,6 +384,8 @@ class Agent:
                 warning = f"these could not be removed: {', '.join(names)}; {_CLEANUP_HINT}"
             if not unremoved.containers:
                 statuses = self._worker.final_statuses()
+            if isinstance(self._engine, DockerEngine):
+                await self._engine.keeper.keep(())
         except PyswarmError as exc:
             log.warning("left the swarm without removing the containers of this node", reason=str(exc))
             warning = f"containers and networks of the swarm stay on this host ({exc}); {_CLEANUP_HINT}"
@@ -567,6 +574,7 @@ class Agent:
         self._logs.engine_up()
         self._volumes.foreign_use.request_scan()
         self.task_use.request_scan()
+        self._claimed_volumes.request_check()
         await self._worker.engine_up()
         try:
             # Tools expect this network on every member of a swarm, with or without tasks.
@@ -582,6 +590,7 @@ class Agent:
             self._logs.engine_event(event)
         elif event.action == "die":
             self._host.container_ended()
+            self._claimed_volumes.request_check()
         elif event.action == VOLUME_REMOVED:
             self.task_use.volume_removed(event.volume_name)
             self._volumes.upkeep.volume_removed(event.volume_name)

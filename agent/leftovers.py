@@ -75,6 +75,7 @@ async def remove_leftovers(engine: LeftoverEngine, run_dir: Path) -> None:
     )
     if isinstance(engine, DockerEngine):
         await _remove_with_retries(engine.drills.remove_all, "a restore drill")
+        await _remove_with_retries(partial(engine.keeper.keep, ()), "the keeper of volumes")
     await asyncio.to_thread(remove_leftover_files, run_dir)
     for network_id in await engine.network_ids():
         await _remove_with_retries(partial(engine.remove_network, network_id), network_id)

@@ -1,6 +1,5 @@
 """Makes the sealed bridge of a drill, and tests that a container on it cannot reach this host."""
 
-import os
 import secrets
 import selectors
 import socket
@@ -11,9 +10,9 @@ from pathlib import Path
 from typing import Any
 
 from pyswarm.agent.drills.containers import engine_name, network_config, sealed
-from pyswarm.agent.engine import DockerEngine, FileMount
+from pyswarm.agent.engine import DockerEngine
 from pyswarm.agent.engine.drills import EMPTY_IMAGE
-from pyswarm.agent.engine.mounts import file_mount
+from pyswarm.agent.engine.idle import idle_config
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.runtime.threads import run_in_own_thread
 from pyswarm.overlay.api import entered, own_addrs
@@ -22,7 +21,6 @@ from pyswarm.overlay.api import entered, own_addrs
 _WAIT_S = 0.5
 #: The addresses at which a host listens without having an address on the link.
 _ALL_HOSTS = ("255.255.255.255", "224.0.0.1", "ff02::1")
-_PROGRAM_DIRS = ("/bin", "/lib", "/lib64", "/usr")
 
 
 async def make_sealed_bridge(engine: DockerEngine, drill_id: str) -> str:
@@ -53,10 +51,8 @@ async def _require_sealed(engine: DockerEngine, drill_id: str, network: Mapping[
     until the drill ends, so that no prune removes the network during the restore.
     """
     name = engine_name(drill_id, "probe")
-    mounts = [file_mount(FileMount(path, path)) for path in _PROGRAM_DIRS if os.path.isdir(path)]
-    config = {"Image": EMPTY_IMAGE, "Cmd": ["/bin/sleep", "365d"], "HostConfig": {"Mounts": mounts}}
     await engine.drills.create_empty_image()
-    await engine.drills.create_container(name, sealed(config, network["Name"]))
+    await engine.drills.create_container(name, sealed(idle_config(EMPTY_IMAGE), network["Name"]))
     await engine.start(name)
     namespace = f"/proc/{(await engine.inspect(name)).pid}/ns/net"
     gateways = [subnet["Gateway"] for subnet in network["IPAM"]["Config"] if subnet.get("Gateway")]

@@ -25,6 +25,7 @@ from pyswarm.agent.engine.errors import (
     NetworkBusy,
     NoSuchContainer,
     NoSuchImage,
+    NoSuchNetwork,
 )
 from pyswarm.agent.engine.imagestore import ImageStore, LocalImage
 
@@ -51,4 +52,5 @@ __all__ = [
     "NetworkBusy",
     "NoSuchContainer",
     "NoSuchImage",
+    "NoSuchNetwork",
 ]

@@ -254,6 +254,12 @@ class Engine(Protocol):
         """Returns the current state of a container. Raises NoSuchContainer if it does not exist."""
         ...
 
+    async def until_exited(self, container_id: str, pid: int) -> bool:
+        """Waits until a container's main process has ended, even while the engine is down, and returns True.
+        Returns False if the process cannot be watched. It raises no error.
+        """
+        ...
+
     async def interruption(self, name: str) -> str:
         """Returns a message that says what stopped an exited container, such as a user's signal or the engine's
         shutdown. The message is empty if the engine shows no sign of such a cause, as when the container ended by
@@ -300,6 +306,10 @@ class Engine(Protocol):
         """Returns the container, running or not, that was given the fixed address ``addr`` on the named network;
         None if there is no such container.
         """
+        ...
+
+    async def reconnect(self, container_id: str) -> None:
+        """Connects a stopped container to those of pyswarm's networks that were made again after a prune."""
         ...
 
     async def disconnect(self, network: str, container_id: str) -> None:

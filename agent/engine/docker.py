@@ -4,6 +4,7 @@ import asyncio
 import json
 import math
 import os
+import re
 import socket
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
 from contextlib import suppress
@@ -44,6 +45,7 @@ from pyswarm.agent.engine.errors import (
     NativeSwarmActive,
     NoSuchContainer,
     NoSuchImage,
+    NoSuchNetwork,
 )
 from pyswarm.agent.engine.execs import EngineExecs
 from pyswarm.agent.engine.firewall import containers_of
@@ -51,10 +53,12 @@ from pyswarm.agent.engine.hostconfig import has_net_admin, with_cpus_at_most, wi
 from pyswarm.agent.engine.images import EngineImages
 from pyswarm.agent.engine.imagestore import ImageStore, LocalImage, Otherwise
 from pyswarm.agent.engine.interruptions import Interruptions
+from pyswarm.agent.engine.keeper import Keeper
 from pyswarm.agent.engine.localimages import LocalImages
 from pyswarm.agent.engine.log_rotation import LogRotation
 from pyswarm.agent.engine.logs import EngineLogs
 from pyswarm.agent.engine.pauses import EnginePauses
+from pyswarm.agent.engine.processes import watch_process
 from pyswarm.agent.engine.pulls import PULL_TIMEOUTS, PullTimeouts
 from pyswarm.agent.engine.support import lacking_options
 from pyswarm.agent.engine.versions import check_engine
@@ -98,6 +102,7 @@ class DockerEngine:
         self._measuring = asyncio.Semaphore(PARALLEL_MEASUREMENTS)
         self._networks = networks.LocalNetworks(self._client)
         self._volumes = EngineVolumes(self._client)
+        self.keeper = Keeper(self._client)
         self.drills = EngineDrills(self._client)
         self._interruptions = Interruptions(self._client)
         self._paused_for_backup: set[str] = set()
@@ -250,9 +255,9 @@ class DockerEngine:
                 await self._connect_networks(info.id, networks, attachments, egress)
             except EngineUnavailable:
                 raise
-            except EngineError:
+            except EngineError as exc:
                 await self.remove(name, with_volumes=True)
-                raise
+                raise _container_error(exc, name) from None
             return info
 
     async def _create_with_quota(
@@ -292,7 +297,7 @@ class DockerEngine:
                     raise ImageGone(image) from exc
                 raise NoSuchImage(image) from exc
             if exc.status != 409:
-                raise
+                raise _container_error(exc, name) from None
             return ""
 
     async def _connect_networks(
@@ -313,14 +318,10 @@ class DockerEngine:
 
     async def start(self, name: str) -> None:
         """Starts a container; at most a few start at the same time."""
-
-        async def request() -> None:
-            async with self._client.call("container_start", timeout_s=START_TIMEOUT_S):
-                await self._container(name).start()
-
         async with self._starting:
             try:
-                await self._networks.retry_if_egress_is_gone(request)
+                async with self._client.call("container_start", timeout_s=START_TIMEOUT_S):
+                    await self._container(name).start()
             except EngineRefusal as exc:
                 raise _container_error(exc, name) from exc
 
@@ -340,6 +341,18 @@ class DockerEngine:
         """
         before = set(self._paused_for_backup)
         return without_pause(info_of(await self._show(name)), before | self._paused_for_backup)
+
+    async def until_exited(self, container_id: str, pid: int) -> bool:
+        """Waits until a container's main process has ended, even while the engine is down, and returns True.
+        Returns False if the process cannot be watched. It raises no error.
+        """
+        try:
+            # Without a visible process, only an engine that answers can show that it has other PIDs than we do.
+            return await watch_process(container_id, pid) or not (await self.inspect(container_id)).running
+        except EngineError:
+            return True
+        except OSError:
+            return False
 
     async def interruption(self, name: str) -> str:
         """Returns a message that says what stopped an exited container: a signal or the engine's shutdown. The
@@ -447,13 +460,19 @@ class DockerEngine:
                     return None
         return None
 
+    async def reconnect(self, container_id: str) -> None:
+        """Connects a stopped container to those of pyswarm's networks that were made again after a prune."""
+        with suppress(NoSuchContainer):
+            shown = await self._show(container_id)
+            await self._networks.reconnect(container_id, shown["NetworkSettings"]["Networks"] or {})
+
     async def disconnect(self, network: str, container_id: str) -> None:
         """Disconnects a container, running or not, from a network."""
         await self._networks.disconnect(network, container_id)
 
     async def ensure_egress(self) -> str:
         """Makes sure that the egress network exists, and returns its name."""
-        await self._networks.ensure_egress(recreate=True)
+        await self._networks.ensure_egress()
         return EGRESS
 
     async def events(self, since_s: float) -> AsyncIterator[EngineEvent]:
@@ -522,7 +541,8 @@ class DockerEngine:
 
     async def remove_volume(self, name: str, *, force: bool) -> None:
         """Removes a volume with its data."""
-        await self._volumes.remove(name, force=force)
+        async with self.keeper.released(name):
+            await self._volumes.remove(name, force=force)
 
     def pauses(self, records: Path) -> EnginePauses:
         """Returns an object that pauses this engine's containers while their volumes are copied, for a backup or
@@ -570,7 +590,13 @@ def _event_of(event: Mapping[str, Any]) -> EngineEvent | None:
     return EngineEvent(task_id, action, str(actor.get("ID", "")))
 
 
-def _container_error(exc: EngineRefusal, name: str) -> EngineError:
-    if exc.status == 404 and "no such container" in str(exc).lower():
+def _container_error(exc: EngineError, name: str) -> EngineError:
+    """Returns NoSuchContainer or NoSuchNetwork if the engine's error says so, and otherwise the error itself."""
+    if not isinstance(exc, EngineRefusal):
+        return exc
+    text = str(exc).lower()
+    if (exc.status == 404 and "no such container" in text) or "marked for removal" in text:
         return NoSuchContainer(name)
+    if re.search(r"network \S+ not found", text):
+        return NoSuchNetwork(str(exc))
     return exc

@@ -8,12 +8,12 @@ from typing import Any, NamedTuple
 from urllib.parse import quote
 
 from pyswarm.agent.engine.client import CALL_TIMEOUT_S, EngineClient, EngineRefusal
+from pyswarm.agent.engine.idle import create_empty_image
 from pyswarm.common.docker.foreign import container_name
 from pyswarm.common.docker.ownership import DRILL_OBJECT_LABEL, DRILL_PREFIX, is_of_drill
 
 #: An image without any file.
 EMPTY_IMAGE = f"{DRILL_PREFIX}empty:latest"
-_EMPTY_TAR = bytes(1024)
 _MAX_OUTPUT_BYTES = 64 * 1024
 _NOT_FOUND = 404
 _POLL_S = 0.1
@@ -47,12 +47,7 @@ class EngineDrills:
 
     async def create_empty_image(self) -> None:
         """Creates ``EMPTY_IMAGE``."""
-        params, headers = {"fromSrc": "-", "repo": EMPTY_IMAGE}, {"Content-Type": "application/x-tar"}
-        request = self._client.docker._query(
-            "images/create", "POST", params=params, data=_EMPTY_TAR, headers=headers
-        )
-        async with self._client.call("image_import"), request as reply:
-            await reply.read()
+        await create_empty_image(self._client, EMPTY_IMAGE)
 
     async def run_command(self, container: str, command: Sequence[str], timeout_s: float) -> CommandResult | None:
         """Runs a command in a container. Returns None if the command has not ended after ``timeout_s``; it then

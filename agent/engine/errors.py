@@ -69,6 +69,12 @@ class NoSuchContainer(EngineError):
         super().__init__(f"No such container: {name}")
 
 
+class NoSuchNetwork(EngineError):
+    """The engine no longer has a network of a container that is being created or started, as after a prune."""
+
+    http_status: ClassVar[int] = 404
+
+
 class LogsUnreadable(EngineError):
     """The container's log driver does not let the engine read its logs back."""
 

@@ -5,7 +5,7 @@ network (``docker_gwbridge``), through which containers reach the outside.
 import asyncio
 import ipaddress
 import json
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -18,7 +18,12 @@ from pyswarm.agent.engine.errors import NameConflict, NetworkBusy
 from pyswarm.agent.engine.subnets import egress_ipam
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.labels import EGRESS_LABEL, NETWORK_LABEL
-from pyswarm.common.docker.ownership import cluster_network_of, is_network_of_project, is_own_egress
+from pyswarm.common.docker.ownership import (
+    cluster_network_of,
+    is_network_of_project,
+    is_own_egress,
+    is_own_network,
+)
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.text import abridged
 from pyswarm.overlay.api import EGRESS_DEVICE, LocalNetwork, bridge_network_options
@@ -26,6 +31,8 @@ from pyswarm.overlay.api import EGRESS_DEVICE, LocalNetwork, bridge_network_opti
 log = get_logger("engine")
 
 _BRIDGE_OPTION = "com.docker.network.bridge.name"
+#: The settings of a container's connection to a network that its creator has chosen.
+_CHOSEN_SETTINGS = ("IPAMConfig", "Aliases", "Links", "DriverOpts", "MacAddress", "GwPriority")
 
 
 class LocalNetworks:
@@ -38,7 +45,6 @@ class LocalNetworks:
         self._client = client
         # The engine creates networks one at a time anyway, and two concurrent calls would create a network twice.
         self._lock = asyncio.Lock()
-        self._egress_seen = False
 
     async def ensure(self, network: LocalNetwork, stack: str) -> None:
         """Makes sure that the engine has the network with these settings.
@@ -87,15 +93,10 @@ class LocalNetworks:
         connected = [container for container in found if name in (container["NetworkSettings"]["Networks"] or ())]
         return sorted(info.name for info in map(info_of_listed, connected) if not info.task_id)
 
-    async def ensure_egress(self, *, recreate: bool = False) -> None:
+    async def ensure_egress(self) -> None:
         """Makes sure that the egress network exists. A missing network is created with traffic between its
         containers disabled; an existing network of that name is used as it is.
-
-        Normally the engine is asked only until the network has been seen. With ``recreate`` it is asked again,
-        because somebody may have pruned the network since.
         """
-        if self._egress_seen and not recreate:
-            return
         async with self._lock:
             if all(shown["Name"] != EGRESS for shown in await self._list()):
                 options = {_BRIDGE_OPTION: EGRESS_DEVICE, "com.docker.network.bridge.enable_icc": "false"}
@@ -109,30 +110,25 @@ class LocalNetworks:
                         "CheckDuplicate": True,
                     }
                 )
-            self._egress_seen = True
 
     async def connect(self, name: str, container_id: str, settings: Mapping[str, Any]) -> None:
-        """Connects a container that has not been started to the network ``name``."""
+        """Connects a container that does not run to the network ``name``."""
+        async with self._client.call("network_connect"):
+            # aiodocker's get() is avoided, because it makes the engine list everything that is on the network.
+            network = DockerNetwork(self._client.docker, name)  # type: ignore[no-untyped-call]
+            await network.connect({"Container": container_id, "EndpointConfig": dict(settings)})
 
-        async def request() -> None:
-            async with self._client.call("network_connect"):
-                # aiodocker's get() is avoided, because it makes the engine list everything that is on the network.
-                network = DockerNetwork(self._client.docker, name)  # type: ignore[no-untyped-call]
-                await network.connect({"Container": container_id, "EndpointConfig": dict(settings)})
-
-        await self.retry_if_egress_is_gone(request)
-
-    async def retry_if_egress_is_gone(self, request: Callable[[], Awaitable[None]]) -> None:
-        """Makes a request to the engine. If the engine answers that the egress network is missing, as after
-        ``docker network prune``, creates that network and makes the request once more.
+    async def reconnect(self, container_id: str, connections: Mapping[str, Any]) -> None:
+        """Connects a stopped container to those of pyswarm's networks that were made again since it last ran. The
+        engine would look for their former IDs. ``connections`` is the container's ``NetworkSettings.Networks``.
         """
-        try:
-            await request()
-        except EngineRefusal as exc:
-            if EGRESS not in str(exc) or "not found" not in str(exc):
-                raise
-            await self.ensure_egress(recreate=True)
-            await request()
+        if EGRESS in connections:
+            await self.ensure_egress()
+        for shown in await self._list():
+            settings = connections.get(shown["Name"]) or {}
+            if is_own_network(_labels(shown)) and settings.get("NetworkID") not in (None, "", shown["Id"]):
+                chosen = {key: settings[key] for key in _CHOSEN_SETTINGS if settings.get(key)}
+                await self.connect(shown["Name"], container_id, chosen)
 
     async def disconnect(self, name: str, container: str) -> None:
         """Disconnects a container, running or not; does nothing if it is not connected."""
@@ -158,7 +154,6 @@ class LocalNetworks:
         it.
         """
         async with self._lock:
-            self._egress_seen = False
             for shown in await self._list():
                 if not is_own_egress(_labels(shown)):
                     continue

@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import filterfalse
 from typing import Any
 from urllib.parse import quote
 
@@ -10,6 +11,7 @@ from aiodocker.volumes import DockerVolume
 
 from pyswarm.agent.engine.api import MountUser
 from pyswarm.agent.engine.client import EngineClient, EngineRefusal
+from pyswarm.agent.engine.keeper import is_listed_keeper
 from pyswarm.common.docker.container_states import RUNNING_STATES
 from pyswarm.common.docker.foreign import container_name
 from pyswarm.common.docker.labels import STACK_LABEL
@@ -23,7 +25,7 @@ SIZES_TIMEOUT_S = 2.0
 
 
 class EngineVolumes:
-    """Lists, creates and removes volumes."""
+    """Lists, creates and removes volumes. The keeper (``keeper.py``) does not count as a user of a volume."""
 
     def __init__(self, client: EngineClient) -> None:
         self._client = client
@@ -49,7 +51,7 @@ class EngineVolumes:
             wanted = {"filters": json.dumps({"volume": [name]})} if name else {}
             containers = await self._client.docker.containers.list(all=True, **wanted)
         used: dict[str, dict[str, bool]] = {}
-        for container in containers:
+        for container in filterfalse(is_listed_keeper, containers):
             for mount in container["Mounts"] or ():
                 if mount.get("Type") == "volume":
                     runs = container["State"] in RUNNING_STATES
@@ -64,7 +66,8 @@ class EngineVolumes:
         devices = {volume["Name"]: bound_path(volume.get("Options") or {}) for volume in listed}
         async with self._client.call("container_list"):
             containers = await self._client.docker.containers.list(all=True)
-        return [user for container in containers for user in _mount_users(container, devices)]
+        users = filterfalse(is_listed_keeper, containers)
+        return [user for container in users for user in _mount_users(container, devices)]
 
     async def create(self, name: str, options: Mapping[str, str], labels: Mapping[str, str]) -> VolumeInfo:
         """Creates a volume of the driver ``local``, unless a volume of that name exists, and returns the

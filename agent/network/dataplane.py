@@ -2,16 +2,23 @@
 service discovery, published ports and HTTPS proxy.
 """
 
-from collections.abc import Iterable, Mapping
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import Protocol
 
+from msgspec.structs import replace
+
+from pyswarm.agent.engine import EngineError
 from pyswarm.agent.queryhandlers import QueryHandlers
-from pyswarm.common.types import Network, NodeReport
+from pyswarm.common.types import Finding, Network, NodeReport
 from pyswarm.common.types.paths import ProbedPaths
 from pyswarm.common.types.proxy import ProxySettings
 from pyswarm.common.types.usage import RequestCounts
 from pyswarm.overlay.api import BandwidthLimits, LocalNetwork, Sender
 from pyswarm.proto import queries
+
+#: How long ``network check`` waits for the engine, so that a host whose engine hangs still sends its report.
+_ENGINE_TIMEOUT_S = 3.0
 
 
 class DataPlane(Protocol):
@@ -144,9 +151,23 @@ def local(network: Network) -> LocalNetwork:
     )
 
 
-def register_network_queries(handlers: QueryHandlers, overlay: DataPlane) -> None:
+def register_network_queries(
+    handlers: QueryHandlers, overlay: DataPlane, repair: Callable[[Sequence[str]], Awaitable[list[Finding]]]
+) -> None:
     """Registers the handlers of two queries of the leader: one checks and repairs this host's overlay networks,
-    and the other returns how the other hosts answered this host's last pings.
+    and the other returns how the other hosts answered this host's last pings. ``repair`` makes the networks
+    with the given IDs again if the engine has lost them.
     """
-    handlers.register(queries.CHECK_NETWORKS, lambda query: overlay.check(query.networks))
+
+    async def check(network_ids: Sequence[str]) -> NodeReport:
+        try:
+            async with asyncio.timeout(_ENGINE_TIMEOUT_S):
+                findings = await repair(network_ids)
+        except (EngineError, TimeoutError) as exc:
+            text = f"the networks in Docker Engine cannot be checked: {str(exc) or 'it did not answer in time'}"
+            findings = [Finding("network", "failed", text, repaired=False)]
+        report = await overlay.check(network_ids)
+        return replace(report, findings=(*findings, *report.findings))
+
+    handlers.register(queries.CHECK_NETWORKS, lambda query: check(query.networks))
     handlers.register(queries.NETWORK_PATHS, lambda _: overlay.last_paths())

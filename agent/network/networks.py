@@ -17,7 +17,7 @@ from pyswarm.common.runtime.backoff import Backoff
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.services.published_ports import restricted_host_ports
-from pyswarm.common.types import HostRoute, Network, Task, TaskNetwork
+from pyswarm.common.types import Finding, HostRoute, Network, Task, TaskNetwork
 from pyswarm.common.types.node import overlapping_route
 from pyswarm.overlay.api import BandwidthLimits, LocalNetwork, Sender
 
@@ -133,7 +133,8 @@ class JoinedNetworks:
 
     async def bring_up(self, task: Task) -> None:
         """Sets up each of the task's overlay networks that this host lacks: creates its bridge in the engine, and
-        connects the bridge to the other hosts.
+        connects the bridge to the other hosts. The engine is asked each time, because a prune removes every
+        network without a running container.
 
         Raises RouteConflict if a network's subnet overlaps with a route of this host, and UnknownNetwork if the
         leader has not sent a network. Errors of the engine and the overlay are passed on.
@@ -145,6 +146,26 @@ class JoinedNetworks:
                     self._check_routes(network)
                     await self._take_down_conflicting(network)
                     await self._set_up(network)
+                elif network.network_id not in await self._engine.network_ids():
+                    await self._set_up(network)
+
+    async def repair(self, network_ids: Sequence[str] = ()) -> list[Finding]:
+        """Sets up the networks again that this host has joined and that the engine has lost, and returns a finding
+        for each. ``network_ids`` limits that to some networks. Raises EngineError if the engine lists no networks.
+        """
+        findings = []
+        async with self._lock:
+            for network_id in self._in_place.keys() - await self._engine.network_ids():
+                if network_ids and network_id not in network_ids:
+                    continue
+                network = self._in_place[network_id]
+                try:
+                    await self._set_up(network)
+                    findings.append(Finding("network", "missing", "its network in Docker Engine", network.name))
+                except PyswarmError as exc:
+                    text = f"Docker Engine has lost the network: {exc}"
+                    findings.append(Finding("network", "failed", text, network.name, repaired=False))
+        return findings
 
     async def restrict_ports(self, task: Task) -> None:
         """Waits until the firewall lets only the clients that the task's service allows reach the ports that the

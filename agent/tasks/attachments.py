@@ -158,6 +158,8 @@ class AttachmentManager(TaskDriver):
             context.networks.introduce(task, container)
             self._note_macs(container)
             self._set(transitions.attached(self.record.status, container, self._now()))
+            if not container.running:
+                await context.engine.reconnect(container.id)
         elif self._awaited is not None:
             context.networks.introduce(task, self._placeholder(self._awaited))
         if self._awaited is not None and not self._ready.done():

@@ -16,6 +16,7 @@ from pyswarm.agent.engine import (
     EngineUnavailable,
     HealthCheck,
     NoSuchContainer,
+    NoSuchNetwork,
 )
 from pyswarm.agent.tasks import transitions
 from pyswarm.agent.tasks.context import NodeContext
@@ -44,6 +45,11 @@ RETRY_MAX_S = 10.0
 #: How long the managers have to take an unhealthy task out of load balancing and tell it to end, before the agent
 #: stops the task by itself.
 DEFER_S = 10.0
+#: How long the engine has to report the end of a task's process, before the agent reports it without the reason.
+EXIT_REPORT_S = 0.5
+#: How often a task's container is created again before its start. One ``system prune`` can take the container, and
+#: a moment later the network of the next container.
+MAX_RECREATIONS = 3
 DEFAULT_HTTP_PORT = 80
 
 
@@ -59,6 +65,11 @@ class TaskManager(TaskDriver):
         self._removed = False
         self._starting = False
         self._has_died = False
+        #: Whether it is certain that the container has never run, so that another container can take its place.
+        self._is_unstarted = record.status.state.rank < TaskState.STARTING.rank
+        self._is_pruned = False
+        self._recreations = 0
+        self._exit_watch: asyncio.Future[None] | None = None
         self._is_started_by_others = False
         self._awaits_attach = record.task.spec.pyswarm.await_attach
         self._shown: ContainerInfo | None = None  # The container as the engine last showed it.
@@ -152,6 +163,8 @@ class TaskManager(TaskDriver):
             self._awaits_attach = False
             self._changed.set()
             return
+        if action == "start":
+            self._is_unstarted = False
         if action == "die":
             self._has_died = True
         # After "docker restart", the start may be heard before the task is known to have ended.
@@ -171,10 +184,26 @@ class TaskManager(TaskDriver):
             await self._run_steps()
         finally:
             self._early_checks.close()
+            if self._exit_watch is not None:
+                self._exit_watch.cancel()
+
+    async def _watch_exit(self) -> None:
+        """Has the running task taken out of load balancing when its process ends, unless the engine reports the
+        end first. It runs beside the task's loop, which may be waiting for the engine.
+        """
+        container = self.record.status.container_status
+        if container is None or not await self._context.engine.until_exited(container.container_id, container.pid):
+            return
+        await self._context.clock.sleep(EXIT_REPORT_S)
+        if self.task.is_wanted and not self.given_up:
+            self._set(transitions.exited(self.record.status, self._now()))
+            self.request_inspection()
 
     async def _run_steps(self) -> None:
         while True:
             self._changed.clear()
+            if self._exit_watch is None and self.state is TaskState.RUNNING:
+                self._exit_watch = asyncio.ensure_future(self._watch_exit())
             situation = self._situation()
             health_wait_left_s = self._health_wait_left_s()
             network = network_state(situation, self._seen, is_wait_over=health_wait_left_s == 0)
@@ -213,6 +242,8 @@ class TaskManager(TaskDriver):
             started=seen is not None and seen.running,
             unhealthy=self.record.status.unhealthy
             or (seen is not None and seen.running and seen.health == UNHEALTHY),
+            exited=transitions.has_exited(self.record.status),
+            pruned=self._is_pruned,
             overdue=until_s is not None and self._context.clock.monotonic() >= until_s,
             evicted=self._disk.exceeded_bytes > 0 or transitions.was_evicted(self.record.status),
             awaits_attach=self._awaits_attach,
@@ -379,9 +410,9 @@ class TaskManager(TaskDriver):
                     # a second time.
                     await self._context.journal.durable(mark)
             case StepKind.PREPARE:
-                await self._prepare()
+                await self._recreate_if_pruned(self._prepare())
             case StepKind.START:
-                await self._start()
+                await self._recreate_if_pruned(self._start())
             case StepKind.STOP:
                 await self._stop()
             case StepKind.EVICT:
@@ -391,6 +422,23 @@ class TaskManager(TaskDriver):
                 await self.image_volumes.remove_container(self._context.volumes)
                 await self._context.files.remove(self.task)
                 self._removed = True
+
+    async def _recreate_if_pruned(self, work: Awaitable[None]) -> None:
+        """Awaits the creation or start of the task's container. If the container or one of its networks turns out
+        to be gone, and the container has never run, it has the loop prepare the task again.
+        """
+        try:
+            await work
+        except (NoSuchContainer, NoSuchNetwork) as exc:
+            # A client that has attached to the container would miss the output of the next one.
+            may_be_attached = self.task.spec.pyswarm.await_attach and self.state is TaskState.STARTING
+            if not self._is_unstarted or may_be_attached or self._recreations == MAX_RECREATIONS:
+                raise
+            log.info("creating a task's container again", task=self.task.id, reason=str(exc))
+            if await self._inspect_container() is not None:
+                await self._context.engine.remove(self.task.container_name, with_volumes=True)
+            self._recreations += 1
+            self._is_pruned = True
 
     async def _prepare(self) -> None:
         """Gets the task's image, sets up its networks, secrets, configs and volumes, creates its container, and
@@ -413,7 +461,7 @@ class TaskManager(TaskDriver):
         if task.replaces:
             # The managers choose the order of the update as soon as the task is ready.
             self._traits = traits_of(self.task, await context.engine.inspect(task.container_name))
-        self._created, self._must_inspect = container, False
+        self._created, self._must_inspect, self._is_pruned = container, False, False
         self._enter(TaskState.READY, container)
         await self._report_image_port()
 
@@ -462,11 +510,11 @@ class TaskManager(TaskDriver):
             await self._context.networks.restrict_ports(self.task)
             self._starting = True
             try:
-                await self._context.engine.start(name)
+                await self._request_start()
                 self._context.metrics.container_starts.inc()
                 container = await self._context.engine.inspect(name)
                 self._shown = container
-            except EngineUnavailable:
+            except (EngineUnavailable, NoSuchContainer, NoSuchNetwork):
                 raise
             except EngineError as exc:
                 raise EngineError(f"starting container failed: {exc}") from exc
@@ -474,8 +522,22 @@ class TaskManager(TaskDriver):
                 self._starting = False
         await self._update_status(container)
 
+    async def _request_start(self) -> None:
+        """Has the engine start the container, which from then on may have run, unless the engine has missed the
+        container or a network.
+        """
+        was_unstarted, self._is_unstarted = self._is_unstarted, False
+        try:
+            await self._context.engine.start(self.task.container_name)
+        except (NoSuchContainer, NoSuchNetwork):
+            self._is_unstarted = was_unstarted
+            raise
+
     async def _observe(self) -> None:
-        await self._update_status(await self._inspect_container())
+        container = await self._inspect_container()
+        # A container that is gone before its start is left to the step that starts it.
+        if container is not None or not self._is_unstarted:
+            await self._update_status(container)
 
     async def _update_status(self, container: ContainerInfo | None) -> None:
         """Updates the task's status from its container's current state; None means that the container is gone.
@@ -486,7 +548,9 @@ class TaskManager(TaskDriver):
         becomes RUNNING.
         """
         self._shown = container
-        if container is not None and container.running:
+        if container is not None and container.started:
+            self._is_unstarted = False
+        if container is not None and container.running and not transitions.has_exited(self.record.status):
             container = self._with_early_result(container)
             self._context.networks.introduce(self.task, container)
             await self._context.networks.limit(self.task, container)
@@ -515,14 +579,18 @@ class TaskManager(TaskDriver):
         """
         name, cause = self.task.container_name, ""
         await self.image_volumes.scan(container)
-        if container is not None and transitions.needs_cause(self.record.status, container):
+        if container is not None and container.running:
+            return transitions.observed(self.record.status, container, name, self._now())
+        status = transitions.without_exit_mark(self.record.status)
+        if container is not None and transitions.needs_cause(status, container):
             cause = await self._context.engine.interruption(name)
         if container is None or not cause:
-            return transitions.observed(self.record.status, container, name, self._now())
-        if transitions.must_end(self._desired, dropped=self._dropped):
+            return transitions.observed(status, container, name, self._now())
+        has_exited_unasked = transitions.has_exited(self.record.status)
+        if transitions.must_end(self._desired, dropped=self._dropped) and not has_exited_unasked:
             # The agent itself may have sent the signal, before it or the engine was restarted.
-            return transitions.stopped(self.record.status, container, self._now())
-        return transitions.interrupted(self.record.status, container, cause, self._now())
+            return transitions.stopped(status, container, self._now())
+        return transitions.interrupted(status, container, cause, self._now())
 
     async def _stop(self) -> None:
         """Stops the task's container, after the tasks that share its network namespace (sidecars), and sets the
@@ -547,7 +615,11 @@ class TaskManager(TaskDriver):
             await self._context.engine.stop(container.name, self.task.stop_grace_s)
             container = await self._inspect_container()
         await self.image_volumes.scan(container)
-        if unwanted or container is None:
+        if transitions.has_exited(self.record.status) and not unwanted:
+            # The kernel's word counts if the engine still shows the container as running.
+            ended = None if container is None else msgspec.structs.replace(container, running=False)
+            self._set(await self._status_of(ended))
+        elif unwanted or container is None:
             self._set(transitions.stopped(self.record.status, container, self._now()))
         else:
             # Health checks go on during the grace period and then fail because of the stop, so the earlier output
@@ -613,5 +685,7 @@ class TaskManager(TaskDriver):
         return self._set(transitions.entered(self.record.status, state, self._now(), container))
 
     def _ended(self) -> None:
+        if self._exit_watch is not None:
+            self._exit_watch.cancel()
         self._context.files.release(self.task)
         self._context.shared_networks.leave(self.task)

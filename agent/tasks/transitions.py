@@ -12,6 +12,9 @@ STARTING and RUNNING, and then one of the final states. The rules for such a tas
   (``early_checks.py``) may find before the engine does.
 - A task that becomes unhealthy or loses a network is stopped. If it was RUNNING, it stays marked as unhealthy, and
   the managers first get time to take it out of load balancing.
+- A RUNNING task whose process has ended without a word from the engine is marked as unhealthy too, so that it gets
+  no traffic. It ends once the engine has said how the process ended.
+- A container that is removed or loses a network before its start, as by a prune, is created again.
 - A task that is found above its disk limit is stopped at once and fails, and its container is removed.
 - A task is COMPLETE only if its container exited by itself with code 0. It is SHUTDOWN if it ends because it was
   told to, unless it was marked as unhealthy. An error that ends it makes it REJECTED before STARTING, and FAILED
@@ -51,6 +54,7 @@ _OUT_OF_MEMORY = "the container was out of memory"
 _EVICTED = "evicted"
 _PAUSED = "the container is paused"
 _DISCONNECTED = "it was disconnected from network "
+_EXITED = "its process has ended, and the engine has not said why yet"
 _ADVANCES = {
     TaskState.ACCEPTED: TaskState.PREPARING,
     TaskState.READY: TaskState.STARTING,
@@ -81,7 +85,9 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
     - ``removed``: the agent has removed the task's container.
     - ``started``: the container was running when it was last seen.
     - ``unhealthy``: the container was found unhealthy, or was disconnected from a network.
-    - ``overdue``: the managers' time to end the unhealthy task is over.
+    - ``exited``: the container's process has ended, and the engine has not reported that.
+    - ``overdue``: the time is over in which the managers could end the unhealthy task, or the engine could report.
+    - ``pruned``: the container has to be created again, because it or its network was removed before its start.
     - ``evicted``: the container was found above its disk limit.
     - ``awaits_attach``: the task must not start yet, because no client has attached to its container.
     - ``awaits_network``: the task must not start, because the task whose network namespace it shares is not up.
@@ -94,7 +100,9 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
     removed: bool = False
     started: bool = False
     unhealthy: bool = False
+    exited: bool = False
     overdue: bool = False
+    pruned: bool = False
     evicted: bool = False
     awaits_attach: bool = False
     awaits_network: bool = False
@@ -126,6 +134,9 @@ def next_step(situation: Situation) -> TaskStep:
         return _cleanup_step(situation)
     if situation.evicted:
         return TaskStep(StepKind.EVICT)
+    if situation.exited and not situation.overdue:
+        # An engine that is only slow would record a stop signal, and a job that has succeeded would then fail.
+        return TaskStep(StepKind.DEFER)
     if must_end(situation.desired, dropped=situation.dropped):
         if situation.state.rank < TaskState.STARTING.rank:
             return TaskStep(StepKind.MARK, TaskState.SHUTDOWN)
@@ -163,7 +174,7 @@ def _startup_step(situation: Situation) -> TaskStep:
     if situation.state in _ADVANCES:
         return TaskStep(StepKind.MARK, _ADVANCES[situation.state])
     if situation.state is TaskState.STARTING and not situation.started:
-        return TaskStep(StepKind.START)
+        return TaskStep(StepKind.PREPARE if situation.pruned else StepKind.START)
     return TaskStep(StepKind.WAIT)  # The task waits for its container to become healthy, or to end.
 
 
@@ -275,6 +286,8 @@ def observed(status: TaskStatus, container: ContainerInfo | None, name: str, now
         return status
     if container is None:
         return failed(status, f"No such container: {name}", now)
+    if container.running and has_exited(status):
+        return status
     if container.running:
         if container.health not in (STARTING, UNHEALTHY):
             status = entered(status, TaskState.RUNNING, now, container)
@@ -296,6 +309,27 @@ def disconnected(status: TaskStatus, networks: Sequence[str], now: datetime) -> 
         return status
     error = _DISCONNECTED + ", ".join(networks)
     return msgspec.structs.replace(status, timestamp=now, unhealthy=True, err=error)
+
+
+def exited(status: TaskStatus, now: datetime) -> TaskStatus:
+    """Returns the status of a task whose process has ended, although the engine has not reported that. A running
+    task is marked unhealthy, for which managers of every release take it out of load balancing.
+    """
+    if status.unhealthy or status.state is not TaskState.RUNNING:
+        return status
+    return msgspec.structs.replace(
+        _with_pause(status, now, paused=False), timestamp=now, unhealthy=True, err=_EXITED
+    )
+
+
+def has_exited(status: TaskStatus) -> bool:
+    """Returns whether ``exited`` has marked the status."""
+    return status.err == _EXITED
+
+
+def without_exit_mark(status: TaskStatus) -> TaskStatus:
+    """Returns the status without the mark of ``exited``, which must not influence how the task ends."""
+    return msgspec.structs.replace(status, unhealthy=False, err="") if has_exited(status) else status
 
 
 def finished(status: TaskStatus, container: ContainerInfo, now: datetime) -> TaskStatus:

@@ -33,7 +33,7 @@ from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
-from pyswarm.common.types import Config, Network, NodeDescription, Secret, Task, TaskStatus, timestamp
+from pyswarm.common.types import Config, Finding, Network, NodeDescription, Secret, Task, TaskStatus, timestamp
 from pyswarm.common.types.proxy import CERTIFICATE_KIND, SETTINGS_KIND, ProxyCertificate, ProxySettings
 
 log = get_logger("agent")
@@ -302,6 +302,10 @@ class Worker:
             container = manager.running_container if isinstance(manager, TaskManager) else None
             if container is not None and container.id == container_id:
                 manager.request_inspection()
+
+    async def repair_networks(self, network_ids: Sequence[str]) -> list[Finding]:
+        """Makes the networks again that the engine has lost, as ``JoinedNetworks.repair`` does."""
+        return await self._networks.repair(network_ids)
 
     # --- users' own containers ---
 

@@ -9,6 +9,7 @@ import msgspec
 from pyswarm.common.docker.container_states import RUNNING_STATES
 from pyswarm.common.docker.ownership import (
     COMPOSE_PROJECT_LABEL,
+    is_keeper,
     is_own_network,
     project_of_container,
     task_of_container,
@@ -129,11 +130,11 @@ def container_name(names: Sequence[str] | None) -> str:
 
 def foreign_container(listed: Mapping[str, Any]) -> ForeignContainer | None:
     """Converts an entry of an engine's list of containers to a ``ForeignContainer``. Returns None for a task's
-    container.
+    container, and for the keeper of volumes.
     """
     labels = listed.get("Labels") or {}
     name = container_name(listed.get("Names"))
-    if task_of_container(name, labels):
+    if task_of_container(name, labels) or is_keeper(name, labels):
         return None
     mounts = tuple(
         ForeignMount(mount["Type"], mount.get("Name") or mount["Source"], mount["Destination"], mount["RW"])

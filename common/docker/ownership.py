@@ -31,6 +31,9 @@ EXTERNAL_VOLUME_LABEL = "pyswarm.compose.external"
 #: On the containers, volumes and networks of a restore drill, whose names begin with ``DRILL_PREFIX``.
 DRILL_OBJECT_LABEL = "com.pyswarm.drill"
 DRILL_PREFIX = "pyswarm-drill."
+#: On the container that keeps prunes away from the volumes of services, whose name begins with ``KEEPER_PREFIX``.
+KEEPER_LABEL = "com.pyswarm.keeper"
+KEEPER_PREFIX = "pyswarm-keeper."
 
 
 def task_of_container(name: str, labels: Mapping[str, str]) -> str:
@@ -43,6 +46,11 @@ def task_of_container(name: str, labels: Mapping[str, str]) -> str:
 def is_of_drill(name: str, labels: Mapping[str, str]) -> bool:
     """Returns whether a restore drill has made the container, volume or network."""
     return DRILL_OBJECT_LABEL in labels and name.startswith(DRILL_PREFIX)
+
+
+def is_keeper(name: str, labels: Mapping[str, str]) -> bool:
+    """Returns whether the container is the one that keeps prunes away from the volumes of services."""
+    return KEEPER_LABEL in labels and name.startswith(KEEPER_PREFIX)
 
 
 def project_of_container(labels: Mapping[str, str]) -> str:

@@ -54,12 +54,14 @@ class SessionMessage(_message.Message):
     def __init__(self, session_id: _Optional[str] = ..., node: _Optional[bytes] = ..., managers: _Optional[_Iterable[_Union[Peer, _Mapping]]] = ..., heartbeat_period_ms: _Optional[int] = ..., etcd_endpoints: _Optional[_Iterable[str]] = ..., etcd_assignment: _Optional[bytes] = ..., root_ca: _Optional[bytes] = ..., etcd_refusal: _Optional[str] = ..., nat_warning: _Optional[str] = ..., volumes: _Optional[_Union[VolumeOrders, _Mapping]] = ...) -> None: ...
 
 class VolumeOrders(_message.Message):
-    __slots__ = ("trash_s", "recorded")
+    __slots__ = ("trash_s", "recorded", "claimed")
     TRASH_S_FIELD_NUMBER: _ClassVar[int]
     RECORDED_FIELD_NUMBER: _ClassVar[int]
+    CLAIMED_FIELD_NUMBER: _ClassVar[int]
     trash_s: int
     recorded: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, trash_s: _Optional[int] = ..., recorded: _Optional[_Iterable[str]] = ...) -> None: ...
+    claimed: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, trash_s: _Optional[int] = ..., recorded: _Optional[_Iterable[str]] = ..., claimed: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class HeartbeatRequest(_message.Message):
     __slots__ = ("session_id", "description")

@@ -87,7 +87,7 @@ def run_killed(server: ComposeServer, journal: Path) -> tuple[int, str]:
     journal.touch()
     client = (sys.executable, killed_client.__file__, str(journal))
     while (done := server.compose(*MOVE_IN, client=client)).returncode in (-signal.SIGKILL, 128 + signal.SIGKILL):
-        writers = server.lab.docker(SERVER, "ps", "-q", f"--filter=volume={server.name}_data").stdout.split()
+        writers = server.data_users()
         assert len(writers) <= 1, journal.read_text()
     return done.returncode, done.stdout
 

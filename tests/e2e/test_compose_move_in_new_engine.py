@@ -80,9 +80,7 @@ def interrupt_the_way_back(server: ComposeServer, journal: Path) -> None:
     assert server.compose(*MOVE_IN, client=client).returncode in KILLED
     assert "'down' has to finish it first" in server.compose(*MOVE_IN).stdout
     while (done := server.compose("down", client=client)).returncode in KILLED:
-        assert (
-            len(server.lab.docker(SERVER, "ps", "-q", f"--filter=volume={server.name}_data").stdout.split()) <= 1
-        )
+        assert len(server.data_users()) <= 1
     assert done.returncode == 0, done.stdout
 
 

@@ -21,6 +21,8 @@ from support.volume_commands import IDLE, inside, pyswarm
 from support.webhook_receiver import webhook_at
 from systemd.hosts import netns_of
 
+from pyswarm.common.docker.ownership import KEEPER_PREFIX
+
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(1800)]
 
 UPLOADS = "/srv/trial/uploads"
@@ -134,11 +136,13 @@ class Project:
 
 
 def engine_objects(swarm: Cluster) -> set[str]:
-    """Returns the containers, networks and volumes of all hosts."""
+    """Returns the containers, networks and volumes of all hosts, without the keepers of volumes."""
     found = set()
     for host in swarm.hosts:
         for listing in (("ps", "--all"), ("network", "ls"), ("volume", "ls")):
             found |= {f"{host}/{name}" for name in swarm.lab.docker(host, *listing, "--quiet").stdout.split()}
+        keepers = swarm.lab.docker(host, "ps", "--all", "--quiet", f"--filter=name={KEEPER_PREFIX}").stdout.split()
+        found -= {f"{host}/{keeper}" for keeper in keepers}
     return found
 
 
@@ -248,6 +252,8 @@ def test_a_missing_image_fails_the_drill(swarm: Cluster, tmp_path: Path) -> None
     notes.compose("backup")
     notes.compose("down")
     notes.up(notes_project("busybox:latest", "true"))
+    is_saved = f"grep -qsF {image} {lab.datadir}/*/pyswarm/agent/images/saved/*.image"
+    wait_until(lambda: lab.sh("h1", "sh", "-c", is_saved, check=False).returncode, 180, "no saved copy", 1.0)
     for host in swarm.hosts:
         lab.docker(host, "image", "rm", "--force", image)
     assert f"failed after the level 'restored': imageless_app: No such image: {image}" in notes.drill(1)

@@ -233,22 +233,6 @@ async def test_the_egress_network_stays_for_a_users_stopped_container(
     assert EGRESS not in dockerd.docker("network", "ls")
 
 
-@pytest.mark.parametrize("is_created_first", [False, True], ids=["before its creation", "before its start"])
-async def test_a_task_starts_although_the_egress_network_was_pruned(
-    engine: DockerEngine, dockerd: Dockerd, is_created_first: bool
-) -> None:
-    network, task = local(a_network()), a_task(NODE)
-    await engine.ensure_network(network)
-    await engine.ensure_egress()
-    if not is_created_first:
-        dockerd.docker("network", "rm", EGRESS)
-    await engine.create(task, [Attachment(network, "10.77.1.5")], egress=True)
-    if is_created_first:
-        dockerd.docker("network", "rm", EGRESS)
-    await engine.start(task.container_name)
-    assert inspect(dockerd, "container", task.container_name)["NetworkSettings"]["Networks"][EGRESS]["IPAddress"]
-
-
 async def test_a_container_that_inherits_the_labels_of_a_task_is_not_a_task(
     engine: DockerEngine, dockerd: Dockerd
 ) -> None:

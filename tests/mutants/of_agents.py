@@ -16,6 +16,22 @@ MUTANTS: tuple[Mutant, ...] = (
         f"{_RESTART}::test_a_container_is_not_started_before_that_is_stored",
     ),
     safeguard(
+        "pruned-container-runs-twice",
+        "a pruned container is created again only if it has never run",
+        "TaskManager._recreate_if_pruned",
+        "not self._is_unstarted or ",
+        "",
+        "component/agent/tasks/test_prunes.py::test_a_container_that_has_run_is_never_created_again",
+    ),
+    safeguard(
+        "keeper-not-started",
+        "a prune on the engine takes no volume of a service",
+        "Keeper.keep",
+        "await container.start()",
+        "pass",
+        "integration/test_agent_prunes.py::test_kept_volumes_outlast_a_prune_and_count_as_unused",
+    ),
+    safeguard(
         "evicted-container-kept",
         "the disk space of an evicted task is freed",
         "_cleanup_step",

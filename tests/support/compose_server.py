@@ -10,6 +10,7 @@ from typing import Any, Self
 
 from lab import programs
 
+from pyswarm.common.docker.ownership import KEEPER_PREFIX
 from support import conda_forge
 from support.cluster import Cluster
 from support.env import wait_until
@@ -107,6 +108,11 @@ class ComposeServer:
         program = _debian_compose() if self.uses_compose_1 else (str(conda_forge.program("docker-compose")),)
         command = ("env", "-C", f"/srv/{self.name}", *variables, *self.variables, *program, *argv)
         return self.lab.sh(SERVER, *command, check=check, timeout_s=_TIMEOUT_S).stdout
+
+    def data_users(self) -> list[str]:
+        """Returns the names of the server's running containers that mount the volume ``data``, but the keeper."""
+        listed = self.lab.docker(SERVER, "ps", "--format={{.Names}}", f"--filter=volume={self.name}_data")
+        return [name for name in listed.stdout.split() if not name.startswith(KEEPER_PREFIX)]
 
     def docker_up(self, *options: str) -> None:
         """Starts the project with Docker Compose, from the images that the server has."""

@@ -23,6 +23,7 @@ from pyswarm.agent.engine import (
     NameConflict,
     NoSuchContainer,
     NoSuchImage,
+    NoSuchNetwork,
 )
 from pyswarm.agent.engine.api import NO_AUTH, VOLUME_REMOVED
 from pyswarm.agent.engine.imagestore import LocalImage, Otherwise
@@ -158,6 +159,15 @@ class FakeEngine:
             info, running=False, started=True, pid=0, exit_code=code, error=error, oom_killed=oom_killed
         )
         self._happened(info.task_id, "die")
+
+    def prune(self, *, containers: bool = True) -> None:
+        """Removes the containers that do not run, and the networks on which no container runs."""
+        running = {name for name, info in self.found.items() if info.running}
+        if containers:
+            for name in self.found.keys() - running:
+                self._happened(self.found.pop(name).task_id, "destroy")
+        used = {attached.network for name in running for attached in self.attachments.get(name, ())}
+        self.networks = {network.network_id: network for network in used}
 
     def pause(self, name: str, *, paused: bool = True) -> None:
         """Pauses or unpauses a container."""
@@ -295,6 +305,10 @@ class FakeEngine:
         if (error := self.start_errors.get(name.rpartition(".")[0])) is not None:
             raise error
         info = self.found[self._name(name)]
+        for attached in self.attachments.get(name, ()):
+            if attached.network.network_id not in self.networks:
+                self.found[name] = msgspec.structs.replace(info, started=True, exit_code=128)
+                raise NoSuchNetwork(f"network {attached.network.name} not found")
         self.found[name] = msgspec.structs.replace(
             info,
             running=True,
@@ -318,6 +332,15 @@ class FakeEngine:
     async def inspect(self, name: str) -> ContainerInfo:
         await self._asked("inspect", name)
         return self.found[self._name(name)]
+
+    async def until_exited(self, container_id: str, pid: int) -> bool:
+        """Waits until no container has the process, whether or not the engine is up."""
+        while any((info.id, info.pid) == (container_id, pid) for info in self.found.values()):
+            await self._log_event.wait()
+        return True
+
+    async def reconnect(self, container_id: str) -> None:
+        await self._asked("reconnect")
 
     async def interruption(self, name: str) -> str:
         await self._asked("interruption", name)

@@ -35,6 +35,7 @@ from support.lab import Lab  # noqa: E402
 from support.steps import step  # noqa: E402
 
 from pyswarm.common.compatibility import features  # noqa: E402
+from pyswarm.common.docker.ownership import KEEPER_PREFIX  # noqa: E402
 from pyswarm.common.types.copies import CopyState, Provenance, SetAside, SetAsideReason  # noqa: E402
 
 #: In the order of their upgrade: one worker meets the earlier leader, and the other stays behind the new leader.
@@ -135,13 +136,13 @@ class Scenario:
         wait_until(lambda: all(map(cluster.has_session, HOSTS)), LIMIT_S, "every agent has a session")
 
     def _containers(self) -> set[str]:
-        """Returns a line for each running container on any host, with the time at which it started."""
+        """Returns a line for each running container on any host but the keepers, with the time of its start."""
         found: set[str] = set()
         for host in HOSTS:
             ids = self._lab.docker(host, "ps", "-q").stdout.split()
             shown = "{{.Name}} {{.Id}} {{.State.StartedAt}}"
             found.update(self._lab.docker(host, "inspect", "-f", shown, *ids).stdout.splitlines())
-        return found
+        return {line for line in found if KEEPER_PREFIX not in line}
 
     def _mounted_files(self) -> tuple[str, str]:
         """Returns the engine's description of the mounted copy, and the inodes of its directory and its file."""

@@ -48,7 +48,7 @@ from pyswarm.manager.tasks.dispatcher.liveness import (
     described,
     heartbeat_period_s,
 )
-from pyswarm.manager.tasks.dispatcher.routing import Router, may_lack_label
+from pyswarm.manager.tasks.dispatcher.routing import Router, is_claimed, may_lack_label
 from pyswarm.manager.tasks.dispatcher.session import AgentSession, Feed
 from pyswarm.manager.tasks.dispatcher.silence import HostProbe, SilenceWatch, probed_host
 from pyswarm.manager.tasks.dispatcher.statuses import StatusReport, StatusWriter
@@ -531,6 +531,7 @@ class Dispatcher:
             volumes=pb.VolumeOrders(
                 trash_s=cluster.spec.pyswarm.volume_trash_s,
                 recorded=sorted(v.spec.name for v in view.volumes.by_node(node.id) if may_lack_label(v)),
+                claimed=sorted(v.spec.name for v in view.volumes.by_node(node.id) if is_claimed(v)),
             ),
         )
 

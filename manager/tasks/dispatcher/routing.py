@@ -80,7 +80,8 @@ class Router:
         elif isinstance(subject, Node):
             self._route_node(old if isinstance(old, Node) else None, new if isinstance(new, Node) else None)
         elif isinstance(subject, Volume):
-            if may_lack_label(old) != may_lack_label(new) and (session := self._sessions.get(subject.node_id)):
+            has_changed = may_lack_label(old) != may_lack_label(new) or is_claimed(old) != is_claimed(new)
+            if has_changed and (session := self._sessions.get(subject.node_id)):
                 session.message_ready.set()
         elif isinstance(subject, Cluster):
             self._notify_all()
@@ -134,6 +135,15 @@ def may_lack_label(obj: object) -> bool:
     node is told the volume's name, because nothing else may show there that the swarm needs the volume.
     """
     return isinstance(obj, Volume) and not obj.is_labelled and not is_path(obj.spec.name)
+
+
+def is_claimed(obj: object) -> bool:
+    """Returns whether an object is the record of a named volume in which an existing service has data. Its node
+    protects such a volume from a prune on the engine.
+    """
+    if not isinstance(obj, Volume) or is_path(obj.spec.name):
+        return False
+    return obj.has_data and any(claim.service_id for claim in obj.claims)
 
 
 def _proxy_fields(obj: object) -> tuple[object, ...]:

@@ -5,6 +5,7 @@ import json
 from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import aiohttp
 import pytest
@@ -43,7 +44,7 @@ async def test_every_host_is_asked_and_silent_ones_are_named() -> None:
         overlay.finds = NodeReport(
             node_id="somebody else", reached=(ProbeResult("x", True, 1.5),), findings=(found, ingress)
         )
-        feed = query_feed(partial(register_network_queries, overlay=overlay))
+        feed = query_feed(partial(register_network_queries, overlay=overlay, repair=AsyncMock(return_value=[])))
 
         def ready(tx: Any) -> None:
             for node in list(tx.view.nodes.values()):

@@ -3,6 +3,7 @@
 import asyncio
 from functools import partial
 from typing import Any
+from unittest.mock import AsyncMock
 
 import msgspec
 from msgspec.structs import replace
@@ -71,7 +72,7 @@ async def test_callers_share_one_query_and_nothing_is_checked() -> None:
         identity = await cluster.add_worker("h1")
         overlay = RememberingOverlay()
         overlay.paths = ProbedPaths((PathKind(("wireguard",)),), b"\1" * 9)
-        feed = query_feed(partial(register_network_queries, overlay=overlay))
+        feed = query_feed(partial(register_network_queries, overlay=overlay, repair=AsyncMock(return_value=[])))
 
         def ready(tx: Any) -> None:
             for node in list(tx.view.nodes.values()):

@@ -3,9 +3,10 @@
 from msgspec.structs import replace
 from support import bare_agent
 from support.bare_agent import BareAgent, node
+from support.control import service_spec
 from support.managers import TestCluster
 
-from pyswarm.common.types import Volume
+from pyswarm.common.types import Volume, VolumeClaim
 from pyswarm.common.types.volume import VolumeSpec
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.resources.volume_records.mounts import volume_id
@@ -43,4 +44,27 @@ async def test_a_node_learns_which_of_its_unlabelled_volumes_are_recorded(
     assert message.volumes.recorded == ["uploads"]
     await cluster.store.update(lambda tx: tx.delete(tx.view.volumes.find(volume_id(node_id, "uploads"))))
     while message.volumes.recorded:
+        message = await agent.message()
+
+
+async def test_a_node_protects_a_volume_until_its_service_is_removed(
+    cluster: TestCluster, agent: BareAgent
+) -> None:
+    message = await agent.open()
+    await cluster.client().create_service(service_spec(name="db"))
+    (service,) = cluster.store.view.services.values()
+    volume = Volume(
+        id=volume_id(agent.node_id, "data"),
+        node_id=agent.node_id,
+        spec=VolumeSpec(name="data"),
+        claims=(VolumeClaim(service_id=service.id, service_name="db", slot=1),),
+        has_data=True,
+        is_labelled=True,
+    )
+    await cluster.store.update(lambda tx: tx.create(volume))
+    while not message.volumes.claimed:
+        message = await agent.message()
+    assert message.volumes.claimed == ["data"]
+    await cluster.client().remove_service(service.id)
+    while message.volumes.claimed:
         message = await agent.message()

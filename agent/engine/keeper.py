@@ -1,0 +1,119 @@
+"""Runs the *keeper*, an idle container that mounts volumes so that no prune on the engine takes them.
+
+``docker system prune`` first removes all stopped containers, so only a running container protects a volume. The
+keeper runs the host's own ``sleep`` on an empty image, without a network and without any privilege.
+"""
+
+import asyncio
+import hashlib
+import json
+from collections.abc import AsyncIterator, Collection, Sequence
+from contextlib import asynccontextmanager, suppress
+from typing import Any
+
+from aiodocker.containers import DockerContainer
+
+from pyswarm.agent.engine.client import EngineClient, EngineRefusal
+from pyswarm.agent.engine.idle import create_empty_image, idle_config
+from pyswarm.common.docker.container_states import RUNNING_STATES
+from pyswarm.common.docker.foreign import container_name
+from pyswarm.common.docker.ownership import KEEPER_LABEL, KEEPER_PREFIX, is_keeper
+
+_IMAGE = f"{KEEPER_PREFIX}empty:latest"
+
+
+def is_listed_keeper(container: DockerContainer) -> bool:
+    """Returns whether an entry of the engine's list of containers is a keeper."""
+    return is_keeper(container_name(container["Names"]), container["Labels"] or {})
+
+
+class Keeper:
+    """Starts, replaces and removes the keeper of one engine."""
+
+    def __init__(self, client: EngineClient) -> None:
+        self._client = client
+        # The engine would create a volume again that is removed just before a new keeper mounts it.
+        self._lock = asyncio.Lock()
+
+    async def keep(self, volume_names: Collection[str]) -> None:
+        """Makes sure that a keeper mounts exactly those of the volumes that exist and that a prune could take. If
+        there are none, the keeper and its image are removed. A new keeper runs before the former one goes.
+        """
+        async with self._lock:
+            prunable = await self._prunable(volume_names)
+            name = KEEPER_PREFIX + hashlib.sha256("/".join(prunable).encode()).hexdigest()[:12]
+            keepers = {container_name(listed["Names"]): listed for listed in await self._list()}
+            present = keepers.pop(name, None)
+            for stopped in [listed for listed in keepers.values() if listed["State"] not in RUNNING_STATES]:
+                await self._remove(stopped)  # Keepers that cannot start must not pile up.
+            if prunable and (present is None or present["State"] not in RUNNING_STATES):
+                container = present or await self._create(name, prunable)
+                async with self._client.call("container_start"):
+                    await container.start()
+            for former in keepers.values():
+                await self._remove(former)
+            if not prunable:
+                with suppress(EngineRefusal):
+                    async with self._client.call("image_remove"):
+                        await self._client.docker.images.delete(_IMAGE)
+
+    @asynccontextmanager
+    async def released(self, volume_name: str) -> AsyncIterator[None]:
+        """Removes the keeper if it mounts the volume, so that the block can remove the volume. No other keeper is
+        created first, because the removal has to work on a full disk.
+        """
+        async with self._lock:
+            for keeper in await self._list(volume=[volume_name]):
+                await self._remove(keeper)
+            yield
+
+    async def _prunable(self, names: Collection[str]) -> list[str]:
+        """Returns the sorted names of those volumes that exist, and have the driver ``local`` and no options."""
+        async with self._client.call("volume_list"):
+            answer: Any = await self._client.docker._query_json("volumes")
+        named = (volume for volume in answer.get("Volumes") or () if volume["Name"] in names)
+        return sorted(
+            volume["Name"] for volume in named if volume["Driver"] == "local" and not volume.get("Options")
+        )
+
+    async def _list(self, **filters: list[str]) -> list[DockerContainer]:
+        query = json.dumps({"label": [KEEPER_LABEL], **filters})
+        async with self._client.call("container_list"):
+            return list(
+                filter(is_listed_keeper, await self._client.docker.containers.list(all=True, filters=query))
+            )
+
+    async def _create(self, name: str, volume_names: Sequence[str]) -> DockerContainer:
+        await create_empty_image(self._client, _IMAGE)
+        async with self._client.call("container_create"):
+            return await self._client.docker.containers.create(_config(volume_names), name=name)
+
+    async def _remove(self, keeper: DockerContainer) -> None:
+        try:
+            async with self._client.call("container_remove"):
+                await keeper.delete(force=True)
+        except EngineRefusal as exc:
+            if exc.status != 404:
+                raise
+
+
+def _config(volume_names: Sequence[str]) -> dict[str, Any]:
+    """Returns the configuration of a keeper for these volumes."""
+    idle, settings = idle_config(_IMAGE), {"Type": "volume", "ReadOnly": True, "VolumeOptions": {"NoCopy": True}}
+    mounts = [{**settings, "Source": name, "Target": f"/volumes/{name}"} for name in volume_names]
+    return {
+        **idle,
+        "Labels": {KEEPER_LABEL: ""},
+        "User": "65534:65534",
+        # As process 1, sleep ignores SIGTERM, and would delay the engine's shutdown.
+        "StopSignal": "SIGKILL",
+        "HostConfig": {
+            "Mounts": [*idle["HostConfig"]["Mounts"], *mounts],
+            "NetworkMode": "none",
+            "CapDrop": ["ALL"],
+            "SecurityOpt": ["no-new-privileges"],
+            "LogConfig": {"Type": "none"},
+            # The volumes are protected from the engine's start on, even if pyswarmd does not run.
+            "RestartPolicy": {"Name": "always"},
+        },
+    }

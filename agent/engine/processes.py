@@ -1,0 +1,27 @@
+"""Learns from the kernel when a container's main process ends, which works while the engine is stopped."""
+
+import asyncio
+import os
+from pathlib import Path
+
+
+async def watch_process(container_id: str, pid: int) -> bool:
+    """Waits until a container's process has ended, and returns True.
+
+    Returns False at once if this host shows no process of that container with this PID. Then the process has ended
+    already, or the engine is in another PID namespace. Raises OSError if the process cannot be watched.
+    """
+    # The control group is read first, because the PID may by now be that of a thread, which cannot be opened.
+    try:
+        if container_id.encode() not in await asyncio.to_thread(Path(f"/proc/{pid}/cgroup").read_bytes):
+            return False
+        descriptor = os.pidfd_open(pid)
+    except (ProcessLookupError, FileNotFoundError):
+        return False
+    loop, ended = asyncio.get_running_loop(), asyncio.Event()
+    try:
+        loop.add_reader(descriptor, ended.set)
+        return await ended.wait()
+    finally:
+        loop.remove_reader(descriptor)
+        os.close(descriptor)
