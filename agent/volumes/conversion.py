@@ -10,7 +10,7 @@ from typing import Any
 
 from pyswarm.agent.engine import Engine, NoSuchContainer
 from pyswarm.agent.volumes.jobs import Job, Jobs
-from pyswarm.agent.volumes.local.deletion import Part, Why
+from pyswarm.agent.volumes.local.deletion_plan import Part, Why
 from pyswarm.agent.volumes.local.directories import flush, used_bytes
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.local.marks import Mark

@@ -22,7 +22,7 @@ from msgspec.structs import replace
 
 from pyswarm.agent.engine import Engine, NoSuchContainer
 from pyswarm.agent.volumes.jobs import Job, Jobs
-from pyswarm.agent.volumes.local.deletion import Why
+from pyswarm.agent.volumes.local.deletion_plan import Why
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.local.marks import Mark, VolumeData, is_empty
 from pyswarm.agent.volumes.local.replicas import remove_drbd_files

@@ -16,7 +16,7 @@ from support.worker_bench import NOBODY
 
 from pyswarm.agent.volumes.conversion import Conversions
 from pyswarm.agent.volumes.jobs import Jobs
-from pyswarm.agent.volumes.local.deletion import Why
+from pyswarm.agent.volumes.local.deletion_plan import Why
 from pyswarm.agent.volumes.local.task_volumes import TaskVolumes
 from pyswarm.agent.volumes.moves.mover import Mover, staging_name
 from pyswarm.agent.volumes.replacement import Replacements

@@ -11,7 +11,7 @@ from support.dockerd import Dockerd, real_engine
 from support.trash_host import LABELS, TrashHost, trash_host
 
 from pyswarm.agent.engine import EngineUnavailable
-from pyswarm.agent.volumes.local.deletion import Why
+from pyswarm.agent.volumes.local.deletion_plan import Why
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument, NotFound, VolumeInUse
 from pyswarm.common.system.programs import run_program
 from pyswarm.common.types import VolumeInfo, VolumePrune

@@ -9,8 +9,8 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "files-taken-from-a-container",
         "the files of a volume in use are not moved",
-        "Deletions.delete",
-        "if listed.used_by:",
+        "plan_deletion",
+        "if engine is Disposal.TRASH and facts.is_used:",
         "if False:",
         f"{TRASH}::test_a_volume_in_use_stays",
     ),
@@ -41,7 +41,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "set-aside-copy-deleted-as-redundant",
         "a copy that is set aside is never redundant",
-        "Deletions.delete",
+        "plan_deletion",
         "if why is Why.REDUNDANT and any(",
         "if False and any(",
         f"{COPIES}::test_only_a_command_that_names_the_copy_deletes_it",

@@ -25,7 +25,7 @@ from pyswarm.agent.volumes.backups.repository import Progress, VolumeRepository
 from pyswarm.agent.volumes.backups.sources import BackupSources, Frozen
 from pyswarm.agent.volumes.backups.together import Errors, noting
 from pyswarm.agent.volumes.jobs import Job, Jobs
-from pyswarm.agent.volumes.local.deletion import Why
+from pyswarm.agent.volumes.local.deletion_plan import Why
 from pyswarm.agent.volumes.local.directories import flush, used_bytes
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.local.migration import replaced_by

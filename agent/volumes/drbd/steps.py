@@ -17,7 +17,7 @@ from pyswarm.agent.volumes.drbd.files import CopyFiles
 from pyswarm.agent.volumes.drbd.handler import FenceHandler
 from pyswarm.agent.volumes.drbd.tools import Drbd
 from pyswarm.agent.volumes.local import loop
-from pyswarm.agent.volumes.local.deletion import Part, Why
+from pyswarm.agent.volumes.local.deletion_plan import Part, Why
 from pyswarm.agent.volumes.local.file_systems import FILE_SYSTEMS
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.local.mounts import mounts_of

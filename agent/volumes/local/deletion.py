@@ -1,19 +1,23 @@
-"""The gate before every deletion of a volume. No other code of the agent deletes one. The rules:
-
-1. What a user names or prunes goes into the trash, unless the trash cannot keep it (``Trash.would_keep_s``).
-   Then it is deleted, or stays if the user has been told that the trash would keep it.
-2. What a user purges is deleted.
-3. What is redundant is deleted, unless it is set aside.
-4. Nothing happens to a volume that a container uses, or to a copy whose name another volume has taken.
+"""The gate before every deletion of a volume. No other code of the agent deletes one. This module looks at what
+the host has, and carries out what ``deletion_plan.py`` decides.
 """
 
-import enum
 import os
 from contextlib import suppress
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from pyswarm.agent.engine import Engine
+from pyswarm.agent.volumes.local.deletion_plan import (
+    DeletionFacts,
+    DeletionRefusal,
+    Disposal,
+    Part,
+    PartFiles,
+    Why,
+    plan_deletion,
+)
 from pyswarm.agent.volumes.local.marks import VolumeData, plain_data
 from pyswarm.agent.volumes.local.shelter import Shelter
 from pyswarm.agent.volumes.local.store import VolumeDamaged, VolumeStore, as_failed_precondition
@@ -26,41 +30,21 @@ from pyswarm.common.volumes.removal_messages import name_taken_by_other, trash_c
 from pyswarm.common.volumes.settings import VOLUME_NAME
 
 
-class Why(enum.Enum):
-    """The reason for a deletion."""
+class _FoundParts(NamedTuple):
+    """The parts of a volume that are to be deleted, as the host has them."""
 
-    #: A user has named the volume, or prunes it.
-    NAMED = "named"
-    #: The same, after the user has been told that the trash would keep the volume.
-    PROMISED = "promised"
-    #: A user wants no trash, or the volume is a cache.
-    PURGED = "purged"
-    #: A task's scratch volume, a pointer, an incomplete copy, or a copy of intact data.
-    REDUNDANT = "redundant"
+    listed: VolumeInfo | None
+    plain: VolumeData | None
+    sheltered: VolumeData | None
+    #: This is None for an incomplete volume with a size, although ``has_image`` is true.
+    image: VolumeData | None
+    has_image: bool
 
-    @staticmethod
-    def as_asked(*, purge: bool, must_keep: bool) -> "Why":
-        """Returns the reason for a user's removal or prune."""
-        if purge:
-            return Why.PURGED
-        return Why.PROMISED if must_keep else Why.NAMED
-
-    @staticmethod
-    def after_copy(volume: VolumeInfo) -> "Why":
-        """Returns the reason to delete a volume that a user has had copied, as by a move."""
-        return Why.REDUNDANT if volume.set_aside is None else Why.NAMED
-
-
-class Part(enum.Flag):
-    """The things that a host can have under one name. During a conversion, for example, it has two of them."""
-
-    #: The engine's volume, which may be a pointer.
-    ENGINE = enum.auto()
-    SHELTERED = enum.auto()
-    #: The volume with a size.
-    IMAGE = enum.auto()
-    PLAIN = ENGINE | SHELTERED
-    ALL = PLAIN | IMAGE
+    def entry_for(self, data: VolumeData, uid: str) -> TrashEntry:
+        """Returns the entry under which the trash keeps one of the parts."""
+        mark = data.mark()
+        labels = mark.labels or (self.listed.labels if self.listed is not None else {})
+        return TrashEntry(name=data.name, labels=labels, uid=uid, set_aside=mark.set_aside)
 
 
 class Deletions:
@@ -90,6 +74,29 @@ class Deletions:
         Raises VolumeInUse if a container uses the volume, or if DRBD has it and ``is_released`` does not say that
         its resource is down. Without ``force``, raises NotFound for a missing volume.
         """
+        found = await self._find(name, parts)
+        plan = plan_deletion(why, parts, self._facts(found, why))
+        if isinstance(plan, DeletionRefusal):
+            raise _error_for(plan, name, found.listed)
+        with as_failed_precondition(f"volume {name} cannot be removed"):
+            # The engine's volume comes first, because the engine refuses while a container has it.
+            if plan.engine is Disposal.TRASH and found.plain is not None:
+                await self.transit.send(found.plain, found.entry_for(found.plain, uid))
+            elif plan.engine is Disposal.DELETE:
+                is_ours = self._shelter.has(name) or self._store.has(name)
+                await self._engine.remove_volume(name, force=force or is_ours)
+            if plan.sheltered is Disposal.TRASH and found.sheltered is not None:
+                await self.transit.send(found.sheltered, found.entry_for(found.sheltered, uid))
+            if plan.sheltered is not Disposal.LEAVE:
+                await self._clear_shelter(name)
+            if plan.image is Disposal.TRASH and found.image is not None:
+                entry = found.entry_for(found.image, uid)
+                await self._store.detach(name, is_released=is_released)
+                await self.transit.send(found.image, self._with_size(entry))
+            elif plan.image is Disposal.DELETE:
+                await self._store.remove(name, is_released=is_released)
+
+    async def _find(self, name: str, parts: Part) -> _FoundParts:
         listed = next(iter(await self._engine.volumes(name)), None) if Part.ENGINE in parts else None
         plain = plain_data(listed) if listed is not None else None
         if plain is not None and not plain.directory.exists():
@@ -97,40 +104,33 @@ class Deletions:
         sheltered = self._shelter.data(name) if Part.SHELTERED in parts and self._shelter.has(name) else None
         has_image = Part.IMAGE in parts and self._store.has(name)
         image = self._store.data(name) if has_image and not self._store.is_incomplete(name) else None
-        if why is Why.REDUNDANT and any(data and data.mark().set_aside for data in (plain, sheltered, image)):
-            raise FailedPrecondition(f"volume {name} is set aside, and may have the only copy of some data")
-        if sheltered is not None and listed is not None and self._shelter.is_name_taken(listed):
-            raise FailedPrecondition(name_taken_by_other(name, os.uname().nodename))
-        found = [data for data in (plain, sheltered, image) if data is not None]
-        kept = [data for data in found if why in (Why.NAMED, Why.PROMISED) and self._trash_s(data)]
-        if why is Why.PROMISED and kept != found:
-            raise FailedPrecondition(trash_cannot_keep(name, os.uname().nodename))
+        return _FoundParts(listed, plain, sheltered, image, has_image)
 
-        def entry_for(data: VolumeData | None) -> TrashEntry | None:
-            if data is None or data not in kept:
-                return None
-            labels = data.mark().labels or (listed.labels if listed is not None else {})
-            return TrashEntry(name=name, labels=labels, uid=uid, set_aside=data.mark().set_aside)
+    def _facts(self, found: _FoundParts, why: Why) -> DeletionFacts:
+        listed = found.listed
+        return DeletionFacts(
+            plain=self._files(found.plain, why),
+            sheltered=self._files(found.sheltered, why),
+            image=self._files(found.image, why),
+            has_image=found.has_image,
+            has_options=listed is not None and bool(listed.options),
+            is_used=listed is not None and bool(listed.used_by),
+            is_name_taken=found.sheltered is not None
+            and listed is not None
+            and self._shelter.is_name_taken(listed),
+        )
 
-        with as_failed_precondition(f"volume {name} cannot be removed"):
-            # The engine's volume comes first, because the engine refuses while a container has it.
-            if listed is not None and plain is not None and not listed.options and (entry := entry_for(plain)):
-                if listed.used_by:
-                    raise VolumeInUse(f"remove {name}: volume is in use - [{', '.join(listed.used_by)}]")
-                await self.transit.send(plain, entry)
-            elif Part.ENGINE in parts:
-                is_ours = self._shelter.has(name) or self._store.has(name)
-                await self._engine.remove_volume(name, force=force or is_ours)
-            if sheltered is not None and (entry := entry_for(sheltered)):
-                await self.transit.send(sheltered, entry)
-            folder = self._shelter.data(name).directory.parent
-            if Part.SHELTERED in parts and VOLUME_NAME.fullmatch(name) and folder.exists():
-                await discard(folder, self._shelter.home)
-            if image is not None and (entry := entry_for(image)):
-                await self._store.detach(name, is_released=is_released)
-                await self.transit.send(image, self._with_size(entry))
-            elif has_image:
-                await self._store.remove(name, is_released=is_released)
+    def _files(self, data: VolumeData | None, why: Why) -> PartFiles | None:
+        if data is None:
+            return None
+        fits_trash = why.wants_trash and bool(self._trash_s(data))
+        return PartFiles(is_set_aside=data.mark().set_aside is not None, fits_trash=fits_trash)
+
+    async def _clear_shelter(self, name: str) -> None:
+        """Deletes the shelter's directory for the name, with whatever is left in it."""
+        folder = self._shelter.data(name).directory.parent
+        if VOLUME_NAME.fullmatch(name) and folder.exists():
+            await discard(folder, self._shelter.home)
 
     def _with_size(self, entry: TrashEntry) -> TrashEntry:
         with suppress(NotFound, VolumeDamaged):
@@ -138,3 +138,16 @@ class Deletions:
             labels = entry.labels or volume.labels
             return replace(entry, labels=labels, size_bytes=volume.size_bytes, file_system=volume.file_system)
         return entry
+
+
+def _error_for(refusal: DeletionRefusal, name: str, listed: VolumeInfo | None) -> Exception:
+    match refusal:
+        case DeletionRefusal.SET_ASIDE:
+            return FailedPrecondition(f"volume {name} is set aside, and may have the only copy of some data")
+        case DeletionRefusal.NAME_TAKEN:
+            return FailedPrecondition(name_taken_by_other(name, os.uname().nodename))
+        case DeletionRefusal.TRASH_CANNOT_KEEP:
+            return FailedPrecondition(trash_cannot_keep(name, os.uname().nodename))
+        case DeletionRefusal.IN_USE:
+            users = listed.used_by if listed is not None else ()
+            return VolumeInUse(f"remove {name}: volume is in use - [{', '.join(users)}]")

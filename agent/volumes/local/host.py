@@ -16,7 +16,8 @@ from msgspec.structs import replace
 from pyswarm.agent.engine import DockerEngine, Engine
 from pyswarm.agent.queryhandlers import QueryHandlers
 from pyswarm.agent.volumes.local import transit
-from pyswarm.agent.volumes.local.deletion import Deletions, Part, Why
+from pyswarm.agent.volumes.local.deletion import Deletions
+from pyswarm.agent.volumes.local.deletion_plan import Part, Why
 from pyswarm.agent.volumes.local.foreign_use import ForeignUseWatcher
 from pyswarm.agent.volumes.local.marks import Mark, VolumeData, plain_data
 from pyswarm.agent.volumes.local.set_aside import SetAsideCopies

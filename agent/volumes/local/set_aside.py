@@ -11,7 +11,8 @@ import os
 from collections.abc import Awaitable, Callable, Sequence
 
 from pyswarm.agent.engine import Engine
-from pyswarm.agent.volumes.local.deletion import Deletions, Part, Why
+from pyswarm.agent.volumes.local.deletion import Deletions
+from pyswarm.agent.volumes.local.deletion_plan import Part, Why
 from pyswarm.agent.volumes.local.marks import Mark, VolumeData, is_empty, plain_data
 from pyswarm.agent.volumes.local.shelter import Shelter
 from pyswarm.agent.volumes.local.store import VolumeStore, as_failed_precondition

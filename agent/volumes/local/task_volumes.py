@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 from msgspec.structs import replace
 
 from pyswarm.agent.engine import Engine
-from pyswarm.agent.volumes.local.deletion import Part, Why
+from pyswarm.agent.volumes.local.deletion_plan import Part, Why
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.local.marks import plain_data
 from pyswarm.agent.volumes.local.store import VolumeDamaged

@@ -4,7 +4,7 @@ taken.
 """
 
 from pyswarm.agent.engine import Engine, NoSuchContainer
-from pyswarm.agent.volumes.local.deletion import Part, Why
+from pyswarm.agent.volumes.local.deletion_plan import Part, Why
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.local.marks import plain_data
 from pyswarm.agent.volumes.replication.records import Records
