@@ -10,7 +10,7 @@ from pyswarm.manager.control.host_loss import find_node_id
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.monitoring.status.host_losses import HostLosses
 from pyswarm.manager.nodes.queries import QueryBroker
-from pyswarm.manager.resources.volume_records.stranded import is_gone
+from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.volume_data.backups.keeping.catalog import StoresRead
 from pyswarm.manager.volume_data.recovery import node_failover
 from pyswarm.manager.volume_data.recovery.host_loss import LossPlanner

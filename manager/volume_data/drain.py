@@ -16,8 +16,8 @@ from pyswarm.common.types import Node, NodeAvailability, Volume
 from pyswarm.common.types.operation import Operation, OperationSpec, OperationState
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.claims import binds
+from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.resources.volume_records.groups import Group, Groups, group_of
-from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.keeping import copy, redundancy
 from pyswarm.manager.volume_data.operations import move, steps

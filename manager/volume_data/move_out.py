@@ -14,8 +14,8 @@ from pyswarm.common.types.replication import ReplicaOrder
 from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records import moved_out
+from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.resources.volume_records.moved_out import NodeData
-from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.volume_data.backups.keeping.last_backups import keep_last_backups
 from pyswarm.manager.volume_data.operations.jobs import JobRunner
 from pyswarm.manager.volume_data.operations.steps import Order, running_on

@@ -135,8 +135,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "backup-before-the-volume",
         "a schedule waits until its volume exists",
         "_scheduled",
-        "if v.has_data and v.removed_node is None",
-        "if v.removed_node is None",
+        "is not DataCondition.INTACT",
+        "not in (DataCondition.INTACT, DataCondition.NOT_MADE)",
         f"{_DECISIONS}::test_no_backup_is_due_before_the_first_task_has_created_the_volume",
     ),
     safeguard(

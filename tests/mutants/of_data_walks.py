@@ -19,7 +19,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "walk-plain-volume-made-again",
         "a plain volume is known to have data, so that a deleted one is not made again",
         (
-            Edit("note_created", " and not volume.has_data and ", " and volume.settings.size_bytes and "),
+            Edit("note_created", " and not Dataset(volume).was_made and ", " and volume.settings.size_bytes and "),
             Edit("as_seen", "volume.has_data or is_there", "volume.has_data"),
         ),
         (_WALKS,),

@@ -142,8 +142,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "last-synchronous-copy-deleted",
         "a former host keeps its copy while the volume's node is gone",
         "_for_copy",
-        "not is_gone(view, volume.node_id) and ",
-        "",
+        "Dataset(volume).is_lost(view)",
+        "Dataset(volume).is_missing_on_host",
         f"{_RECOVERY}::test_a_standby_whose_host_joins_again_is_kept_while_it_is_the_last_copy",
     ),
     safeguard(

@@ -27,7 +27,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.operation import Operation, StreamEnd
-from pyswarm.common.types.volume import RestoreState, VolumeSettings
+from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.common.volumes.settings import VOLUME_NAME, parse_pause, with_options
 from pyswarm.manager.access.users import callers_view, require_caller
@@ -44,6 +44,7 @@ from pyswarm.manager.control.volumes.listing import VolumeControl
 from pyswarm.manager.control.volumes.unsent import unsent_path
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.copies import remedies, volume_ref
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.image_mounts import with_former_mount
 from pyswarm.manager.resources.volume_records.path_stacks import stacks_in, stacks_label
 from pyswarm.manager.resources.volume_records.presence import ask_about_paths, ask_before_restore
@@ -92,7 +93,7 @@ class VolumeBackups:
         def build(tx: Transaction) -> Operation:
             volume = unsent or tx.view.volumes.find(found.id)
             _require_up_and_upgraded(tx.view.nodes.get(volume.node_id), hostname_of(tx.view, volume))
-            if is_path(volume.spec.name) and volume.is_missing:
+            if is_path(volume.spec.name) and Dataset(volume).is_missing_on_host:
                 raise FailedPrecondition(f"{request.ref} is missing: {remedies(tx.view, volume)}")
             return create.begin(tx, volume, max_pause_s=max_pause_s, store_name=store_name)
 
@@ -384,7 +385,7 @@ def _path_labels(caller: User | None, backup: Backup | None) -> dict[str, str]:
 
 def _is_only_a_failed_restore(volume: VolumeInfo) -> bool:
     """Returns whether a listed volume is only the record of a failed restore, and has no files on its node."""
-    return volume.stored is not None and volume.stored.restore is RestoreState.FAILED and not volume.mountpoint
+    return volume.stored is not None and Dataset(volume.stored).has_failed_restore and not volume.mountpoint
 
 
 def _is_up(node: Node | None) -> bool:

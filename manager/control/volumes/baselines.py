@@ -16,7 +16,6 @@ from pyswarm.common.text import excerpt
 from pyswarm.common.types import Volume
 from pyswarm.common.types.baseline import MAX_BASELINE_BYTES, Baseline, BaselineInfo, FilesQuery
 from pyswarm.common.types.operation import Operation
-from pyswarm.common.types.volume import RestoreState
 from pyswarm.common.volumes.names import is_path, split_ref
 from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.access.users.rights import require_writable
@@ -26,6 +25,7 @@ from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import encoded, object_reply
 from pyswarm.manager.control.volumes.gateway_end import gateway_end
 from pyswarm.manager.nodes.queries import QueryBroker
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.operations import steps, sync
 from pyswarm.proto.control import calls
@@ -68,7 +68,7 @@ class Baselines:
             epoch=epoch,
             created_at=volume.created_at,
             labels=volume.spec.labels,
-            is_original=volume.restore is RestoreState.COMPLETE and not epoch,
+            is_original=Dataset(volume).is_restored and not epoch,
             operation_id=running.id if running else "",
             is_outdated=is_old_node or not self._store.can_store(features.BASELINES),
         )
@@ -120,7 +120,7 @@ def _volume(view: View, ref: str) -> Volume:
         record for record in callers_view(view).volumes.named(name) if hostname in ("", hostname_of(view, record))
     ]
     found = [
-        record for record in named if record.spec.name == name and record.uid and not record.restore.is_incomplete
+        record for record in named if record.spec.name == name and record.uid and not Dataset(record).is_partial
     ]
     found = [record for record in found if record.claims] or found
     if not found:

@@ -32,18 +32,14 @@ from pyswarm.manager.resources.volume_records.copies import (
     node_failover_command,
     recovery_command,
 )
+from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
 from pyswarm.manager.resources.volume_records.groups import group_of
 from pyswarm.manager.resources.volume_records.links import is_acceptable
 from pyswarm.manager.resources.volume_records.mounts import claim_of, follows
 from pyswarm.manager.resources.volume_records.outdated import forget_copy, outdated_on
 from pyswarm.manager.resources.volume_records.presence import as_inspected, inspect_paths
 from pyswarm.manager.resources.volume_records.relocation import with_other_data
-from pyswarm.manager.resources.volume_records.stranded import (
-    hostname_of,
-    is_gone,
-    last_seen_at,
-    rejoined_as,
-)
+from pyswarm.manager.resources.volume_records.stranded import hostname_of, last_seen_at, rejoined_as
 from pyswarm.manager.tasks.dispatcher.liveness import LEFT_MESSAGE
 from pyswarm.manager.volume_data.operations.steps import require_idle
 from pyswarm.manager.volume_data.operations.targets import require_open
@@ -320,7 +316,7 @@ def _adopt_path(tx: Transaction, path: str, target: str, names: Collection[str])
     view, here = tx.view, tx.view.volumes.get(volume_id(target, path))
     if here is not None:
         require_idle(view, here.id)
-        if here.is_missing or any(volume == here for volume, _ in moved_since_restore(view)):
+        if Dataset(here).is_missing_on_host or any(volume == here for volume, _ in moved_since_restore(view)):
             tx.update(replace(with_other_data(tx, here), is_missing=False, found_on=(), mount_point=""))
         return []
     others, copies = volumes_named(view, path), outdated_on(view, target, path)

@@ -25,7 +25,6 @@ from pyswarm.common.types import (
     VolumeQuery,
     VolumeSpec,
 )
-from pyswarm.common.types.volume import RestoreState
 from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.access.users import require_caller
 from pyswarm.manager.consensus.state import Store, Transaction, View
@@ -33,6 +32,7 @@ from pyswarm.manager.control.validate import specs
 from pyswarm.manager.control.validate.thread import run_check
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.claims import put_volume, volumes_named
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.mounts import follows, named_volumes, volume_id
 from pyswarm.manager.resources.volume_records.provenance import as_found
 from pyswarm.manager.tasks.scheduler.constraints import fits, readable
@@ -192,7 +192,8 @@ def _is_undecided(view: View, spec: ServiceSpec, name: str) -> bool:
     A record settles that, for example, if it names this service as a user, or if the volume comes from a restore.
     """
     for volume in volumes_named(view, name):
-        if volume.restore is not RestoreState.NONE or volume.removed_node is not None or volume.is_labelled:
+        data = Dataset(volume)
+        if data.is_from_restore or data.removed_host is not None or volume.is_labelled:
             return False
         if any(PROJECT_LABEL in spec.labels or claim.service_name == spec.name for claim in volume.claims):
             return False

@@ -21,6 +21,7 @@ from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.resources.volume_records.claims import volumes_named
 from pyswarm.manager.resources.volume_records.copies import removal_command
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.relocation import move_claims, with_other_data
 from pyswarm.manager.resources.volume_records.stopped import tasks_using
@@ -37,8 +38,8 @@ def adopt_found(tx: Transaction, node_id: str, name: str, labels: Mapping[str, s
     """
     require_idle(tx.view, volume_id(node_id, name))
     here = tx.view.volumes.get(volume_id(node_id, name))
-    missing = [volume for volume in volumes_named(tx.view, name) if volume.is_missing]
-    if here is not None and here.is_missing:
+    missing = [volume for volume in volumes_named(tx.view, name) if Dataset(volume).is_missing_on_host]
+    if here is not None and Dataset(here).is_missing_on_host:
         tx.update(replace(with_other_data(tx, here), is_missing=False, found_on=()))
     elif here is not None and here.is_shadowed:
         tx.update(replace(here, is_shadowed=False))

@@ -23,7 +23,7 @@ from pyswarm.common.types import (
     VolumeSpec,
     timestamp,
 )
-from pyswarm.common.types.volume import RestoreState, VolumeUsage
+from pyswarm.common.types.volume import VolumeUsage
 from pyswarm.common.volumes.names import is_path, on_host, split_ref
 from pyswarm.common.volumes.settings import BTRFS, MAX_SIZE_BYTES, MIN_SIZE_BYTES
 from pyswarm.manager.access.users import callers_view, require_caller
@@ -39,6 +39,7 @@ from pyswarm.manager.control.volumes.of_stacks import selects_stack, with_proven
 from pyswarm.manager.nodes.queries import Answers, QueryBroker
 from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.manager.resources.volume_records.copies import remedies
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.index import restore_problem
 from pyswarm.manager.resources.volume_records.marks import with_reported_mark
 from pyswarm.manager.resources.volume_records.mounts import innermost
@@ -129,10 +130,10 @@ class VolumeControl:
                 stored = view.volumes.get(volume_id(node_id, volume.name))
                 shown = replace(volume, node_id=node_id, hostname=hostname, claims=claims, stored=stored)
                 shown = with_provenance(view, with_state(view, node_id, shown), node)
-                if stored is not None and stored.restore is RestoreState.FAILED:
+                if stored is not None and Dataset(stored).has_failed_restore:
                     problem = restore_problem(stored, view.nodes.ref_of(node_id))
                     shown = replace(shown, usage=VolumeUsage(problem=problem))
-                elif stored is not None and stored.removed_node is not None:
+                elif stored is not None and Dataset(stored).removed_host is not None:
                     problem = f"volume {volume.name} is on {hostname}, which was removed: {remedies(view, stored)}"
                     shown = replace(shown, usage=replace(shown.usage or VolumeUsage(), problem=problem))
                 found.append(shown)
@@ -160,7 +161,7 @@ class VolumeControl:
         (info,) = found
         if info.driver != "local" or "device" in info.options:
             raise InvalidArgument(f"the files of volume {name} are kept by its driver, not by {info.hostname}")
-        if info.stored is not None and info.stored.restore.is_incomplete:
+        if info.stored is not None and Dataset(info.stored).is_partial:
             raise FailedPrecondition(restore_problem(info.stored, self._store.view.nodes.ref_of(info.node_id)))
         if info.stored is not None and is_path(name):
             return info.stored
@@ -207,7 +208,7 @@ def without_abandoned(found: list[VolumeInfo]) -> list[VolumeInfo]:
     """Returns the volumes of one name that a user may mean. A volume of a removed node in which no service keeps
     data is left out, unless there are only such volumes.
     """
-    return [v for v in found if v.claims or v.stored is None or v.stored.removed_node is None] or found
+    return [v for v in found if v.claims or v.stored is None or Dataset(v.stored).removed_host is None] or found
 
 
 def silent_nodes(view: View, nodes: Mapping[str, Node], answers: Answers[list[VolumeInfo]]) -> list[str]:
@@ -253,7 +254,7 @@ def _with_removed_nodes(view: View, ref: str) -> dict[str, Node]:
     """
     removed = {}
     for volume in view.volumes.values():
-        former = volume.removed_node
+        former = Dataset(volume).removed_host
         if former is not None and ref in ("", volume.node_id, former.hostname):
             removed[volume.node_id] = Node(
                 id=volume.node_id, description=NodeDescription(hostname=former.hostname)
@@ -292,11 +293,10 @@ def _with_lost(found: list[VolumeInfo], view: View, node_id: str) -> list[Volume
         if volume.node_id != node_id:
             continue
         name, listed = volume.spec.name, shown.get(volume.spec.name)
-        is_expected = volume.has_data or volume.restore is RestoreState.FAILED
-        if is_path(name) and not volume.is_missing:
-            shown[name] = replace(
-                _info_from_record(volume), mountpoint="" if volume.restore.is_incomplete else name
-            )
+        data = Dataset(volume)
+        is_expected = data.was_made or data.has_failed_restore
+        if is_path(name) and not data.is_missing_on_host:
+            shown[name] = replace(_info_from_record(volume), mountpoint="" if data.is_partial else name)
         elif is_expected and (listed is None or is_substitute(volume, listed)):
             advice = remedies(view, replace(volume, is_missing=True))
             problem = f"volume {name} is missing on {hostname_of(view, volume)}: {advice}"

@@ -24,7 +24,8 @@ from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.nodes.queries import QueryBroker
-from pyswarm.manager.resources.volume_records.copies import is_lost, remedies, volume_ref
+from pyswarm.manager.resources.volume_records.copies import remedies, volume_ref
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.groups import Slot, group_of
 from pyswarm.manager.resources.volume_records.links import with_first_target
 from pyswarm.manager.resources.volume_records.mounts import innermost, volume_id
@@ -125,7 +126,11 @@ def _record(tx: Transaction, node: Node, uses: Uses, infos: Mapping[str, PathInf
             forget_copy(tx, volume.uid, copy)
     for path in sorted(before.keys() & infos.keys()):
         volume = records[path]
-        if volume.has_data and not is_in_place(volume, infos[path]) and running_on(view, volume.id) is None:
+        if (
+            Dataset(volume).was_made
+            and not is_in_place(volume, infos[path])
+            and running_on(view, volume.id) is None
+        ):
             tx.update(missing := as_inspected(volume, infos[path]))
             ref, ways = volume_ref(view, missing), remedies(view, missing)
             notes.append(f"{ref} is missing, so its services wait until it is back; otherwise {ways}")
@@ -150,7 +155,8 @@ def _record_links(tx: Transaction, node: Node, infos: Mapping[str, PathInfo]) ->
         linked = with_first_target(view, record, infos[path]) if tx.can_store(features.PATHS_IN_PLACE) else record
         if linked != record:
             tx.update(linked)
-        if not linked.is_missing and (refusal := why_backups_are_not_restorable(view, linked, reports)):
+        is_missing = Dataset(linked).is_missing_on_host
+        if not is_missing and (refusal := why_backups_are_not_restorable(view, linked, reports)):
             verb = "may not be restorable" if refusal.is_unknown else "cannot be restored"
             warnings.append(f"the backups of {path} {verb} in place, as {refusal.cause}: {refusal.remedy}")
     return warnings
@@ -171,7 +177,7 @@ def _adopt_copies(tx: Transaction, node: Node, uses: Uses, infos: Mapping[str, P
         )
         if not projects or any(others) or innermost(paths_on(view, node.id), path):
             continue
-        if volume.is_missing and infos[path].state is not PathState.DATA:
+        if Dataset(volume).is_missing_on_host and infos[path].state is not PathState.DATA:
             raise FailedPrecondition(f"{volume_ref(view, volume)} is missing: {remedies(view, volume)}")
         _require_usable(view, node, path, infos[path])
         require_idle(view, volume.id)
@@ -291,7 +297,7 @@ def require_unused(view: View, volume: Volume) -> None:
 
     Nothing is raised if the path's node is gone or no longer has the path.
     """
-    if is_lost(view, volume):
+    if Dataset(volume).is_lost(view):
         return
     services = group_of(view, volume).services.values()
     names = {service.spec.name for service in services if volume.spec.name in service.paths}

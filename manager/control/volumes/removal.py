@@ -33,7 +33,7 @@ from pyswarm.manager.control.volumes.paths import require_unused
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.nodes.queries.broker import NodeUnreachable
 from pyswarm.manager.resources.volume_records import give_up_volume, release_volume, volume_id
-from pyswarm.manager.resources.volume_records.copies import copies_of
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.losses import removal_notes
 from pyswarm.manager.resources.volume_records.mounts import named_volumes, stand_in
 from pyswarm.manager.resources.volume_records.stranded import stranded_volumes
@@ -196,7 +196,7 @@ def _order_for(
     """
     here = [volume for volume in listed if volume.node_id == node_id]
     records = [volume.stored for volume in here if volume.stored is not None]
-    with_copies = {record.spec.name for record in records if copies_of(view, record)}
+    with_copies = {record.spec.name for record in records if Dataset(record).copies(view)}
     kept = [volume.name for volume in here if not may_prune(volume, has_copies=volume.name in with_copies)]
     return replace(
         order,
@@ -216,7 +216,7 @@ def _needed_names(view: View, node_id: str) -> list[str]:
     unplaced = _names_before_placement(view)
     unclaimed = (volume for volume in own if volume.spec.name in unplaced)
     # A host that has joined again may have the only copy of the data that a slot waits for, or will.
-    lost = (*stranded_volumes(view), *(v for v in view.volumes.values() if v.is_missing))
+    lost = (*stranded_volumes(view), *(v for v in view.volumes.values() if Dataset(v).is_missing_on_host))
     awaited = (v for v in lost if v.claims)
     # Volumes of operations are matched by name, as the copy on the target of a move has no record yet.
     locked = {locked_id for op in unfinished(view) for locked_id in op.spec.volumes}

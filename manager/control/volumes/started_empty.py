@@ -26,12 +26,12 @@ from pyswarm.manager.consensus.state import View
 from pyswarm.manager.control.validate import specs
 from pyswarm.manager.control.validate.thread import run_check
 from pyswarm.manager.nodes.queries import QueryBroker
+from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.resources.volume_records.locations import follows_by_name
 from pyswarm.manager.resources.volume_records.mounts import mounts_of_volume, stand_in
 from pyswarm.manager.resources.volume_records.outdated import removed_volumes
 from pyswarm.manager.resources.volume_records.predecessors import is_predecessor
 from pyswarm.manager.resources.volume_records.removed import may_be_in_trash, with_identity
-from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.projects.predecessor_backups import restore_command, short_id
 from pyswarm.proto.queries import LIST_TRASH

@@ -39,6 +39,7 @@ from pyswarm.manager.control.volumes.trash import TrashControl, TrashListing
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records import undeleted, volume_id
 from pyswarm.manager.resources.volume_records.copies import volume_ref
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.marks import restored_uid
 from pyswarm.manager.resources.volume_records.predecessors import successor_of
 from pyswarm.manager.resources.volume_records.removed import with_identity
@@ -67,7 +68,7 @@ class _Wanted(NamedTuple):
 
     @property
     def is_done(self) -> bool:
-        return self.record is not None and not self.record.is_missing and not self.occupant
+        return self.record is not None and not Dataset(self.record).is_missing_on_host and not self.occupant
 
 
 class _Back(NamedTuple):
@@ -114,7 +115,7 @@ class UndeleteControl:
     async def _with_occupant(self, item: _Wanted) -> _Wanted:
         entry = item.entry
         if item.record is not None:
-            if not item.record.is_missing:
+            if not Dataset(item.record).is_missing_on_host:
                 await self._require_in_place(entry, item.record)
             target = _target_of(self._store.view, item.record)
             return item._replace(occupant=volume_ref(self._store.view, target) if target is not None else "")
@@ -165,7 +166,7 @@ class UndeleteControl:
         """Returns the record of an occupant. Its node may not have made the volume yet, or may have no record."""
         view = self._store.view
         for volume in view.volumes.named(split_ref(ref)[1]):
-            if volume.uid and not volume.restore.is_incomplete and volume_ref(view, volume) == ref:
+            if volume.uid and not Dataset(volume).is_partial and volume_ref(view, volume) == ref:
                 return volume
         return await self._volumes.resolve(ref)
 
@@ -181,7 +182,7 @@ class UndeleteControl:
         elif record is None:
             is_new = await self._store.update(lambda tx: _record_volume(tx, entry), reason="volume undelete")
         back = _Back(entry.node_id, record.spec.name if record is not None else entry.name)
-        if record is not None and not record.is_missing:
+        if record is not None and not Dataset(record).is_missing_on_host:
             return back
         mark = record.set_aside if record is not None and item.occupant else None
         order = Undeletion(entry_id=entry.id, name=back.name, set_aside=mark)

@@ -24,7 +24,8 @@ from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.volumes.listing import VolumeControl
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.nodes.queries.broker import NodeUnreachable
-from pyswarm.manager.resources.volume_records.copies import is_lost, remedies
+from pyswarm.manager.resources.volume_records.copies import remedies
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.settings import check_settings
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.operations import conversion, growth, standby_change
@@ -85,7 +86,7 @@ class VolumeUpdates:
             if not is_conversion:
                 _require_room_on_standby(view, volume, size_bytes)
                 await self._grow(volume, size_bytes)
-            elif is_lost(view, volume):
+            elif Dataset(volume).is_lost(view):
                 # The conversion would wait for minutes, and keep the volume from being recovered meanwhile.
                 raise FailedPrecondition(
                     f"volume {volume.spec.name} cannot get a size, as {hostname_of(view, volume)} is gone or no "

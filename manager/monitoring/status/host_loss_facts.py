@@ -12,10 +12,11 @@ from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.templates import has_template
 from pyswarm.common.nodes.public_addrs import known_addrs
 from pyswarm.common.types.hosts import PathInfo, PathState
-from pyswarm.common.types.volume import RestoreState, VolumeQuery
+from pyswarm.common.types.volume import VolumeQuery
 from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.nodes.queries import QueryBroker
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.outdated import outdated_copies
 from pyswarm.manager.resources.volume_records.presence import ask_about_paths
@@ -208,6 +209,6 @@ def _accounted_for(view: View) -> set[str]:
     the outdated data that failovers and moves have left on former nodes, and the volumes of unfinished operations
     such as moves.
     """
-    stored = (volume.id for volume in view.volumes.values() if volume.restore is not RestoreState.FAILED)
+    stored = (volume.id for volume in view.volumes.values() if not Dataset(volume).has_failed_restore)
     outdated = (volume_id(copy.node_id, volume.spec.name) for volume, copy in outdated_copies(view))
     return {*stored, *outdated, *(locked_id for op in unfinished(view) for locked_id in op.spec.volumes)}

@@ -13,9 +13,10 @@ from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.wording import instruction
 from pyswarm.manager.resources.volume_records.claims import binds
 from pyswarm.manager.resources.volume_records.copies import recoveries, removal_command
+from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
 from pyswarm.manager.resources.volume_records.states import set_aside_of
 from pyswarm.manager.resources.volume_records.stopped import tasks_using
-from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone, is_needed
+from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_needed
 
 
 def missing_volumes(view: View) -> Iterator[tuple[Volume, Problem]]:
@@ -25,10 +26,11 @@ def missing_volumes(view: View) -> Iterator[tuple[Volume, Problem]]:
     The volumes of a node that is down or removed are left out, as they are part of that node's problem.
     """
     for volume in view.volumes.values():
-        if is_gone(view, volume.node_id) or not (volume.is_missing or _newer_node(view, volume) is not None):
+        data = Dataset(volume)
+        if is_gone(view, volume.node_id) or not (data.is_missing_on_host or _newer_node(view, volume) is not None):
             continue
         problem = _problem(view, volume)
-        if volume.is_missing and (mark := set_aside_of(view, volume)) is not None:
+        if data.is_missing_on_host and (mark := set_aside_of(view, volume)) is not None:
             yield volume, _reworded_for_set_aside(view, volume, mark, problem)
         else:
             yield volume, _reworded_for_path(view, volume, problem) if is_path(volume.spec.name) else problem
@@ -90,7 +92,7 @@ def _problem(view: View, volume: Volume) -> Problem:
         severity=Severity.ERROR if any(binds(view, claim) for claim in volume.claims) else Severity.WARNING,
         kind="volume",
         name=on_host(hostname, name),
-        title=f"Volume {name} is {'missing' if volume.is_missing else 'outdated'} on {hostname}",
+        title=f"Volume {name} is {'missing' if Dataset(volume).is_missing_on_host else 'outdated'} on {hostname}",
         cause=f"{_cause(view, volume)} {_effect_on_tasks(view, volume)}",
         remedy=remedy,
         commands=(command,),

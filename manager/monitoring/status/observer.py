@@ -21,9 +21,9 @@ from pyswarm.manager.monitoring.status.volumes import nearly_full
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.nodes.queries.broker import NodeUnreachable
 from pyswarm.manager.resources.volume_records import volume_id
+from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.resources.volume_records.moved_out import reports_foreign_use
 from pyswarm.manager.resources.volume_records.outdated import outdated_copies
-from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.resources.volume_records.unsent_copies import listed_unsent
 from pyswarm.proto.queries import FOREIGN_USE, LIST_VOLUMES, NETWORK_PATHS
 

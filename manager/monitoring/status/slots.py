@@ -24,7 +24,7 @@ from pyswarm.common.services.stop_reasons import HELD, NOT_RESTARTED
 from pyswarm.common.types import Service, Task, TaskState
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.domains.tasks import is_stopped
-from pyswarm.manager.resources.volume_records.stranded import is_gone
+from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.tasks.orchestrator.details import ended_unasked
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean
 from pyswarm.manager.tasks.orchestrator.schedule import next_run_of

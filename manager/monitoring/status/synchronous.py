@@ -12,8 +12,9 @@ from pyswarm.common.types.sync_status import Condition, SyncStatus
 from pyswarm.common.values.sizes import human_bytes
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.copies import volume_ref
+from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.resources.volume_records.groups import Group, Groups
-from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
+from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.roles.nodes import standby_id
 from pyswarm.manager.volume_data.synchronous.hosts import failover_obstacle, takes_quorum
 

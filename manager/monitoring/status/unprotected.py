@@ -13,7 +13,7 @@ from pyswarm.common.volumes.names import on_host
 from pyswarm.common.volumes.settings import has_snapshots
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.wording import sentence
-from pyswarm.manager.resources.volume_records.copies import is_lost
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.mounts import unrecorded_binds
 from pyswarm.manager.resources.volume_records.paths import inclusion
 from pyswarm.manager.resources.volume_records.states import set_aside_of
@@ -47,7 +47,8 @@ def _volumes(view: View, problem_ids: Set[str]) -> Iterator[Unprotected]:
     for volume in view.volumes.values():
         own_ids = (f"backup/{volume.id}", f"backup/{volume.id}/schedule", f"volume/{volume.id}/standby")
         is_reported = not problem_ids.isdisjoint(own_ids)
-        if not volume.has_data or volume.settings.is_cache or is_reported or is_lost(view, volume):
+        data = Dataset(volume)
+        if not data.was_made or volume.settings.is_cache or is_reported or data.is_lost(view):
             continue
         if set_aside_of(view, volume) is not None:
             continue

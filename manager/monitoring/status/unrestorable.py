@@ -6,8 +6,9 @@ from pyswarm.common.types.status import Problem, Severity
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.wording import instruction
+from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
 from pyswarm.manager.resources.volume_records.links import has_changed_link
-from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
+from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.operations.restorability import PathReports, why_backups_are_not_restorable
 
 
@@ -21,10 +22,10 @@ def unrestorable_problems(view: View, reports: PathReports) -> Iterator[Problem]
     for record in view.volumes.values():
         if not is_path(record.spec.name) or record.id not in reports or is_gone(view, record.node_id):
             continue
-        if record.restore.is_incomplete:
+        if Dataset(record).is_partial:
             continue
         # A missing path has a problem of its own, whose remedy works only if the link is accepted.
-        if record.is_missing and not has_changed_link(record, reports[record.id]):
+        if Dataset(record).is_missing_on_host and not has_changed_link(record, reports[record.id]):
             continue
         refusal = why_backups_are_not_restorable(view, record, reports)
         if refusal is None or refusal.is_unknown:

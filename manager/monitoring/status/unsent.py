@@ -14,6 +14,7 @@ from pyswarm.common.types.status import Problem, Severity
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.wording import MAX_NAMED
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.unsent_copies import UnsentCopy, paths_in_place
 from pyswarm.manager.volume_data.operations.restorability import PathReports
 from pyswarm.manager.volume_data.projects.data import only_project, shown
@@ -140,7 +141,7 @@ def fate_of_unsent(view: View, problem_id: str, node_ids: Sequence[str]) -> str:
     """
     source_id = problem_id.split("/")[1]
     record = view.volumes.get(source_id)
-    if record is not None and not record.is_missing:
+    if record is not None and not Dataset(record).is_missing_on_host:
         return ""
     marks = [record.set_aside] if record is not None else []
     for node_id in node_ids:

@@ -20,7 +20,7 @@ from pyswarm.manager.monitoring.status import large_data
 from pyswarm.manager.monitoring.status.backup_failures import failure_remedy
 from pyswarm.manager.monitoring.status.wording import sentence
 from pyswarm.manager.resources.volume_records import volume_id
-from pyswarm.manager.resources.volume_records.stranded import is_gone
+from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
 from pyswarm.manager.volume_data.backups import defaults, large, records
 from pyswarm.manager.volume_data.backups.scheduling import protection
 from pyswarm.manager.volume_data.backups.scheduling.due import FIRST_BACKUP_AFTER, own_attempt
@@ -80,7 +80,7 @@ def copy_problems(view: View, now: datetime) -> Iterator[Problem]:
     attempts, running_since = _backup_operations(view)
     for volume in view.volumes.values():
         node = view.nodes.get(volume.node_id)
-        if node is None or node.status.is_away or volume.is_missing:
+        if node is None or Dataset(volume).is_lost(view):
             continue
         if standby := _standby_problem(view, node, volume, now):
             yield standby
@@ -99,7 +99,12 @@ def copy_problems(view: View, now: datetime) -> Iterator[Problem]:
         elif attempt is not None and _has_failed(attempt, own):
             cause, remedy = sentence(attempt.error), f"{failure_remedy(attempt.error)} Then make a backup."
             yield _backup_problem(view, node, volume, "has failed", cause, remedy, attempt.updated_at)
-        elif found.backup_every_s and volume.has_data and is_overdue and found.problem != protection.NOT_UPGRADED:
+        elif (
+            found.backup_every_s
+            and Dataset(volume).was_made
+            and is_overdue
+            and found.problem != protection.NOT_UPGRADED
+        ):
             cause = "No backup was made in twice the interval of its schedule."
             remedy = "Make a backup now. If the backup fails, its error names the cause."
             yield _backup_problem(view, node, volume, "is overdue", cause, remedy, late_at)

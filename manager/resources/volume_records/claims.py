@@ -25,7 +25,7 @@ from pyswarm.common.types.volume import (
 from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.consensus.state.taskhistory import given_up
-from pyswarm.manager.resources.volume_records.copies import copies_of
+from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
 from pyswarm.manager.resources.volume_records.image_mounts import with_shadowing
 from pyswarm.manager.resources.volume_records.locations import is_binding, is_per_node, needs_data
 from pyswarm.manager.resources.volume_records.managed import (
@@ -43,7 +43,6 @@ from pyswarm.manager.resources.volume_records.removed import (
     remember_removed,
     removed_with,
 )
-from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.resources.volume_records.successors import as_successor, predecessor_for
 
 
@@ -122,13 +121,13 @@ def keep(tx: Transaction, task: Task, node_id: str) -> None:
         volume = as_used_by(tx, volume, task, is_first_use=spec.name not in used_names)
         if spec.name not in used_names:
             volume = with_predecessors(tx, volume, replace(task, node_id=node_id))
-        if spec.name in replaceable and volume.is_missing:
+        if spec.name in replaceable and Dataset(volume).is_missing_on_host:
             volume = replace(volume, has_data=False, is_missing=False)
         volume = replace(volume, last_used_on="")
         if volume != stored:
             tx.update(volume)
         task_volume = _for_task(tx, volume)
-        if volume.has_data:
+        if Dataset(volume).was_made:
             agent_must_know = spec.name not in replaceable
         else:
             # Agents hide the option size from the engine for each volume that they are told of.
@@ -151,7 +150,7 @@ def _replaceable_names(view: View, task: Task, node_id: str) -> set[str]:
     names = set()
     for spec in named_volumes(task):
         volume = view.volumes.get(volume_id(node_id, spec.name))
-        if volume is not None and volume.has_data and may_be_made(view, task, volume):
+        if volume is not None and Dataset(volume).was_made and may_be_made(view, task, volume):
             names.add(volume.spec.name)
     return names
 
@@ -175,7 +174,7 @@ def may_be_made(view: View, task: Task, volume: Volume) -> bool:
     """Returns whether the task may start with a new, empty volume if its node has lost this volume."""
     if needs_data(task, volume, view.services.get):
         return False
-    return "device" in volume.spec.options or not copies_of(view, volume)
+    return "device" in volume.spec.options or not Dataset(volume).copies(view)
 
 
 def _for_task(tx: Transaction, volume: Volume) -> TaskVolume:
@@ -183,8 +182,9 @@ def _for_task(tx: Transaction, volume: Volume) -> TaskVolume:
     already. If the volume is yet to be created in place of a removed volume, that includes its ``uid`` and its
     epoch.
     """
-    task_volume = for_task(volume.spec.name, volume.settings, has_data=volume.has_data)
-    if volume.has_data or not (volume.replication.epoch and tx.can_store(features.OUTDATED_COPIES)):
+    was_made = Dataset(volume).was_made
+    task_volume = for_task(volume.spec.name, volume.settings, has_data=was_made)
+    if was_made or not (volume.replication.epoch and tx.can_store(features.OUTDATED_COPIES)):
         return replace(task_volume, is_labelled=volume.is_labelled, mount_point=volume.mount_point)
     return replace(task_volume, uid=volume.uid, epoch=volume.replication.epoch)
 
@@ -196,7 +196,7 @@ def note_created(tx: Transaction, task: Task) -> None:
     """
     for spec in named_volumes(task):
         volume = tx.view.volumes.get(volume_id(task.node_id, spec.name))
-        if volume is not None and volume.uid and not volume.has_data and not volume.restore.is_incomplete:
+        if volume is not None and volume.uid and not Dataset(volume).was_made and not Dataset(volume).is_partial:
             tx.update(replace(volume, has_data=True))
 
 
@@ -279,8 +279,9 @@ def outlives_node(view: View, volume: Volume) -> bool:
     backup or standby copy. It is also kept if the volume has data or services have used it, unless each of these
     services is global, or still exists and has ``--volume-placement free``.
     """
-    is_used = bool(volume.claims) or volume.has_data
-    return (is_used and not is_per_node(volume, view.services.get)) or bool(copies_of(view, volume))
+    data = Dataset(volume)
+    is_used = bool(volume.claims) or data.was_made
+    return (is_used and not is_per_node(volume, view.services.get)) or bool(data.copies(view))
 
 
 def release_volume(
@@ -377,7 +378,11 @@ def release_rejected(tx: Transaction, task: Task) -> None:
     """
     for spec in named_volumes(task):
         volume = tx.view.volumes.get(volume_id(task.node_id, spec.name))
-        if volume is None or volume.has_data or all(claim.first_task != task.id for claim in volume.claims):
+        if (
+            volume is None
+            or Dataset(volume).was_made
+            or all(claim.first_task != task.id for claim in volume.claims)
+        ):
             continue
         kept = tuple(c for c in volume.claims if c.first_task != task.id or _is_used(tx.view, c, task.node_id))
         if kept:

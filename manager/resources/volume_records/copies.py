@@ -1,10 +1,8 @@
-"""Finds the backups and standbys (copies on another node that are ready to take over) that could replace a lost
-volume, and writes the commands and advice for using them. Pure.
+"""Chooses the backup or standby (a copy on another node that is ready to take over) that could replace a lost
+volume, and writes the commands and advice for using it. Pure.
 """
 
 from collections.abc import Iterable
-from datetime import UTC, datetime
-from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -13,72 +11,13 @@ from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.types import Volume
 from pyswarm.common.types.backup import Backup
-from pyswarm.common.types.sync_status import Condition
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.common.volumes.trash_refs import trash_ref
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.dataset import CURRENT, DataCondition, Dataset, RecoveryCopy, is_gone
 from pyswarm.manager.resources.volume_records.groups import group_of, left_behind
 from pyswarm.manager.resources.volume_records.states import set_aside_of
-from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
-
-#: The value of ``RecoveryCopy.at`` for a synchronous standby that has every write. It sorts as newer than any
-#: other copy.
-CURRENT = datetime.max.replace(tzinfo=UTC)
-
-
-class RecoveryCopy(NamedTuple):
-    """A copy from which a volume can be recovered: a backup or, if ``backup`` is None, the volume's standby.
-
-    The copy has everything that was written before ``at``. ``node_id`` is the node that holds it, and is empty for
-    a backup in S3.
-    """
-
-    at: datetime
-    node_id: str
-    backup: Backup | None = None
-
-
-def has_current_standby(volume: Volume) -> bool:
-    """Returns whether the volume has a synchronous standby with every write, as far as the leader has heard."""
-    state, status = volume.replication.synchronous, volume.replication.sync_status
-    has_restarted = status is not None and status.condition is Condition.STANDBY_RESTARTED
-    return state is not None and state.is_current and not has_restarted
-
-
-def _synchronous_copy(volume: Volume) -> RecoveryCopy | None:
-    """Returns the volume's synchronous standby as a copy to recover from. None if there is no such standby, or if
-    it is not known until when it has all writes.
-    """
-    state, status = volume.replication.synchronous, volume.replication.sync_status
-    if state is None or not state.roles.standby_id:
-        return None
-    if has_current_standby(volume):
-        return RecoveryCopy(CURRENT, state.roles.standby_id)
-    at = status.since if state.is_current and status is not None else state.outdated_at
-    return RecoveryCopy(at, state.roles.standby_id) if at is not None else None
-
-
-def copies_of(view: View, volume: Volume, backups: Iterable[Backup] | None = None) -> list[RecoveryCopy]:
-    """Returns the volume's usable backups and its standby, newest first, whether or not their nodes are up.
-
-    Copies of data that has since been replaced, as by a restore, are left out. A caller that asks about many
-    volumes passes each volume's ``backups``, which saves a search through all backups.
-    """
-    if backups is None:
-        backups = view.backups.values()
-    found = []
-    for backup in backups:
-        if backup.repository.volume_id != volume.uid or not backup.is_good:
-            continue
-        if not volume.is_superseded(backup.fresh_at, backup.original_id):
-            node_id = "" if backup.repository.store else backup.repository.node_id
-            found.append(RecoveryCopy(backup.fresh_at, node_id, backup))
-    state = volume.replication
-    if state.standby_node_id and state.copied_at is not None and not volume.is_superseded(state.copied_at):
-        found.insert(0, RecoveryCopy(state.copied_at, state.standby_node_id))
-    if (standby := _synchronous_copy(volume)) is not None:
-        found.insert(0, standby)
-    return sorted(found, key=lambda copy: copy.at, reverse=True)
+from pyswarm.manager.resources.volume_records.stranded import hostname_of
 
 
 def newest_copy(view: View, volume: Volume, without: str = "") -> RecoveryCopy | None:
@@ -88,7 +27,7 @@ def newest_copy(view: View, volume: Volume, without: str = "") -> RecoveryCopy |
     return next(
         (
             copy
-            for copy in copies_of(view, volume)
+            for copy in Dataset(volume).copies(view)
             if not copy.node_id or (copy.node_id != without and not is_gone(view, copy.node_id))
         ),
         None,
@@ -115,13 +54,6 @@ def moved_since_restore(view: View) -> list[tuple[Volume, Backup]]:
             newest[backup.repository.volume_id] = backup
     found = ((earlier[uid], backup) for uid, backup in newest.items())
     return [(volume, backup) for volume, backup in found if backup.spec.hostname != hostname_of(view, volume)]
-
-
-def is_lost(view: View, volume: Volume) -> bool:
-    """Returns whether the volume cannot be reached, because its node does not report, was removed, or no longer
-    has the volume.
-    """
-    return volume.is_missing or is_gone(view, volume.node_id)
 
 
 def volume_ref(view: View, volume: Volume) -> str:
@@ -153,7 +85,8 @@ def removal_command(view: View, volume: Volume) -> str:
     """Returns the ``volume rm`` command line that gives up a volume, so that its tasks start with an empty
     volume.
     """
-    needs_force = is_gone(view, volume.node_id) or (volume.is_missing and volume.replication.any_standby_id)
+    data = Dataset(volume)
+    needs_force = is_gone(view, volume.node_id) or (data.is_missing_on_host and volume.replication.any_standby_id)
     return command_line(
         "pyswarm volume rm --force" if needs_force else "pyswarm volume rm", volume_ref(view, volume)
     )
@@ -175,14 +108,14 @@ def remedies(view: View, volume: Volume, fitting_node_id: str = "") -> str:
             f"have the swarm forget it with {in_quotes(removal_command(view, volume))}"
         )
     removal = f"start empty with {in_quotes(removal_command(view, volume))}"
-    if not is_lost(view, volume):
+    if not Dataset(volume).is_lost(view):
         target = view.nodes.ref_of(fitting_node_id) if fitting_node_id else "NODE"
         return (
             f"move it with {quoted_command('pyswarm volume move', volume_ref(view, volume), target)}, or {removal}"
         )
     if ways := [f"{what} with {in_quotes(command)}" for what, command in recoveries(view, volume)]:
         return ", or ".join([*ways, removal])
-    return f"it has no standby or backup{' within reach' if copies_of(view, volume) else ''}; {removal}"
+    return f"it has no standby or backup{' within reach' if Dataset(volume).copies(view) else ''}; {removal}"
 
 
 def recoveries(view: View, volume: Volume) -> list[tuple[str, str]]:
@@ -195,9 +128,10 @@ def recoveries(view: View, volume: Volume) -> list[tuple[str, str]]:
         # No other recovery is accepted while that newer copy exists.
         what = f"continue from its newer copy on {newer.description.hostname}"
         return [(what, later_epoch_command(view, volume))]
-    found_on = [node_id for node_id in volume.found_on if volume.is_missing and not is_gone(view, node_id)]
+    data = Dataset(volume)
+    found_on = [node_id for node_id in volume.found_on if data.is_missing_on_host and not is_gone(view, node_id)]
     ways = []
-    if volume.is_missing and volume.found_in_trash and not is_gone(view, volume.node_id):
+    if volume.found_in_trash and data.condition(view) is DataCondition.MISSING:
         undelete = "pyswarm volume undelete --replace" if volume.node_id in found_on else "pyswarm volume undelete"
         ways.append(
             ("bring it back from the trash", command_line(undelete, trash_ref(name, volume.found_in_trash)))
@@ -244,7 +178,7 @@ def _member_without_copy(view: View, volume: Volume) -> Volume | None:
     if not is_gone(view, volume.node_id):
         return None
     others = group_of(view, volume).beside_first
-    return next((other for other in others if _needs_copy(other) and not copies_of(view, other)), None)
+    return next((other for other in others if _needs_copy(other) and not Dataset(other).copies(view)), None)
 
 
 def _needs_copy(lost: Volume) -> bool:
@@ -263,7 +197,7 @@ def node_failover_command(view: View, volume: Volume) -> str:
         return ""
     # The command brings a group together on one node, and moves neither standbys nor volumes that are not lost.
     members = group_of(view, volume).volumes
-    in_place = {member.node_id for member in members if not is_lost(view, member)}
+    in_place = {member.node_id for member in members if not Dataset(member).is_lost(view)}
     if in_place and len(in_place | _standby_node_ids(view, members)) > 1:
         return ""
     return command_line("pyswarm node failover", volume.node_id)
@@ -282,7 +216,9 @@ def _can_fail_over_with_node(view: View, volume: Volume) -> bool:
 
 def _copies_of_lost(view: View, volumes: Iterable[Volume]) -> list[RecoveryCopy | None]:
     """Returns the newest backup or standby, or None, of each of the volumes that is lost and needs a copy."""
-    return [newest_copy(view, volume) for volume in volumes if is_lost(view, volume) and _needs_copy(volume)]
+    return [
+        newest_copy(view, volume) for volume in volumes if Dataset(volume).is_lost(view) and _needs_copy(volume)
+    ]
 
 
 def _standby_node_ids(view: View, volumes: Iterable[Volume]) -> set[str]:
@@ -306,7 +242,7 @@ def _move_before_node_failover(view: View, volume: Volume) -> str:
     if all(member.replication.any_standby_id == node_id for member in group.beside_first):
         return ""
     for member in group.volumes:
-        if not is_lost(view, member) and member.node_id != node_id:
+        if not Dataset(member).is_lost(view) and member.node_id != node_id:
             return move_command(view, member, node_id)
     return ""
 

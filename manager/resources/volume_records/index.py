@@ -6,8 +6,9 @@ from typing import TypeVar
 
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Service, Task, Volume, VolumeSpec
-from pyswarm.common.types.volume import RestoreState, TaskVolume
+from pyswarm.common.types.volume import TaskVolume
 from pyswarm.common.volumes.names import on_host
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.locations import (
     Location,
     Namesakes,
@@ -47,6 +48,8 @@ class VolumeIndex:
         #: that do not follow their data count as 0.
         self._planned: dict[str, dict[str, Counter[str]]] = {}
         self._namesakes: dict[str, Namesakes] = {}
+        #: The IDs of the records whose data lacks files. They are rare, so most tasks need no look at a condition.
+        self._lacking_ids: set[str] = set()
         for volume in volumes:
             self.observe_volume(None, volume)
 
@@ -58,8 +61,11 @@ class VolumeIndex:
             self._namesakes.pop(volume.spec.name, None)
             _drop(self._planned, volume.spec.name, volume.node_id)
             _drop(self._volumes, volume.spec.name, volume.node_id)
+            self._lacking_ids.discard(volume.id)
         if new is not None:
             self._volumes.setdefault(new.spec.name, {})[new.node_id] = new
+            if Dataset(new).lacks_files:
+                self._lacking_ids.add(new.id)
 
     def observe_service(self, service_id: str, service: Service | None) -> None:
         """Updates the index after a service was created, changed, or removed (``service`` is None)."""
@@ -131,15 +137,18 @@ class VolumeIndex:
     def _nodes_with_all(self, task: Task, locations: Sequence[Location]) -> frozenset[str]:
         node_ids = []
         for volumes, is_any in locations:
-            usable = (v for v in volumes if not (v.restore.is_incomplete or self._must_wait_for(task, v)))
+            usable = (v for v in volumes if v.id not in self._lacking_ids or self._can_use(task, v))
             node_ids.append(frozenset(v.node_id for v in usable if is_any or len(volumes) == 1))
         return frozenset.intersection(*node_ids)
+
+    def _can_use(self, task: Task, volume: Volume) -> bool:
+        return not (Dataset(volume).is_partial or self._must_wait_for(task, volume))
 
     def _must_wait_for(self, task: Task, volume: Volume) -> bool:
         """Returns whether the task has to wait for the volume, because it is missing on its node and the task may
         not start with an empty volume.
         """
-        return volume.is_missing and needs_data(task, volume, self._services.get)
+        return Dataset(volume).is_missing_on_host and needs_data(task, volume, self._services.get)
 
     def volumes_for(self, task: Task) -> list[Volume]:
         """Returns the volumes that the task has to use, and that therefore decide its node. Of several volumes
@@ -185,7 +194,11 @@ class VolumeIndex:
             namesakes, planned = self._named(spec.name), self._planned.get(spec.name, {})
             earlier += namesakes.of_slots[task.service_name].get(task.slot, [])
             unused += [volume for node_id, volume in namesakes.unused.items() if node_id not in planned]
-        return frozenset(v.node_id for v in earlier or unused if not self._must_wait_for(task, v))
+        return frozenset(
+            v.node_id
+            for v in earlier or unused
+            if v.id not in self._lacking_ids or not self._must_wait_for(task, v)
+        )
 
     def reason(self, task: Task, find: Callable[[str], Node | None], fitting: Iterable[str] = ()) -> str:
         """Returns a message that says where the data is that the task has to follow, and what is wrong with that
@@ -197,7 +210,7 @@ class VolumeIndex:
             return ""
         for volume in volumes:
             name, host = volume.spec.name, _host_name(volume, find)
-            if volume.restore.is_incomplete:
+            if Dataset(volume).is_partial:
                 return restore_problem(volume, self._ref_of(volume, find))
             if self._must_wait_for(task, volume) and not why_closed(find(volume.node_id)):
                 return f"volume {name} is missing on {host}{self._advice(volume)}"
@@ -299,15 +312,15 @@ def _host_name(volume: Volume, find: Callable[[str], Node | None]) -> str:
     """
     if (node := find(volume.node_id)) is not None:
         return node.display_name
-    if volume.removed_node is not None and volume.removed_node.hostname:
-        return volume.removed_node.hostname
+    if (removed := Dataset(volume).removed_host) is not None and removed.hostname:
+        return removed.hostname
     return volume.node_id
 
 
 def restore_problem(volume: Volume, node_ref: str) -> str:
     """Returns the message for a volume that cannot be used because its restore is still running or has failed."""
     name = volume.spec.name
-    if volume.restore is RestoreState.RUNNING:
+    if Dataset(volume).is_being_restored:
         return f"volume {name} is being restored"
     return (
         f"the restore of volume {name} has failed: restore it again, or give it up with "

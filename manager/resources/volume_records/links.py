@@ -18,6 +18,7 @@ from pyswarm.common.docker.recorded_paths import is_within, source_of
 from pyswarm.common.types import Volume
 from pyswarm.common.types.hosts import PathInfo
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 
 
@@ -29,7 +30,7 @@ def with_first_target(view: View, record: Volume, info: PathInfo) -> Volume:
     If the target is not accepted, for example because a task may have planted the link, the path itself is
     recorded as its target. Call this only once all managers know the field.
     """
-    if record.real_path or not info.real_path or record.restore.is_incomplete:
+    if record.real_path or not info.real_path or Dataset(record).is_partial:
         return record
     if record.mount_point not in ("", info.mount_point):
         return record  # its links may be on the disk that is not mounted

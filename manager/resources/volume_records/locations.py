@@ -18,8 +18,9 @@ from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
 from pyswarm.common.docker.templates import has_template
 from pyswarm.common.services.colocation import needs_several_hosts
 from pyswarm.common.types import Service, Task, Volume, VolumeClaim, VolumeSpec
-from pyswarm.common.types.volume import RestoreState, VolumeSettings
+from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.common.volumes.names import is_path
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.mounts import follows
 
 FindService = Callable[[str], Service | None]
@@ -79,21 +80,13 @@ def is_in_use(volume: Volume, find: FindService, find_named: FindService) -> boo
     return False
 
 
-def is_irreplaceable(volume: Volume) -> bool:
-    """Returns whether the volume may have data that a new volume with its options would lack."""
-    # A record has no uid until its node has reported whether the volume exists, and a removed node never will.
-    is_unknown = not volume.uid or volume.removed_node is not None
-    may_have_data = volume.has_data or is_unknown or volume.restore is not RestoreState.NONE
-    return may_have_data and not volume.settings.is_cache and not volume.spec.options.get("device")
-
-
 def needs_data(task: Task, volume: Volume, find: FindService) -> bool:
     """Returns whether the task must wait, instead of starting with an empty volume, if its node has lost this
     volume. A task that does not follow its data waits only for a volume that has settings or was restored.
     """
     if volume.spec.options.get("device"):
         return False  # the files are not the engine's, and outlast its volume
-    if volume.settings != VolumeSettings() or volume.restore is not RestoreState.NONE:
+    if volume.settings != VolumeSettings() or Dataset(volume).is_from_restore:
         return True
     return follows_data(task, find)
 
@@ -133,8 +126,8 @@ class Namesakes:
     @cached_property
     def _restored(self) -> list[Volume]:
         """The restored volumes, without those that were lost with their node after services had used them."""
-        restored = (volume for volume in self._volumes if volume.restore is not RestoreState.NONE)
-        return [volume for volume in restored if volume.removed_node is None or not volume.claims]
+        restored = (volume for volume in self._volumes if Dataset(volume).is_from_restore)
+        return [volume for volume in restored if Dataset(volume).removed_host is None or not volume.claims]
 
     def locate(self, task: Task, spec: VolumeSpec, planned: Mapping[str, Mapping[str, int]]) -> Location | None:
         """Returns where the data is that a task which follows its data needs for the mounted volume ``spec``, or
@@ -205,7 +198,7 @@ class Namesakes:
 
 def _is_awaited(volume: Volume, service: Service) -> bool:
     """Returns whether a slot waits for a volume that it has not claimed, rather than merely prefers its node."""
-    return not service.spec.mode.is_job and is_irreplaceable(volume)
+    return not service.spec.mode.is_job and Dataset(volume).is_irreplaceable
 
 
 def _path_for(task: Task, volumes: Collection[Volume]) -> list[Volume]:
@@ -220,7 +213,7 @@ def _path_for(task: Task, volumes: Collection[Volume]) -> list[Volume]:
         _of_slot(task, volumes)
         or _of_service(task, volumes)
         or [v for v in volumes if is_of_project(v, project)]
-        or _newest([v for v in volumes if v.restore is not RestoreState.NONE and not v.claims])
+        or _newest([v for v in volumes if Dataset(v).is_from_restore and not v.claims])
     )
 
 

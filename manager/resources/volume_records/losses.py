@@ -10,7 +10,8 @@ from pyswarm.common.types import Volume
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.claims import binds
-from pyswarm.manager.resources.volume_records.copies import copies_of, is_lost, newest_copy, remedies
+from pyswarm.manager.resources.volume_records.copies import newest_copy, remedies
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.states import set_aside_of
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 
@@ -59,9 +60,9 @@ def last_copies_on(view: View, node_id: str, *, of_lost: bool) -> str:
     """
     names = []
     for volume in view.volumes.values():
-        if volume.node_id == node_id or is_lost(view, volume) is not of_lost:
+        if volume.node_id == node_id or Dataset(volume).is_lost(view) is not of_lost:
             continue
-        has_copy_on_node = any(copy.node_id == node_id for copy in copies_of(view, volume))
+        has_copy_on_node = any(copy.node_id == node_id for copy in Dataset(volume).copies(view))
         if has_copy_on_node and newest_copy(view, volume, without=node_id) is None:
             names.append(on_host(hostname_of(view, volume), volume.spec.name))
     return abridged(sorted(names), MAX_SHOWN) if names else ""
@@ -76,11 +77,11 @@ def removal_notes(view: View, volume: Volume, *, keeps_standby: bool) -> Iterato
     """
     name, ref = volume.spec.name, on_host(hostname_of(view, volume), volume.spec.name)
     users = sorted({claim.service_name for claim in volume.claims if claim.slot})
-    copies = copies_of(view, volume)
+    copies = Dataset(volume).copies(view)
     if is_path(name):
         yield f"the swarm no longer keeps {ref}; its files stay on that host"
         return
-    if not copies and not (users and volume.has_data):
+    if not copies and not (users and Dataset(volume).was_made):
         return
     fates = []
     for node in filter(None, (view.nodes.get(copy.node_id) for copy in copies if copy.backup is None)):

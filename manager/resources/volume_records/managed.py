@@ -15,6 +15,7 @@ from pyswarm.common.types import Service, ServiceSpec, Task, Volume, VolumeSpec
 from pyswarm.common.types.container import Mount
 from pyswarm.common.types.volume import TaskVolume, VolumeSettings
 from pyswarm.common.volumes.settings import engine_options, own_options, with_options
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.mounts import holds_data, named_volumes
 
 
@@ -104,7 +105,7 @@ def with_mount_settings(volume: Volume, spec: VolumeSpec) -> Volume:
     """
     present = volume.settings
     settings = with_options(present, changed_options(spec, volume))
-    if volume.has_data and present.size_bytes:
+    if Dataset(volume).was_made and present.size_bytes:
         size_bytes = max(settings.size_bytes, present.size_bytes)
         settings = replace(settings, size_bytes=size_bytes, file_system=present.file_system)
     options = {**volume.spec.options, **spec.options}
@@ -134,6 +135,6 @@ def changed_options(spec: VolumeSpec, volume: Volume) -> dict[str, str]:
     """
     known = volume.spec.options if volume.uid else {}
     changed = {name: text for name, text in own_options(spec.options).items() if known.get(name) != text}
-    if volume.has_data and volume.settings.is_synchronous:
+    if Dataset(volume).was_made and volume.settings.is_synchronous:
         changed.pop("standby", None)
     return changed

@@ -17,8 +17,9 @@ from pyswarm.common.types.volume import OutdatedCopy, RemovedVolume
 from pyswarm.common.volumes.epochs import successor_epoch
 from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
 from pyswarm.manager.resources.volume_records.mounts import volume_id
-from pyswarm.manager.resources.volume_records.stranded import is_gone, last_seen_at
+from pyswarm.manager.resources.volume_records.stranded import last_seen_at
 
 #: How many outdated copies are remembered for each volume, and how many claims for a removed volume. Most lost
 #: hosts never return.
@@ -137,7 +138,7 @@ def is_overwritten(view: View, volume: Volume, copy: OutdatedCopy) -> bool:
     if volume.replication.newer_node_id == copy.node_id:
         return True
     present = view.volumes.get(volume_id(copy.node_id, volume.spec.name))
-    return present is not None and present.has_data
+    return present is not None and Dataset(present).was_made
 
 
 def given_up_on(view: View, node_id: str, name: str) -> RemovedVolume | None:

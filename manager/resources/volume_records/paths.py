@@ -34,7 +34,7 @@ from pyswarm.common.volumes.names import is_path
 from pyswarm.common.volumes.settings import with_options
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.claims import is_same_slot, put_volume
-from pyswarm.manager.resources.volume_records.copies import copies_of, is_lost
+from pyswarm.manager.resources.volume_records.dataset import DataCondition, Dataset
 from pyswarm.manager.resources.volume_records.locations import follows_by_name, is_of_project
 from pyswarm.manager.resources.volume_records.managed import with_mount_settings, without_former_cache
 from pyswarm.manager.resources.volume_records.mounts import innermost, unrecorded_binds, volume_id
@@ -196,7 +196,8 @@ def regroup(tx: Transaction, node_id: str) -> None:
     names = sorted({claim.service_name for volume in records.values() for claim in volume.claims})
     services = [s for s in map(view.services.by_name, names) if s is not None and PATHS_LABEL in s.spec.labels]
     locked = {record_id for op in view.operations.values() if not op.state.ended for record_id in op.spec.volumes}
-    settled = {path: v for path, v in records.items() if not (is_lost(view, v) or v.restore.is_incomplete)}
+    usable = (DataCondition.INTACT, DataCondition.NOT_MADE)
+    settled = {path: v for path, v in records.items() if Dataset(v).condition(view) in usable}
     uses: dict[str, dict[str, PathUse]] = {}
     for service in filter(follows_by_name, services):
         own = [path for path, volume in settled.items() if _is_claimed(volume, service.spec.name)]
@@ -243,10 +244,11 @@ def _merge_or_release(tx: Transaction, volume: Volume, services: Iterable[Servic
     # return, so its backups do not keep the record.
     mark = set_aside_of(view, volume)
     is_unsent = mark is not None and mark.reason is SetAsideReason.UNSENT
-    is_deleted = volume.is_missing and not volume.claims and (is_unsent or not copies_of(view, volume))
+    data = Dataset(volume)
+    is_deleted = data.is_missing_on_host and not volume.claims and (is_unsent or not data.copies(view))
     if kept == volume.claims and not is_deleted:
         return
-    if kept or (is_lost(view, volume) and not is_deleted):
+    if kept or (data.is_lost(view) and not is_deleted):
         tx.update(replace(volume, claims=kept))
     else:
         remember_removed(tx, replace(volume, claims=()), is_given_up=False)
@@ -258,12 +260,17 @@ def _takes_over(view: View, outer: Volume, inner: Volume) -> bool:
     so that the inner record can go. If backups are in use, the inner path keeps its own record and backups until
     the outer path has a backup that is newer than the inner record.
     """
-    if not _covers_inner(outer) or not outer.claims or is_lost(view, outer) or is_lost(view, inner):
+    if (
+        not _covers_inner(outer)
+        or not outer.claims
+        or Dataset(outer).is_lost(view)
+        or Dataset(inner).is_lost(view)
+    ):
         return False
     has_default = view.cluster is not None and view.cluster.spec.pyswarm.volume_backup_every_s
-    if not (has_default or outer.settings.backup_every_s or copies_of(view, inner)):
+    if not (has_default or outer.settings.backup_every_s or Dataset(inner).copies(view)):
         return True
-    return any(copy.at > inner.created_at for copy in copies_of(view, outer))
+    return any(copy.at > inner.created_at for copy in Dataset(outer).copies(view))
 
 
 def _leaves(view: View, service: Service, path: str, others: Iterable[str]) -> bool:
@@ -317,7 +324,7 @@ def _forget_bound_volumes(tx: Transaction, node_id: str) -> None:
     """
     view = tx.view
     for volume in [v for v in view.volumes.values() if v.node_id == node_id and v.claims]:
-        if (device := bound_path(volume.spec.options)) and not copies_of(view, volume):
+        if (device := bound_path(volume.spec.options)) and not Dataset(volume).copies(view):
             users = (view.services.by_name(claim.service_name) for claim in volume.claims)
             if all(service is not None and innermost(service.paths, device) for service in users):
                 tx.delete(volume)

@@ -26,14 +26,13 @@ from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records import provenance
 from pyswarm.manager.resources.volume_records.claims import volumes_named
-from pyswarm.manager.resources.volume_records.copies import copies_of
+from pyswarm.manager.resources.volume_records.dataset import DataCondition, Dataset, is_gone
 from pyswarm.manager.resources.volume_records.links import with_first_target
 from pyswarm.manager.resources.volume_records.locations import is_per_node
 from pyswarm.manager.resources.volume_records.marks import end_migration, migrate, to_migrate, with_reported_mark
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.removed import is_entry_of
 from pyswarm.manager.resources.volume_records.states import state_of
-from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.proto.queries import INSPECT_PATHS, LIST_TRASH, LIST_VOLUMES
 
 INTERVAL_S = 60.0
@@ -70,10 +69,10 @@ class PresenceWatcher(StoreLoop):
     def handle(self, event: Event) -> None:
         old, new = event.old, event.new
         if isinstance(new, Volume) and (
-            new.is_missing or not new.uid or _has_got_data(old, new) or _is_new_path(new)
+            Dataset(new).is_missing_on_host or not new.uid or _has_got_data(old, new) or _is_new_path(new)
         ):
             self._due.add(new.node_id)
-        if isinstance(new, Volume) and new.is_missing and not (isinstance(old, Volume) and old.is_missing):
+        if isinstance(new, Volume) and _has_gone_missing(old, new):
             self._due |= {node.id for node in self.store.view.nodes.values()}
         if isinstance(new, Task) and new.volumes and new.status.state is TaskState.REJECTED:
             self._due.add(new.node_id)
@@ -117,7 +116,7 @@ class PresenceWatcher(StoreLoop):
         """
         view = self.store.view
         volumes = [v for v in view.volumes.values() if v.node_id in node_ids and not is_gone(view, v.node_id)]
-        missing = [v for v in view.volumes.values() if v.is_missing and not is_gone(view, v.node_id)]
+        missing = [v for v in view.volumes.values() if Dataset(v).condition(view) is DataCondition.MISSING]
         asked = node_ids if missing else {volume.node_id for volume in volumes}
         requests = {node_id: VolumeQuery() for node_id in sorted(asked) if not is_gone(view, node_id)}
         answers = await self._queries.ask_all(LIST_VOLUMES, requests, at_most_s=_TIMEOUT_S)
@@ -145,9 +144,8 @@ class PresenceWatcher(StoreLoop):
         outdated = [volume for volume in known.values() if changed(self.store.view, volume) != volume]
         if outdated:
             await self.store.update_each(outdated, store, reason="volume presence")
-        self._retry_soon(
-            {*answers.failed, *failed_for_paths, *(volume.node_id for volume in volumes if volume.is_missing)}
-        )
+        lacking_ids = {volume.node_id for volume in volumes if Dataset(volume).is_missing_on_host}
+        self._retry_soon({*answers.failed, *failed_for_paths, *lacking_ids})
 
     def _retry_soon(self, node_ids: set[str]) -> None:
         """Schedules these nodes to be asked again within ``RETRY_S``."""
@@ -195,14 +193,14 @@ def _updated_volume(
         info = listed[volume.node_id].get(volume.spec.name)
         is_there = info is not None and not is_substitute(volume, info)
         volume = as_seen(view, volume, is_there=is_there, can_mark=can_mark)
-        if can_mark and info is not None and is_there and volume.has_data:
+        if can_mark and info is not None and is_there and Dataset(volume).was_made:
             volume = replace(volume, is_labelled=info.usage is None and VOLUME_LABEL in info.labels)
     return replace(volume, found_on=_found_on(view, volume, listed))
 
 
 def _with_trash_entry(volume: Volume, trash: Mapping[str, Sequence[TrashEntry]]) -> Volume:
     """Returns a named volume's record with ``found_in_trash``. ``trash`` has what nodes have just reported."""
-    if not volume.is_missing:
+    if not Dataset(volume).is_missing_on_host:
         return replace(volume, found_in_trash="")
     if volume.node_id not in trash:
         return volume
@@ -306,8 +304,12 @@ def _is_busy(view: View, volume: Volume) -> bool:
     return any(volume.id in op.spec.volumes for op in view.operations.values() if not op.state.ended)
 
 
+def _has_gone_missing(old: object, new: Volume) -> bool:
+    return Dataset(new).is_missing_on_host and not (isinstance(old, Volume) and Dataset(old).is_missing_on_host)
+
+
 def _has_got_data(old: object, new: Volume) -> bool:
-    return new.has_data and not (isinstance(old, Volume) and old.has_data)
+    return Dataset(new).was_made and not (isinstance(old, Volume) and Dataset(old).was_made)
 
 
 def _present(listed: Iterable[VolumeInfo]) -> dict[str, VolumeInfo]:
@@ -325,7 +327,11 @@ def is_substitute(volume: Volume, listed: VolumeInfo) -> bool:
     or is marked as missing. The engine's time of creation cannot tell the two apart: up to Docker 20.10 it changes
     with the files.
     """
-    return (volume.is_missing or volume.is_labelled) and listed.usage is None and VOLUME_LABEL not in listed.labels
+    return (
+        (Dataset(volume).is_missing_on_host or volume.is_labelled)
+        and listed.usage is None
+        and VOLUME_LABEL not in listed.labels
+    )
 
 
 def _found_on(view: View, volume: Volume, listed: Mapping[str, Collection[str]]) -> tuple[str, ...]:
@@ -334,7 +340,7 @@ def _found_on(view: View, volume: Volume, listed: Mapping[str, Collection[str]])
 
     ``listed`` has the volume names on the nodes that were just asked. For other nodes, the earlier finding stands.
     """
-    if not volume.is_missing:
+    if not Dataset(volume).is_missing_on_host:
         return ()
     name = volume.spec.name
     found = set(volume.found_on) - listed.keys()
@@ -357,7 +363,7 @@ def as_seen(view: View, volume: Volume, *, is_there: bool, can_mark: bool) -> Vo
         return replace(volume, is_missing=False)
     if volume.is_missing or _is_busy(view, volume):
         return volume
-    is_plain = volume.settings == VolumeSettings() and not copies_of(view, volume)
+    is_plain = volume.settings == VolumeSettings() and not Dataset(volume).copies(view)
     if "device" in volume.spec.options or (is_plain and is_per_node(volume, view.services.get)):
         return replace(volume, has_data=False, is_labelled=False)  # its next task makes it again
     # Whatever a user continues with may lack the label.

@@ -21,17 +21,13 @@ from pyswarm.common.types import Node, NodeState, VolumeQuery
 from pyswarm.manager.ca.rotation import all_roots
 from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.nodes.queries import QueryBroker
+from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.outdated import move_copies, outdated_copies
 from pyswarm.manager.resources.volume_records.paths import paths_on
 from pyswarm.manager.resources.volume_records.presence import inspect_paths, is_in_place
 from pyswarm.manager.resources.volume_records.relocation import move_claims
-from pyswarm.manager.resources.volume_records.stranded import (
-    LEAVE_TOLERANCE,
-    is_gone,
-    last_seen_at,
-    stranded_volumes,
-)
+from pyswarm.manager.resources.volume_records.stranded import LEAVE_TOLERANCE, last_seen_at, stranded_volumes
 from pyswarm.proto.queries import LIST_VOLUMES, NODE_PROOFS
 
 log = get_logger("volumes")

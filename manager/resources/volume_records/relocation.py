@@ -10,9 +10,8 @@ from pyswarm.common.types.volume import Replacement, VolumeSettings
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.consensus.state.taskhistory import given_up
 from pyswarm.manager.resources.volume_records.claims import is_same_slot, put_volume, users_of
-from pyswarm.manager.resources.volume_records.copies import copies_of
+from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
 from pyswarm.manager.resources.volume_records.mounts import volume_id
-from pyswarm.manager.resources.volume_records.stranded import is_gone
 
 
 def relocated(volume: Volume, node_id: str) -> Volume:
@@ -62,7 +61,7 @@ def move_claims(tx: Transaction, volume: Volume, node_id: str, *, is_same_data: 
     if staying := tuple(claim for claim in volume.claims if not claim.slot):
         tx.update(replace(volume, claims=staying))
         put_volume(tx, found)
-    elif not volume.uid or (found.uid and copies_of(tx.view, found)):
+    elif not volume.uid or (found.uid and Dataset(found).copies(tx.view)):
         move_record(tx, volume, found)  # a volume keeps its identity if it has copies, to keep them
     else:
         move_record(tx, volume, _merged(moved if is_same_data else _with_files_of(tx, moved, found), found))

@@ -18,6 +18,7 @@ from pyswarm.common.types.replication import Replication
 from pyswarm.common.types.volume import RemovedVolume
 from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.locations import is_per_node
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.outdated import MAX_REMEMBERED, removed_volumes, with_own_copy
@@ -65,7 +66,7 @@ def remember_removed(
 
 def has_lasting_identity(tx: Transaction, volume: Volume) -> bool:
     """Returns whether the volume's record is remembered after its removal."""
-    return volume.has_data and bool(volume.uid) and tx.can_store(features.DATA_IDENTITY)
+    return Dataset(volume).was_made and bool(volume.uid) and tx.can_store(features.DATA_IDENTITY)
 
 
 def _trimmed(view: View, volume: Volume) -> Volume:

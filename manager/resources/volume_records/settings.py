@@ -14,6 +14,7 @@ from pyswarm.common.volumes.names import is_path
 from pyswarm.common.volumes.reserve import BESIDE_RESERVE
 from pyswarm.common.volumes.settings import BTRFS, check_size, has_snapshots, own_options, with_options
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.managed import can_be_managed, changed_options, volumes_of_slot
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 
@@ -83,7 +84,7 @@ def check_mounts(view: View, service: Service, present: Service | None) -> None:
         return
     for volume in view.volumes.values():
         claim = next((claim for claim in volume.claims if claim.service_id == service.id), None)
-        if claim is not None and volume.has_data:
+        if claim is not None and Dataset(volume).was_made:
             _check_change(view, service, present.spec, volume, claim.slot or 1)
 
 

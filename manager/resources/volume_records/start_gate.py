@@ -22,17 +22,12 @@ from pyswarm.common.docker.databases import database_mounts
 from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
 from pyswarm.common.services.colocation import needs_several_hosts
 from pyswarm.common.types import Service, Task, Volume, VolumeSpec
-from pyswarm.common.types.volume import RestoreState
 from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.claims import volumes_named
 from pyswarm.manager.resources.volume_records.copies import remedies
-from pyswarm.manager.resources.volume_records.locations import (
-    is_in_use,
-    is_irreplaceable,
-    is_of_project,
-    is_per_node,
-)
+from pyswarm.manager.resources.volume_records.dataset import Dataset
+from pyswarm.manager.resources.volume_records.locations import is_in_use, is_of_project, is_per_node
 from pyswarm.manager.resources.volume_records.mounts import claim_of, follows, named_volumes, volume_id
 from pyswarm.manager.resources.volume_records.stopped import stopped_volumes, why_held
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
@@ -68,7 +63,8 @@ class StartGate:
             here = view.volumes.get(volume_id(node_id, spec.name))
             owed = self._owed(task, service, spec, here)
             if here is not None and here in owed:
-                if here.restore.is_incomplete or (here.is_missing and not here.spec.options.get("device")):
+                data = Dataset(here)
+                if data.is_partial or (data.is_missing_on_host and not here.spec.options.get("device")):
                     hostname = hostname_of(view, here)
                     return f"volume {spec.name} lacks its data on {hostname}: {remedies(view, here)}"
             elif owed:
@@ -83,7 +79,7 @@ class StartGate:
         used = view.volumes.claimed_by(claim_of(task), spec.name)
         if own := [v for v in used if any((c.service_id, c.slot) == (service.id, task.slot) for c in v.claims)]:
             return own
-        if here is not None and here.restore is not RestoreState.NONE:
+        if here is not None and Dataset(here).is_from_restore:
             return [here]  # a user has brought this data for the services that mount its name
         project = service.spec.labels.get(PROJECT_LABEL)
         if is_path(spec.name):
@@ -94,7 +90,7 @@ class StartGate:
             return used or [v for v in volumes_named(view, spec.name) if not is_per_node(v, view.services.get)]
         if service.spec.mode.is_job:
             return []
-        return list(filter(is_irreplaceable, used)) or self._unused_copies(service, spec, here)
+        return [v for v in used if Dataset(v).is_irreplaceable] or self._unused_copies(service, spec, here)
 
     def _unused_copies(self, service: Service, spec: VolumeSpec, here: Volume | None) -> list[Volume]:
         """Returns the copies that a new slot of the service is owed by rule 3."""
@@ -120,7 +116,7 @@ def _is_unused(view: View, copy: Volume, mounted: VolumeSpec) -> bool:
         return False
     stack = mounted.labels.get(STACK_LABEL)
     is_of_other_stack = bool(stack) and copy.spec.labels.get(STACK_LABEL, stack) != stack
-    return is_irreplaceable(copy) and not is_of_other_stack and not is_per_node(copy, view.services.get)
+    return Dataset(copy).is_irreplaceable and not is_of_other_stack and not is_per_node(copy, view.services.get)
 
 
 def _former_database(view: View, task: Task, node_id: str) -> str:

@@ -16,13 +16,14 @@ from pyswarm.common.types import Volume, VolumeInfo
 from pyswarm.common.types.copies import CopyState, SetAside
 from pyswarm.common.volumes.legacy_names import mark_in_name
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.outdated import removed_volumes
 
 
 def set_aside_of(view: View, volume: Volume) -> SetAside | None:
     """Returns the mark of a record whose copy is set aside, or None if the copy is in another state."""
-    if volume.claims or volume.restore.is_incomplete:
+    if volume.claims or Dataset(volume).is_partial:
         return None
     if volume.set_aside is None and not has_marks(view):
         return mark_in_name(volume.spec.name)
@@ -31,7 +32,7 @@ def set_aside_of(view: View, volume: Volume) -> SetAside | None:
 
 def state_of_record(view: View, volume: Volume) -> CopyState:
     """Returns the state of a recorded copy: current, incoming or set aside."""
-    if volume.restore.is_incomplete:
+    if Dataset(volume).is_partial:
         return CopyState.INCOMING
     return CopyState.CURRENT if set_aside_of(view, volume) is None else CopyState.SET_ASIDE
 

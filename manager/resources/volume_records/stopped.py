@@ -13,9 +13,9 @@ from pyswarm.manager.resources.volume_records.copies import (
     remedies,
     volume_ref,
 )
+from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.resources.volume_records.mounts import named_volumes
 from pyswarm.manager.resources.volume_records.outdated import can_set_aside, outdated_copies, outdated_paths
-from pyswarm.manager.resources.volume_records.stranded import is_gone
 
 
 def tasks_using(view: View, volume: Volume) -> list[Task]:

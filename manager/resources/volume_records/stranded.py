@@ -5,16 +5,11 @@ from datetime import datetime, timedelta
 from pyswarm.common.types import Node, Volume
 from pyswarm.common.types.node import RECOVERED_MESSAGE, RESTORED_MESSAGE
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
 
 #: How long after its host has left a node may still count as seen. Managers that were not told of the leave
 #: usually wait about 15 s for the node, and the clocks of two hosts differ.
 LEAVE_TOLERANCE = timedelta(seconds=30)
-
-
-def is_gone(view: View, node_id: str) -> bool:
-    """Returns whether the node was removed, or its agent does not report."""
-    node = view.nodes.get(node_id)
-    return node is None or node.status.is_away
 
 
 def stranded_volumes(view: View) -> list[Volume]:
@@ -23,7 +18,7 @@ def stranded_volumes(view: View) -> list[Volume]:
     """
     stranded = []
     for volume in view.volumes.values():
-        keeps_data = any(claim.slot for claim in volume.claims) if volume.claims else volume.has_data
+        keeps_data = any(claim.slot for claim in volume.claims) if volume.claims else Dataset(volume).was_made
         if keeps_data and is_gone(view, volume.node_id):
             stranded.append(volume)
     return stranded
@@ -39,15 +34,15 @@ def is_needed(view: View, volume: Volume) -> bool:
 
 def hostname_of(view: View, volume: Volume) -> str:
     """Returns the host name of a volume's node, also if the node was removed."""
-    if volume.removed_node is not None:
-        return volume.removed_node.hostname
+    if (removed := Dataset(volume).removed_host) is not None:
+        return removed.hostname
     return view.nodes.find(volume.node_id).description.hostname
 
 
 def last_seen_at(view: View, volume: Volume) -> datetime:
     """Returns until when the volume's node, which is down or was removed, is known to have run."""
-    if volume.removed_node is not None:
-        return volume.removed_node.last_seen_at
+    if (removed := Dataset(volume).removed_host) is not None:
+        return removed.last_seen_at
     return down_since(view, view.nodes.find(volume.node_id))
 
 

@@ -18,7 +18,7 @@ from pyswarm.common.types.replication import Replication
 from pyswarm.common.types.volume import RemovedVolume
 from pyswarm.common.volumes.epochs import epoch_label
 from pyswarm.manager.consensus.state import Transaction, View
-from pyswarm.manager.resources.volume_records.copies import copies_of, is_lost
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.locations import follows_by_name, follows_data
 
 _LINEAGE_CHARS, _GENERATION_CHARS = 12, 4
@@ -150,9 +150,9 @@ def backed_up_successors(view: View) -> Iterator[tuple[str, str]]:
     """
     for backup in view.backups.values():
         volume = succeeded_by(view, backup.repository.volume_id, backup.spec.name)
-        if volume is None or not is_lost(view, volume) or volume.is_superseded(backup.fresh_at):
+        if volume is None or not Dataset(volume).is_lost(view) or volume.is_superseded(backup.fresh_at):
             continue
-        if backup.is_good and all(copy.at < backup.fresh_at for copy in copies_of(view, volume)):
+        if backup.is_good and all(copy.at < backup.fresh_at for copy in Dataset(volume).copies(view)):
             yield backup.repository.volume_id, backup.spec.name
 
 

@@ -19,6 +19,7 @@ from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.common.volumes.settings import BTRFS
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.claims import release_volume, volumes_named
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.locations import follows_by_name
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.predecessors import successor_of
@@ -33,7 +34,7 @@ def occupant_of(view: View, entry: TrashEntry, *, is_listed: bool) -> Volume | N
     The deleted volume's own record is no occupant. It is left if the managers took no part in the deletion.
     """
     here = view.volumes.get(volume_id(entry.node_id, entry.name))
-    if here is not None and is_entry_of(entry, here) and not here.restore.is_incomplete:
+    if here is not None and is_entry_of(entry, here) and not Dataset(here).is_partial:
         return here if is_listed else None
     deleted = _former_record(view, entry)
     named = volumes_named(view, entry.name)
@@ -152,5 +153,5 @@ def note_undeleted(tx: Transaction, node_id: str, name: str) -> Volume | None:
 def note_refused(tx: Transaction, node_id: str, name: str) -> None:
     """Removes the record that was stored for an undeletion which the node has refused."""
     volume = tx.view.volumes.get(volume_id(node_id, name))
-    if volume is not None and volume.is_missing:
+    if volume is not None and Dataset(volume).is_missing_on_host:
         release_volume(tx, node_id, name)

@@ -11,6 +11,7 @@ from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.common.volumes.names import is_path, on_host, split_ref
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.claims import volumes_named
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.marks import restored_uid
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.outdated import mark_of, uid_of_outdated_path
@@ -63,7 +64,7 @@ def renamed_paths(view: View, node_id: str) -> Iterator[UnsentCopy]:
     """Yields the unsent data of paths that the node has moved aside, because the swarm needed its place."""
     for record in paths_on(view, node_id).values():
         mark = set_aside_of(view, record)
-        if mark is not None and mark.reason is SetAsideReason.UNSENT and not record.is_missing:
+        if mark is not None and mark.reason is SetAsideReason.UNSENT and not Dataset(record).is_missing_on_host:
             yield from _with_volume(view, record, mark)
 
 

@@ -10,6 +10,7 @@ from pyswarm.common.types.zone import Zone
 from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.consensus.state import Event, Store, Watch
 from pyswarm.manager.consensus.state.references import protected_by
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.tasks.dispatcher.assignments import needed_files, relevant
 from pyswarm.manager.tasks.dispatcher.proxy_assignments import is_proxy_host
 from pyswarm.manager.tasks.dispatcher.session import AgentSession, Feed
@@ -143,7 +144,7 @@ def is_claimed(obj: object) -> bool:
     """
     if not isinstance(obj, Volume) or is_path(obj.spec.name):
         return False
-    return obj.has_data and any(claim.service_id for claim in obj.claims)
+    return Dataset(obj).was_made and any(claim.service_id for claim in obj.claims)
 
 
 def _proxy_fields(obj: object) -> tuple[object, ...]:

@@ -25,7 +25,7 @@ from pyswarm.common.types.operation import RECOVERY_KINDS, OperationState
 from pyswarm.common.types.service import ServiceRecovery
 from pyswarm.manager.access.users.isolation import find_dependency
 from pyswarm.manager.consensus.state import Transaction, View
-from pyswarm.manager.resources.volume_records.copies import has_current_standby, is_lost
+from pyswarm.manager.resources.volume_records.dataset import Dataset, has_current_standby
 from pyswarm.manager.resources.volume_records.mounts import named_volumes
 from pyswarm.manager.tasks.orchestrator.actions import (
     DEPENDENCY_RECOVERED,
@@ -190,7 +190,7 @@ def _is_data_on_its_way(view: View, service: Service, needed: Service, now: date
         if all(claim.service_id != needed.id for claim in volume.claims):
             continue
         # A synchronous standby takes over without an operation, at about the same time as other standbys.
-        takes_over = is_lost(view, volume) and has_current_standby(volume) and _is_recent(service, now)
+        takes_over = Dataset(volume).is_lost(view) and has_current_standby(volume) and _is_recent(service, now)
         if takes_over or _has_running_recovery(view, volume):
             return True
     return False
@@ -202,7 +202,7 @@ def _has_running_recovery(view: View, volume: Volume) -> bool:
             continue
         # The failover of a node locks the node's ID, and begins its volumes' own operations one after the other.
         is_locked = volume.id in op.spec.volumes or volume.node_id in op.spec.volumes
-        if volume.id in op.stops or (is_locked and is_lost(view, volume)):
+        if volume.id in op.stops or (is_locked and Dataset(volume).is_lost(view)):
             return True
     return False
 

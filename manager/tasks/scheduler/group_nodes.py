@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Iterator
 from pyswarm.common.docker.labels import PORT_HOST_LABEL, PROJECT_LABEL, STACK_LABEL
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Node, Service, Task, Volume
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.groups import Group, Groups, Slot
 from pyswarm.manager.resources.volume_records.index import why_closed
 from pyswarm.manager.resources.volume_records.proxies import is_proxy
@@ -162,8 +163,8 @@ class GroupNodes:
             hostname = ""
             if node:
                 hostname = node.display_name
-            elif volume.removed_node:
-                hostname = volume.removed_node.hostname
+            elif removed := Dataset(volume).removed_host:
+                hostname = removed.hostname
             place = f"{volume.spec.name} is on {hostname or node_id}"
             if state := why_closed(node):
                 place += f", which is {state}"

@@ -13,7 +13,7 @@ from pyswarm.common.types import Node, NodeAvailability, NodeRole, NodeState
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.backup_store import BackupStore, BackupStores, Repository
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.resources.volume_records.stranded import is_gone
+from pyswarm.manager.resources.volume_records.dataset import is_gone
 
 
 def stores_of(view: View) -> BackupStores:

@@ -33,10 +33,11 @@ from pyswarm.common.types.synchronous import Intent
 from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records import volume_id
-from pyswarm.manager.resources.volume_records.copies import has_current_standby, newest_copy, volume_ref
+from pyswarm.manager.resources.volume_records.copies import newest_copy, volume_ref
+from pyswarm.manager.resources.volume_records.dataset import Dataset, has_current_standby, is_gone
 from pyswarm.manager.resources.volume_records.groups import Group, group_of, why_left_behind
 from pyswarm.manager.resources.volume_records.outdated import with_own_copy
-from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
+from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.operations import move, steps, switchover
 from pyswarm.manager.volume_data.operations.handover import hand_over
 from pyswarm.manager.volume_data.operations.replicas import age_s, promote_order, promoted
@@ -146,7 +147,7 @@ def begin(tx: Transaction, object_id: str, token: str, later_ids: Container[str]
         f"volume {member.spec.name} has no standby on {found.target} and stays on {found.source}: tasks that need "
         f"both wait for {quoted_command('pyswarm volume move', volume_ref(tx.view, member), target_ref)}"
         for member in group.beside_first
-        if member.id not in ids and member.id not in later_ids and not member.is_missing
+        if member.id not in ids and member.id not in later_ids and not Dataset(member).is_missing_on_host
     )
     tx.update(replace(op, is_committed=True, warnings=warnings))
     return tx.view.operations.find(op.id)
@@ -238,7 +239,8 @@ def _volumes_to_promote(view: View, group: Group, volume: Volume, later_ids: Con
     If that node is up, but has lost this volume or another node has a newer version of it, the volumes without a
     copy on the same target stay. They cannot be moved together with this volume, but can be moved afterwards.
     """
-    if is_gone(view, volume.node_id) or not (volume.is_missing or volume.replication.newer_node_id):
+    data = Dataset(volume)
+    if is_gone(view, volume.node_id) or not (data.is_missing_on_host or volume.replication.newer_node_id):
         return [member for member in group.beside_first if member.id not in later_ids]
     return [member for member in group.beside_first if _target_id_of(member) == _target_id_of(volume)]
 

@@ -25,12 +25,12 @@ from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.common.volumes.settings import BTRFS
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records import volume_id
+from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.resources.volume_records.groups import group_of
 from pyswarm.manager.resources.volume_records.mounts import innermost
 from pyswarm.manager.resources.volume_records.outdated import with_own_copy
 from pyswarm.manager.resources.volume_records.relocation import move_record, relocated
 from pyswarm.manager.resources.volume_records.stopped import tasks_using
-from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.tasks.orchestrator.actions import OF_ITS_VOLUME
 from pyswarm.manager.tasks.orchestrator.replacement import replace_tasks
 from pyswarm.manager.volume_data.operations import replicas, steps, switchover

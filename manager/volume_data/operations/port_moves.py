@@ -14,8 +14,8 @@ from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import Node, NodeAvailability, Service, ServiceSpec
 from pyswarm.common.types.host_loss import LossObstacle
 from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.resources.volume_records.groups import Group, Groups, Slot
-from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.tasks.scheduler.port_hosts import port_host_of
 from pyswarm.manager.volume_data.operations.targets import TargetCapacity, require_open
 

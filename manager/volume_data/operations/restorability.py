@@ -35,7 +35,8 @@ from pyswarm.common.volumes.reserve import BESIDE_RESERVE
 from pyswarm.manager.access.users import callers_view
 from pyswarm.manager.access.users.volumes import path_for_caller
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.resources.volume_records.copies import copies_of, volume_ref
+from pyswarm.manager.resources.volume_records.copies import volume_ref
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.links import has_changed_link, is_only_read
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.outdated import outdated_on
@@ -175,13 +176,18 @@ def why_backups_are_not_restorable(view: View, record: Volume, reports: PathRepo
     changes, as when it renews a certificate. A restore still needs an admin to accept that target.
     """
     node = view.nodes.get(record.node_id)
-    newest = next((copy.backup for copy in copies_of(view, record) if copy.backup is not None), None)
+    newest = next((copy.backup for copy in Dataset(record).copies(view) if copy.backup is not None), None)
     if node is None or (newest is None and not _gets_backups(view, record)):
         return None
     # A running backup or restore has temporary files on the disk.
     size_bytes = room_for(newest) if steps.running_on(view, record.id) is None else 0
     refusal = why_not_restorable(view, node, record.spec.name, reports, size_bytes=size_bytes, replaces=True)
-    if refusal is not None and refusal.has_new_target and not record.is_missing and is_only_read(view, record):
+    if (
+        refusal is not None
+        and refusal.has_new_target
+        and not Dataset(record).is_missing_on_host
+        and is_only_read(view, record)
+    ):
         return None
     return refusal
 

@@ -17,7 +17,8 @@ from pyswarm.common.types.sync_status import Condition, SyncStatus
 from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.common.values.sizes import human_bytes
 from pyswarm.manager.consensus.state import Transaction, View
-from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
+from pyswarm.manager.resources.volume_records.dataset import is_gone
+from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.operations import steps
 from pyswarm.manager.volume_data.operations.steps import Order, Run, WaitForChange
 

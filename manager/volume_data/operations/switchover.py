@@ -18,8 +18,9 @@ from pyswarm.common.types.sync_status import Condition, SyncStatus
 from pyswarm.common.types.synchronous import Intent, Synchronous
 from pyswarm.common.values.sizes import human_bytes
 from pyswarm.manager.consensus.state import Transaction, View
-from pyswarm.manager.resources.volume_records.copies import has_current_standby, volume_ref
-from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
+from pyswarm.manager.resources.volume_records.copies import volume_ref
+from pyswarm.manager.resources.volume_records.dataset import Dataset, has_current_standby, is_gone
+from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.operations.steps import WaitForChange, running_on
 from pyswarm.manager.volume_data.roles import decisions
 from pyswarm.manager.volume_data.roles.nodes import standby_id, why_incapable, why_no_room
@@ -177,8 +178,7 @@ def is_working(view: View, volume: Volume) -> bool:
     """Returns whether the volume works on its own host: the host is up and has the volume, and the status does not
     say that the primary is lost or has failed.
     """
-    is_lost = is_gone(view, volume.node_id) or volume.is_missing
-    return not is_lost and status_of(volume).condition not in _WITHOUT_PRIMARY
+    return not Dataset(volume).is_lost(view) and status_of(volume).condition not in _WITHOUT_PRIMARY
 
 
 def require_promotable(view: View, volume: Volume) -> None:

@@ -13,9 +13,10 @@ from pyswarm.common.types import Node, NodeAvailability, NodeState, Service, Tas
 from pyswarm.common.types.node import NodeStatus
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records import volume_id
+from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.resources.volume_records.groups import Group, Groups, group_of, why_left_behind
 from pyswarm.manager.resources.volume_records.paths import inclusion
-from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
+from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
 from pyswarm.manager.tasks.scheduler.filters import NodeFilters
 from pyswarm.manager.tasks.scheduler.group_filters import wanted_tasks

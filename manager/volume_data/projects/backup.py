@@ -26,7 +26,7 @@ from pyswarm.common.types.project_data import ProjectBackupRequest, ProjectData
 from pyswarm.common.types.volume import Obstacle
 from pyswarm.common.volumes.settings import has_snapshots
 from pyswarm.manager.consensus.state import Transaction, View
-from pyswarm.manager.resources.volume_records.copies import is_lost
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.volume_data.backups import defaults, large, records, sets
 from pyswarm.manager.volume_data.backups.making import create
 from pyswarm.manager.volume_data.backups.scheduling.protection import of_present_data
@@ -128,8 +128,8 @@ def _host_obstacle(view: View, volume: Volume) -> str:
     """Returns a phrase if a volume cannot be backed up because its host is down or removed, no longer has the
     volume, or runs a release that is too old. Otherwise returns an empty text.
     """
-    if is_lost(view, volume):
-        return "it is missing on its host" if volume.is_missing else "its host is down"
+    if Dataset(volume).is_lost(view):
+        return "it is missing on its host" if Dataset(volume).is_missing_on_host else "its host is down"
     if read_by(view.nodes.find(volume.node_id).description) < features.PROJECT_BACKUPS:
         return "its host runs an earlier release of pyswarm"
     return ""

@@ -15,7 +15,7 @@ from pyswarm.common.types.project_data import Part, ProjectData, ProjectRestoreR
 from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.access.users.volumes import path_for_caller
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.resources.volume_records.copies import RecoveryCopy
+from pyswarm.manager.resources.volume_records.dataset import RecoveryCopy
 from pyswarm.manager.resources.volume_records.groups import group_of
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.restoring import replacement

@@ -7,7 +7,7 @@ from pyswarm.common.types import Service, Volume
 from pyswarm.common.types.project_data import Part
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.resources.volume_records.copies import copies_of
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.states import set_aside_of
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.backups import records
@@ -42,7 +42,9 @@ def volumes_of(view: View, project: str) -> list[Volume]:
             return any(name in deployed if deployed else name.startswith(f"{project}_") for name in names)
         return volume.spec.labels.get(STACK_LABEL) == project and set_aside_of(view, volume) is None
 
-    whole = (volume for volume in view.volumes.values() if volume.has_data and not volume.restore.is_incomplete)
+    whole = (
+        volume for volume in view.volumes.values() if Dataset(volume).was_made and not Dataset(volume).is_partial
+    )
     found = (volume for volume in whole if not volume.settings.is_cache and is_own(volume))
     return sorted(found, key=lambda volume: (volume.spec.name, volume.node_id))
 
@@ -74,7 +76,7 @@ def with_newest_backup(view: View, volume: Volume, reason: str = "") -> Part:
     """Returns the volume's entry for a reply about a project's data, with the newest good backup of its present
     data if there is one. A ``reason`` says why the volume is left out.
     """
-    backup = next((copy.backup for copy in copies_of(view, volume) if copy.backup is not None), None)
+    backup = next((copy.backup for copy in Dataset(volume).copies(view) if copy.backup is not None), None)
     if backup is None:
         return Part(volume=shown(view, volume), reason=reason)
     return Part(volume=shown(view, volume), backup_id=backup.original_id, at=backup.fresh_at, reason=reason)

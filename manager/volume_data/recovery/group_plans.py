@@ -32,23 +32,16 @@ from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.host_loss import GroupPlan, LossObstacle, VolumePlan
 from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.common.types.sync_status import Condition
-from pyswarm.common.types.volume import RestoreState
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.common.volumes.reserve import BESIDE_RESERVE
 from pyswarm.common.volumes.settings import FILE_SYSTEM_PACKAGES
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.resources.volume_records.copies import (
-    CURRENT,
-    RecoveryCopy,
-    copies_of,
-    move_command,
-    removal_command,
-    volume_ref,
-)
+from pyswarm.manager.resources.volume_records.copies import move_command, removal_command, volume_ref
+from pyswarm.manager.resources.volume_records.dataset import CURRENT, Dataset, RecoveryCopy, is_gone
 from pyswarm.manager.resources.volume_records.groups import Group, Groups, why_left_behind
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.outdated import given_up_on
-from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
+from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.backups import large, rates, records
 from pyswarm.manager.volume_data.backupstores.choice import stores_of
 from pyswarm.manager.volume_data.operations import failover
@@ -179,7 +172,7 @@ class GroupPlanner:
     def _readable_copies(self, volume: Volume) -> list[RecoveryCopy]:
         return [
             copy
-            for copy in copies_of(self._view, volume, self._backups.get(volume.uid, ()))
+            for copy in Dataset(volume).copies(self._view, self._backups.get(volume.uid, ()))
             if copy.node_id in self._present_ids or (copy.backup and copy.backup.repository.store in self._stores)
         ]
 
@@ -187,7 +180,7 @@ class GroupPlanner:
         """Returns a phrase that says why a volume has no backup to restore. Call it for a volume that has no
         backup among its ``copies``.
         """
-        copies = copies_of(self._view, volume, self._backups.get(volume.uid, ()))
+        copies = Dataset(volume).copies(self._view, self._backups.get(volume.uid, ()))
         if node_ids := [copy.node_id for copy in copies if copy.backup]:
             if any(node_id in self._view.nodes for node_id in node_ids):
                 return "its backups are on nodes that are down"
@@ -292,7 +285,7 @@ class GroupPlanner:
         """Returns the name of another host that is down and has a newer copy of the volume than the ``used`` copy,
         or an empty string.
         """
-        for copy in copies_of(self._view, volume, self._backups.get(volume.uid, ())):
+        for copy in Dataset(volume).copies(self._view, self._backups.get(volume.uid, ())):
             node = self._view.nodes.get(copy.node_id)
             if copy.at > used.at and node is not None and node.status.is_away and node.id != volume.node_id:
                 return node.description.hostname
@@ -309,7 +302,7 @@ class GroupPlanner:
                 f"while the volumes that it is used with continue on {view.nodes.display_name(target_id)}"
             )
         else:
-            has_any = copies_of(view, volume, self._backups.get(volume.uid, ()))
+            has_any = Dataset(volume).copies(view, self._backups.get(volume.uid, ()))
             cause = f"volume {name} has no standby or backup{' outside the lost hosts' if has_any else ''}"
         ref = volume_ref(view, volume)
         label = _cache_label(name, group)
@@ -483,7 +476,7 @@ class GroupPlanner:
         if any(other.spec.name == volume.spec.name for other in self._placed.get(node.id, ())):
             return True
         other = self._view.volumes.get(volume_id(node.id, volume.spec.name))
-        if other is None or other.restore is RestoreState.FAILED:
+        if other is None or Dataset(other).has_failed_restore:
             return False
         return volume.replication.newer_node_id != node.id or any(c.service_id and c.slot for c in other.claims)
 
@@ -506,7 +499,7 @@ class GroupPlanner:
         """
         hostname, other = node.description.hostname, self._view.volumes.get(volume_id(node.id, name))
         is_placed = any(volume.spec.name == name for volume in self._placed.get(node.id, ()))
-        if is_placed or (other is not None and (other.claims or other.restore is RestoreState.RUNNING)):
+        if is_placed or (other is not None and (other.claims or Dataset(other).is_being_restored)):
             return LossObstacle(cause=f"{hostname} has a volume {name} already", remedy="add a node")
         ref = volume_ref(self._view, Volume(id="", spec=VolumeSpec(name=name), node_id=node.id))
         return LossObstacle(

@@ -33,12 +33,13 @@ from pyswarm.common.types import Node, Service, Task, TaskState
 from pyswarm.common.types.host_loss import GroupPlan, HostLossPlan, LossObstacle, LossOutcome, ServicePlan
 from pyswarm.common.types.hosts import PathInfo
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
 from pyswarm.manager.resources.volume_records.groups import Group, Slot, left_behind, next_task
 from pyswarm.manager.resources.volume_records.mounts import named_volumes, unrecorded_binds
 from pyswarm.manager.resources.volume_records.paths import inclusion
 from pyswarm.manager.resources.volume_records.sidecars import owner_name
 from pyswarm.manager.resources.volume_records.states import set_aside_of
-from pyswarm.manager.resources.volume_records.stranded import down_since, is_gone
+from pyswarm.manager.resources.volume_records.stranded import down_since
 from pyswarm.manager.tasks.images.holders import holders, is_local
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
 from pyswarm.manager.tasks.scheduler.plan import TaskPlacement
@@ -166,7 +167,10 @@ class LossPlanner:
         outcomes = {service.name: service.outcome for service in services.values()}
         noted = (replace(service, notes=tuple(self._notes(service, outcomes))) for service in services.values())
         removed = (
-            volume.removed_node for group in groups for volume in group.volumes if volume.node_id == node_id
+            Dataset(volume).removed_host
+            for group in groups
+            for volume in group.volumes
+            if volume.node_id == node_id
         )
         return HostLossPlan(
             node_id=node_id,
@@ -209,7 +213,7 @@ class LossPlanner:
         """Returns when the lost node was last known to run, which is now for a node that is up."""
         if node is not None:
             return down_since(self._view, node) if node.status.is_away else self._now
-        removed = group.volumes[0].removed_node
+        removed = Dataset(group.volumes[0]).removed_host
         return removed.last_seen_at if removed is not None else self._now
 
     def _quorum_obstacle(self) -> LossObstacle | None:

@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 from pyswarm.common.types import Volume
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.resources.volume_records.copies import RecoveryCopy
+from pyswarm.manager.resources.volume_records.dataset import RecoveryCopy
 from pyswarm.manager.resources.volume_records.writers import joined, writers_of
 from pyswarm.manager.volume_data.backups import sets
 

@@ -30,8 +30,8 @@ from pyswarm.common.types.operation import Operation, OperationSpec, OperationSt
 from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import MAX_CHANGES, Transaction, View
 from pyswarm.manager.consensus.state.taskhistory import given_up
+from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.resources.volume_records.mounts import named_volumes, volume_id
-from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.tasks.orchestrator.recovery_order import start_in_order
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.restoring import restore

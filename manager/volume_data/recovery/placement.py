@@ -15,6 +15,7 @@ from pyswarm.common.types.recovery import LostNode, PlannedRestore, RecoveryPlan
 from pyswarm.common.volumes.names import on_host, split_ref
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.copies import recovery_command
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.groups import Group
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.backups import records
@@ -73,10 +74,8 @@ def _lost_nodes(view: View) -> list[LostNode]:
     away = (node for node in view.nodes.values() if node.status.is_away)
     lost = {node.id: LostNode(id=node.id, hostname=node.description.hostname) for node in away}
     for volume in view.volumes.values():
-        if volume.removed_node is not None:
-            lost[volume.node_id] = LostNode(
-                id=volume.node_id, hostname=volume.removed_node.hostname, is_removed=True
-            )
+        if (removed := Dataset(volume).removed_host) is not None:
+            lost[volume.node_id] = LostNode(id=volume.node_id, hostname=removed.hostname, is_removed=True)
     return sorted(lost.values(), key=lambda node: (node.hostname, node.id))
 
 

@@ -30,8 +30,8 @@ from pyswarm.common.types import Node, NodeAvailability, NodeState, Volume, time
 from pyswarm.common.types.replication import Replica
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records import volume_id
+from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
 from pyswarm.manager.resources.volume_records.groups import Group, group_of
-from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.resources.volume_records.writers import joined, writers_of
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
 from pyswarm.manager.volume_data.operations.steps import running_on
@@ -61,7 +61,7 @@ def copied_together(view: View, volumes: Iterable[Volume]) -> list[list[Volume]]
     """
 
     def keys_of(volume: Volume) -> Iterable[Hashable]:
-        writers = writers_of(view, volume) if volume.has_data else ()
+        writers = writers_of(view, volume) if Dataset(volume).was_made else ()
         return ((volume.node_id, writer, volume.replication.copied_at is None) for writer in writers)
 
     up = (node for node in view.nodes.values() if node.status.state is NodeState.READY)
@@ -135,7 +135,7 @@ def is_paused(view: View, volume: Volume, target_id: str) -> bool:
     """
     in_use = running_on(view, volume_id(target_id, volume.spec.name)) is not None
     in_use = in_use or volume.replication.sync_status is not None
-    return not volume.has_data or in_use or bool(volume.replication.newer_node_id)
+    return not Dataset(volume).was_made or in_use or bool(volume.replication.newer_node_id)
 
 
 class ReplicaAction(StrEnum):
@@ -198,7 +198,11 @@ def steps_for(
     wanted = {target_id, state.standby_node_id} if volume.settings.has_asynchronous_standby else set()
     if not replica.is_live:
         action = _for_copy(view, node_id, replica, volume, is_wanted=node_id in wanted)
-        if action is ReplicaAction.DROP and replica.copied_at_s and (volume.is_missing or is_original_missing):
+        if (
+            action is ReplicaAction.DROP
+            and replica.copied_at_s
+            and (Dataset(volume).is_missing_on_host or is_original_missing)
+        ):
             action = ReplicaAction.RELEASE
         return [] if action is None else [ReplicaStep(action, node_id)]
     if node_id == volume.node_id:

@@ -18,6 +18,7 @@ from pyswarm.common.types.replication import Replica, ReplicaOrder, Replication
 from pyswarm.common.types.volume import OutdatedCopy
 from pyswarm.manager.consensus.state import Store
 from pyswarm.manager.nodes.queries import QueryBroker
+from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.resources.volume_records.moved_out import (
     can_move_out,
     is_used_by_compose,
@@ -30,7 +31,6 @@ from pyswarm.manager.resources.volume_records.outdated import (
     note_copy,
     outdated_copies,
 )
-from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.resources.volume_records.successors import continue_as, succeeded_by
 from pyswarm.manager.volume_data.operations.steps import Order, result_of
 from pyswarm.manager.volume_data.standby.decisions import ReplicaAction, ReplicaStep, steps_for

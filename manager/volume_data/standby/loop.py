@@ -19,9 +19,9 @@ from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.replication import Replication
 from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.nodes.queries import QueryBroker
+from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.resources.volume_records.outdated import can_set_aside, is_overwritten, outdated_copies
 from pyswarm.manager.resources.volume_records.stopped import tasks_using
-from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.tasks.orchestrator.replacement import replace_tasks
 from pyswarm.manager.volume_data.operations.jobs import JobRunner
 from pyswarm.manager.volume_data.standby import decisions

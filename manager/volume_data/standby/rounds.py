@@ -17,8 +17,8 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Volume, timestamp
 from pyswarm.common.types.replication import Replication
 from pyswarm.manager.consensus.state import Store
+from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.resources.volume_records.groups import group_of
-from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.volume_data.operations.replicas import replica_order, round_orders, set_orders
 from pyswarm.manager.volume_data.operations.steps import Order, result_of
 from pyswarm.manager.volume_data.standby import decisions

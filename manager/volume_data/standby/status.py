@@ -12,7 +12,7 @@ from pyswarm.common.types.sync_status import Condition, SyncStatus
 from pyswarm.common.values.durations import go_duration
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.resources.volume_records.copies import copies_of
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.groups import Groups
 from pyswarm.manager.resources.volume_records.outdated import can_set_aside, is_overwritten
 from pyswarm.manager.resources.volume_records.unsent_copies import listed_copies
@@ -73,7 +73,7 @@ def _status(
         f"volume {name} cannot fail over, as volume {other.spec.name} is used together with it and has no standby "
         "or backup"
         for other in groups.of_volume(volume).beside_first
-        if not (other.settings.standby or other.settings.is_cache or copies_of(view, other))
+        if not (other.settings.standby or other.settings.is_cache or Dataset(other).copies(view))
     )
     hostname = view.nodes.display_name(state.standby_node_id)
     return StandbyStatus(is_wanted=True, hostname=hostname, age_s=age, epoch=state.epoch, warnings=tuple(warnings))

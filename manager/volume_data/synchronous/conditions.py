@@ -12,9 +12,9 @@ from pyswarm.common.types import TaskState, Volume
 from pyswarm.common.types.sync_status import Condition, SyncStatus
 from pyswarm.common.types.synchronous import DrbdConnection, DrbdCopy, DrbdDisk, Intent, Role, Stage
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
 from pyswarm.manager.resources.volume_records.groups import Group
 from pyswarm.manager.resources.volume_records.stopped import tasks_using
-from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.volume_data.roles import decisions
 from pyswarm.manager.volume_data.roles.decisions import GroupMember
 from pyswarm.manager.volume_data.roles.nodes import why_incapable
@@ -150,7 +150,7 @@ def _is_not_set_up(volume: Volume, member: GroupMember) -> bool:
     """
     if member.state.is_restored:
         return False
-    if not (volume.is_on_drbd and volume.has_data):
+    if not (volume.is_on_drbd and Dataset(volume).was_made):
         return True
     has_failed = member.primary is not None and member.primary.copy.has_image and bool(member.primary.copy.error)
     is_unpaired = has_failed and not member.state.roles.standby_id and not member.is_primary_down
@@ -196,7 +196,7 @@ def _condition_of_standby(
         return Condition.RESYNCHRONIZING, ""
     if member.is_standby_down:
         return (Condition.DEGRADED, "") if choice.node_id else (Condition.NO_HOST, choice.reason)
-    return (Condition.STANDBY_ERROR, error) if error and volume.has_data else None
+    return (Condition.STANDBY_ERROR, error) if error and Dataset(volume).was_made else None
 
 
 def _while_connecting(member: GroupMember, known: SyncStatus, now: datetime, error: str) -> _ConditionWithDetail:

@@ -11,7 +11,7 @@ from pyswarm.common.types import Volume
 from pyswarm.common.types.synchronous import DrbdDisk, Role, Roles, Stage, Synchronous, SyncOrder, SyncReport
 from pyswarm.common.types.volume import RemovedStandby
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.resources.volume_records.stranded import is_gone
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.volume_data.synchronous.records import predecessor_of
 from pyswarm.manager.volume_data.synchronous.reports import NodeReports
 
@@ -77,7 +77,7 @@ def _for_copy(
     # An image without metadata may be the copy of a move or of an asynchronous standby.
     if state is None or not copy.metadata_generation or state.roles.primary_id == node_id:
         return None
-    if not is_gone(view, volume.node_id) and not volume.is_missing:
+    if not Dataset(volume).is_lost(view):
         return _order(view, volume, state, node_id)
     # A record that is off or current would have the copy deleted. But it may be the last copy, as on a host that
     # has joined again.

@@ -19,9 +19,10 @@ from pyswarm.common.types.volume import RemovedNode
 from pyswarm.common.volumes.settings import MAX_SIZE_BYTES
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records import volume_id
+from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
 from pyswarm.manager.resources.volume_records.groups import group_of
 from pyswarm.manager.resources.volume_records.stopped import tasks_using
-from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
+from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.resources.volume_records.successors import outdated_record
 from pyswarm.manager.tasks.orchestrator.replacement import replace_tasks
 from pyswarm.manager.volume_data.operations import steps
@@ -147,7 +148,7 @@ def _must_wait(view: View, volume: Volume) -> bool:
         return True
     op = steps.running_on(view, volume.id)
     is_busy = op is not None and (op.spec.kind == "move" or volume.id in op.stops)
-    return is_busy or volume.is_missing or volume.restore.is_incomplete or bool(volume.replication.newer_node_id)
+    return is_busy or Dataset(volume).lacks_files or bool(volume.replication.newer_node_id)
 
 
 def _may_have_roles(tx: Transaction, volume: Volume) -> bool:

@@ -16,7 +16,8 @@ from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.common.volumes.settings import own_options, with_options
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.claims import volumes_named
-from pyswarm.manager.resources.volume_records.copies import is_lost, remedies
+from pyswarm.manager.resources.volume_records.copies import remedies
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.groups import group_of, left_behind
 from pyswarm.manager.resources.volume_records.managed import changed_options, volumes_of_slot
 from pyswarm.manager.resources.volume_records.mounts import follows
@@ -43,7 +44,9 @@ def check_service(view: View, service: Service, present: Service | None, now: da
             continue
         if service.spec.mode.is_global or not follows(service.spec.pyswarm):
             raise InvalidArgument(_not_following(service, spec.name))
-        existing = [volume for volume in volumes_named(view, spec.name) if volume.has_data and volume.claims]
+        existing = [
+            volume for volume in volumes_named(view, spec.name) if Dataset(volume).was_made and volume.claims
+        ]
         if not existing:
             check_new(view, spec.name, settings, service)
         for volume in existing:
@@ -78,7 +81,7 @@ def check_volume(
         return
     _check_swarm(view)
     name, hostname = volume.spec.name, hostname_of(view, volume)
-    if is_lost(view, volume):
+    if Dataset(volume).is_lost(view):
         raise FailedPrecondition(
             f"volume {name} cannot get a synchronous standby, as {hostname} is gone or no longer has it: "
             f"{remedies(view, volume)}"

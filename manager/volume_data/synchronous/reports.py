@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator
 from pyswarm.common.types import Volume
 from pyswarm.common.types.synchronous import DrbdConnection, DrbdDisk, Synchronous, SyncReport
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.resources.volume_records.stranded import is_gone
+from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.volume_data.roles.decisions import GroupMember
 
 #: How long an error must last before it counts. A step that fails may work a moment later, as while a host waits

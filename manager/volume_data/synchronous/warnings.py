@@ -10,6 +10,7 @@ from pyswarm.common.volumes.settings import is_sync
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.claims import volumes_named
 from pyswarm.manager.resources.volume_records.copies import volume_ref
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.groups import group_of, next_task
 from pyswarm.manager.resources.volume_records.image_mounts import with_image_volumes
 from pyswarm.manager.resources.volume_records.mounts import follows, named_volumes
@@ -85,7 +86,9 @@ def _mounted(view: View, service: Service) -> Iterator[tuple[VolumeSpec, Volume 
     a service's replica.
     """
     for spec in named_volumes(with_image_volumes(view.volumes.values(), next_task(service, 1))):
-        claimed = [volume for volume in volumes_named(view, spec.name) if volume.has_data and volume.claims]
+        claimed = [
+            volume for volume in volumes_named(view, spec.name) if Dataset(volume).was_made and volume.claims
+        ]
         own = [volume for volume in claimed if any(c.service_name == service.spec.name for c in volume.claims)]
         yield spec, next(iter(own or claimed), None)
 

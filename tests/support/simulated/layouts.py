@@ -10,8 +10,8 @@ from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.deployment import Deployment
 from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.manager.nodes.queries.broker import QUERY_TIMEOUT_S
+from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.resources.volume_records.mounts import volume_id
-from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.operations.steps import unfinished
 from pyswarm.manager.volume_data.projects import restore

@@ -20,7 +20,7 @@ from pyswarm.common.types.backup import Backup, BackupState
 from pyswarm.common.types.operation import Operation, OperationSpec
 from pyswarm.common.volumes.settings import MIB
 from pyswarm.manager.consensus.state import MAX_CHANGES, Transaction, View
-from pyswarm.manager.resources.volume_records.stranded import is_gone
+from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.tasks.deployments.history import held_backups
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.keeping.prune import lock_of

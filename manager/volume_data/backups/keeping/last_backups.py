@@ -5,7 +5,7 @@ of reach, or because Docker Compose has taken it back. Pure.
 from msgspec.structs import replace
 
 from pyswarm.manager.consensus.state import Transaction
-from pyswarm.manager.resources.volume_records.copies import copies_of
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.sets import SetIndex
 
@@ -20,7 +20,7 @@ def keep_last_backups(tx: Transaction, volume_id: str) -> None:
     volume = view.volumes.get(volume_id)
     if volume is None:
         return
-    backups = [copy.backup for copy in copies_of(view, volume) if copy.backup is not None]
+    backups = [copy.backup for copy in Dataset(volume).copies(view) if copy.backup is not None]
     in_sets = {backup.id for backup in SetIndex(records.existing(view, view.backups.values())).newest()}
     if not backups:
         return

@@ -24,7 +24,7 @@ from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.resources.volume_records.stranded import is_gone
+from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.volume_data.backups import large, records
 from pyswarm.manager.volume_data.backups.keeping import room
 from pyswarm.manager.volume_data.backups.keeping.eviction import FULL_BYTES

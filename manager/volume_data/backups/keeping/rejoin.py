@@ -6,7 +6,7 @@ from pyswarm.common.types import Node
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.manager.consensus.state import MAX_CHANGES, Transaction, View
-from pyswarm.manager.resources.volume_records.stranded import is_gone
+from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.volume_data.backups import records
 
 

@@ -9,8 +9,8 @@ from pyswarm.common.types import Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.operation import Operation, OperationState
-from pyswarm.common.types.volume import RestoreState
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.mounts import claim_of, named_volumes
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.keeping.prune import lock_of
@@ -62,7 +62,7 @@ def failed_restores(view: View) -> list[Volume]:
     """Returns the volumes that are still marked as being restored, although their restore has failed or was
     cancelled.
     """
-    running = (volume for volume in view.volumes.values() if volume.restore is RestoreState.RUNNING)
+    running = (volume for volume in view.volumes.values() if Dataset(volume).is_being_restored)
     return [volume for volume in running if running_on(view, volume.id) is None]
 
 

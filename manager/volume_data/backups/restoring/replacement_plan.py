@@ -24,11 +24,12 @@ from pyswarm.common.types.operation import StreamEnd
 from pyswarm.common.types.replacement import kept_stem
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.resources.volume_records.copies import copies_of, removal_command, volume_ref
+from pyswarm.manager.resources.volume_records.copies import removal_command, volume_ref
+from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
 from pyswarm.manager.resources.volume_records.groups import group_of
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.stopped import tasks_using
-from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
+from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.operations import steps
 from pyswarm.manager.volume_data.operations.restorability import (
     PathReports,
@@ -135,7 +136,7 @@ def _node_for(
 
 
 def _standby_in_the_way(view: View, volume: Volume) -> str:
-    if any(copy.backup is None for copy in copies_of(view, volume)):
+    if any(copy.backup is None for copy in Dataset(volume).copies(view)):
         failover = quoted_command("pyswarm volume failover", volume_ref(view, volume))
         return f"its standby is there: run {failover} first"
     removal = in_quotes(removal_command(view, volume))

@@ -22,7 +22,7 @@ from pyswarm.common.volumes.epochs import epoch_label, successor_epoch
 from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.claims import with_history
-from pyswarm.manager.resources.volume_records.copies import copies_of
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.outdated import forget_given_up, given_up_on, with_passed_over_copies
 from pyswarm.manager.resources.volume_records.successors import as_restored
@@ -79,14 +79,14 @@ def begin(
     steps.require_idle(tx.view, volume.id)
     if (present := tx.view.volumes.get(volume.id)) is None:
         tx.create(volume)
-    elif present.restore is RestoreState.FAILED:
+    elif Dataset(present).has_failed_restore:
         tx.update(replace(volume, version=present.version))
     else:
         raise AlreadyExists(f"volume {name} already exists: choose another name, or add --replace")
     if not replaces:
         # The record of a failed attempt on another node has kept tasks waiting. They now wait for the new record.
         for other in tx.view.volumes.named(spec.name):
-            if other.restore is RestoreState.FAILED and other.spec.name == spec.name:
+            if Dataset(other).has_failed_restore and other.spec.name == spec.name:
                 tx.delete(other)
     backup, sender = (source, None) if isinstance(source, Backup) else (None, source)
     repository = backup.repository if backup is not None else Repository()
@@ -163,7 +163,7 @@ def _passes_over_copy(tx: Transaction, lost: Volume, backup: Backup) -> bool:
     Such a copy has writes that the volume will lack. So it has to be kept, but must no longer count as a copy of
     the volume.
     """
-    has_newer = any(copy.at > backup.fresh_at for copy in copies_of(tx.view, lost))
+    has_newer = any(copy.at > backup.fresh_at for copy in Dataset(lost).copies(tx.view))
     return has_newer and tx.can_store(features.REPLACED_VOLUMES)
 
 

@@ -37,8 +37,7 @@ from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.common.types.volume import Obstacle
 from pyswarm.common.volumes.settings import has_snapshots
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.resources.volume_records.copies import is_lost
-from pyswarm.manager.resources.volume_records.stranded import is_gone
+from pyswarm.manager.resources.volume_records.dataset import DataCondition, Dataset, is_gone
 from pyswarm.manager.volume_data.backups import defaults, large, records, sets
 from pyswarm.manager.volume_data.backups.keeping import room
 from pyswarm.manager.volume_data.backups.keeping.schedule import latest_operations
@@ -441,9 +440,8 @@ def _scheduled(view: View, now: datetime) -> Iterator[_Scheduled]:
     # This includes lost and damaged backups, as the backup that replaces them need not wait like a first backup.
     backed_up_uids = {backup.repository.volume_id for backup in view.backups.values() if backup.is_scheduled}
     # A volume does not exist until its first task has its image and is created.
-    existing = (v for v in view.volumes.values() if v.has_data and v.removed_node is None)
-    for volume in existing:
-        if volume.restore.is_incomplete or is_lost(view, volume):
+    for volume in view.volumes.values():
+        if Dataset(volume).condition(view) is not DataCondition.INTACT:
             continue
         own_backups, attempt = backups.get(volume.uid, ()), own_attempt(volume, attempts)
         is_default = defaults.applies(view, volume, own_backups)

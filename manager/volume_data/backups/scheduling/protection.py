@@ -10,7 +10,7 @@ from pyswarm.common.types import Volume, VolumeInfo
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.volume import Obstacle, Protection
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.resources.volume_records.stranded import is_gone
+from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
 from pyswarm.manager.volume_data.backups import defaults, large, records
 from pyswarm.manager.volume_data.backupstores.choice import has_other_host, is_elsewhere, stores_of
 
@@ -43,7 +43,7 @@ def protection_of(view: View, volume: Volume, backups: Sequence[Backup]) -> Prot
     elif is_default and (large_obstacle := large.stored_obstacle(view, volume)) is not None:
         problem = large.reason(view, large_obstacle)
     elif not copies:
-        if volume.is_missing:
+        if Dataset(volume).is_missing_on_host:
             problem = MISSING
         elif not has_other_host(view, volume.node_id) and not stores_of(view).stores:
             problem = NO_OTHER_HOST

@@ -16,7 +16,7 @@ from support.simulated.world import World, simulated_swarm
 
 from pyswarm.common.types import Volume, timestamp
 from pyswarm.manager.resources.volume_records import removed
-from pyswarm.manager.resources.volume_records.copies import copies_of
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.outdated import removed_volumes
 from pyswarm.manager.volume_data.backups.keeping import retention
 
@@ -124,7 +124,7 @@ def test_a_failover_finds_no_backup_of_a_removed_volume(world: World) -> None:
     back_up_and_remove(world, 1)
     up(world)
     assert [predecessor.uid for predecessor in record(world).predecessors] == [former]
-    backups = [copy.backup for copy in copies_of(world.store.view, record(world))]
+    backups = [copy.backup for copy in Dataset(record(world)).copies(world.store.view)]
     assert not any(backup and backup.repository.volume_id == former for backup in backups)
 
 

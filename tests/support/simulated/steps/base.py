@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 from pyswarm.common.types import Task, Volume
 from pyswarm.common.volumes.names import is_path
-from pyswarm.manager.resources.volume_records.copies import is_lost
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.volume_data.operations.steps import unfinished
 from support.simulated.admin import Admin
 from support.simulated.agents import IMAGE_WITH_VOLUME
@@ -111,7 +111,7 @@ class Steps:
 
     def _volume(self, *, with_standby: bool = False) -> Volume:
         found = [volume for volume in self.admin.volumes() if volume.settings.standby or not with_standby]
-        lost = [volume for volume in found if is_lost(self.world.store.view, volume)]
+        lost = [volume for volume in found if Dataset(volume).is_lost(self.world.store.view)]
         return self._prefer(lost or [volume for volume in found if volume.spec.name == self._favorite], found)
 
     def _waiting(self) -> list[Task]:

@@ -36,7 +36,7 @@ from pyswarm.manager.control.services import ServiceChanges
 from pyswarm.manager.monitoring.status.missing_volumes import missing_volumes
 from pyswarm.manager.resources.volume_records import note_created, volume_id
 from pyswarm.manager.resources.volume_records.claims import with_history
-from pyswarm.manager.resources.volume_records.copies import copies_of
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.presence import INTERVAL_S, PresenceWatcher
 from pyswarm.manager.tasks.scheduler.scheduler import take_snapshot
 from pyswarm.manager.tasks.scheduler.why import why_task
@@ -231,7 +231,7 @@ async def test_a_removed_volume_that_is_restored_under_its_name_has_its_backups_
 
     async def copies_after_restore(name: str) -> int:
         new = Volume(id="new", spec=VolumeSpec(name=name))
-        return await swarm.store.update(lambda tx: len(copies_of(tx.view, with_history(tx, new, backup))))
+        return await swarm.store.update(lambda tx: len(Dataset(with_history(tx, new, backup)).copies(tx.view)))
 
     assert await copies_after_restore("data") == 0, "the original still exists"
     await swarm.give_up()
