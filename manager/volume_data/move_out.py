@@ -70,7 +70,7 @@ class MoveOutLoop(StoreLoop):
                 requests.setdefault(node_id, []).append(volume.spec.name)
         replies = (await self._queries.ask_all(FOREIGN_USE, requests, at_most_s=_TIMEOUT_S)).replies
         for data in unmounted:
-            if not moved_out.is_used_by_compose(data.volume, replies.get(data.node_id, {})):
+            if not moved_out.is_used_by_compose(data.volume, replies.get(data.node_id, {}), view.services.get):
                 continue
             if not await self._disown(data):
                 continue

@@ -3,9 +3,18 @@
 from safeguard import Mutant, safeguard
 
 _PROVENANCE = "component/manager/volume_data/test_provenance.py"
+_OWNERS = "component/manager/volume_data/test_similar_projects.py"
 _PREDECESSORS = "component/manager/volume_data/test_predecessors.py"
 
 MUTANTS: tuple[Mutant, ...] = (
+    safeguard(
+        "claim-goes-by-its-name",
+        "a project is not led to the path of a project whose name begins with its own",
+        "DataOwners.has_claim_of",
+        " and not self._is_of_other_project(claim, project, find)",
+        "",
+        f"{_OWNERS}::test_only_its_own_project_is_led_to_a_path",
+    ),
     safeguard(
         "external-is-reset",
         "a volume stays external once a file has declared it so",
@@ -34,8 +43,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "another-project-inherits",
         "only the project for which a volume was made gets that volume as a predecessor",
         "is_predecessor",
-        " or record.provenance != own",
-        "",
+        "not Dataset(record).owners.is_own_volume_of(stack)",
+        "False",
         f"{_PREDECESSORS}::test_another_project_or_a_stack_inherits_nothing",
     ),
     safeguard(

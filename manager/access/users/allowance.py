@@ -21,6 +21,7 @@ from pyswarm.common.values.sizes import human_bytes
 from pyswarm.common.volumes.settings import own_options, with_options
 from pyswarm.manager.access.users.visibility import stacks_in_words
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.managed import volumes_of_slot
 from pyswarm.manager.resources.volume_records.mounts import follows
 
@@ -48,7 +49,7 @@ def require_allowance(user: User | None, view: View, more_bytes: int = 0) -> Non
     if user is None or not user.stacks:
         return
     services = (s for s in view.services.values() if s.spec.labels.get(STACK_LABEL) in user.stacks)
-    volumes = (volume for volume in _as_converted(view) if _belongs_to(volume, user))
+    volumes = (volume for volume in _as_converted(view) if Dataset(volume).owners.is_charged_to(user.stacks))
     total = _reserved_bytes(volumes, _demands(services, view)) + more_bytes
     if total > user.volume_allowance_bytes:
         raise PermissionDenied(
@@ -75,15 +76,6 @@ def _as_converted(view: View) -> Iterator[Volume]:
     running = (op for op in view.operations.values() if op.spec.kind == CONVERSION and not op.state.ended)
     planned = {op.spec.volumes: msgspec.msgpack.decode(op.data, type=ConversionData).settings for op in running}
     return (replace(v, settings=planned.get((v.id,), v.settings)) for v in view.volumes.values())
-
-
-def _belongs_to(volume: Volume, user: User) -> bool:
-    """Returns whether a volume belongs to one of the user's stacks. The volume's stack label decides. Without that
-    label, the volume's name has to begin with ``STACK_``.
-    """
-    if stack := volume.spec.labels.get(STACK_LABEL):
-        return stack in user.stacks
-    return volume.spec.name.startswith(tuple(f"{stack}_" for stack in user.stacks))
 
 
 def _demands(services: Iterable[Service], view: View) -> dict[str, _Demand]:

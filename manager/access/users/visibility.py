@@ -51,7 +51,8 @@ from pyswarm.manager.consensus.state.tables import (
     TaskTable,
     VolumeTable,
 )
-from pyswarm.manager.resources.volume_records.path_stacks import stacks_in, stacks_of_path
+from pyswarm.manager.resources.volume_records.dataset import Dataset
+from pyswarm.manager.resources.volume_records.ownership import stacks_in
 
 T = TypeVar("T", bound=Stored)
 
@@ -156,13 +157,13 @@ def _stacks_of_data(obj: Volume | Backup | Operation, view: View) -> set[str]:
     such as a move, works on.
     """
     if isinstance(obj, Volume) and is_path(obj.spec.name):
-        return stacks_of_path(view, obj)
+        return Dataset(obj).owners.path_stacks(view)
     stacks = stacks_in(obj.spec.labels)
     if not stacks and isinstance(obj, Backup) and is_path(obj.spec.name):
         # The backup is older than the label of its path, as those of release 0.5 are.
         for record in view.volumes.named(obj.spec.name):
             if record.uid == obj.repository.volume_id:
-                return stacks_of_path(view, record)
+                return Dataset(record).owners.path_stacks(view)
     return stacks
 
 

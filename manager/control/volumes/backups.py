@@ -46,7 +46,7 @@ from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.copies import remedies, volume_ref
 from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.image_mounts import with_former_mount
-from pyswarm.manager.resources.volume_records.path_stacks import stacks_in, stacks_label
+from pyswarm.manager.resources.volume_records.ownership import stacks_in, stacks_label
 from pyswarm.manager.resources.volume_records.presence import ask_about_paths, ask_before_restore
 from pyswarm.manager.resources.volume_records.settings import check_settings
 from pyswarm.manager.resources.volume_records.stranded import hostname_of

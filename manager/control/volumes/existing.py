@@ -34,7 +34,7 @@ from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.claims import put_volume, volumes_named
 from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.mounts import follows, named_volumes, volume_id
-from pyswarm.manager.resources.volume_records.provenance import as_found
+from pyswarm.manager.resources.volume_records.ownership import as_found
 from pyswarm.manager.tasks.scheduler.constraints import fits, readable
 from pyswarm.proto.queries import LIST_VOLUMES
 

@@ -25,8 +25,8 @@ from pyswarm.manager.consensus.state import View
 from pyswarm.manager.control.asked_nodes import left_out
 from pyswarm.manager.control.volumes.filters import Filters
 from pyswarm.manager.nodes.queries import QueryBroker
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.moved_out import compose_projects_of, reports_foreign_use
-from pyswarm.manager.resources.volume_records.provenance import provenance_of
 from pyswarm.proto.queries import FOREIGN_USE
 
 
@@ -34,7 +34,7 @@ def with_provenance(view: View, volume: VolumeInfo, node: Node) -> VolumeInfo:
     """Returns a listed volume with its provenance, and with the labels that only its record has."""
     if volume.stored is None:
         return replace(volume, provenance=provenance_in_labels(volume.labels))
-    spec, provenance = volume.stored.spec, provenance_of(view, volume.stored)
+    spec, provenance = volume.stored.spec, Dataset(volume.stored).owners.provenance(view)
     labels, stack = volume.labels, spec.labels.get(STACK_LABEL)
     if spec.image_mount is not None:
         labels = {**spec.labels, **labels}

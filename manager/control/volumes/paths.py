@@ -170,12 +170,8 @@ def _adopt_copies(tx: Transaction, node: Node, uses: Uses, infos: Mapping[str, P
     """
     view, notes = tx.view, []
     for volume in [v for v in view.volumes.values() if v.spec.name in infos and v.node_id != node.id]:
-        path, names = volume.spec.name, {claim.service_name for claim in volume.claims}
-        projects = {name.partition("_")[0] for name in names & uses.keys()}
-        others = (
-            n for n in names - uses.keys() if view.services.by_name(n) or n.partition("_")[0] not in projects
-        )
-        if not projects or any(others) or innermost(paths_on(view, node.id), path):
+        path, owners = volume.spec.name, Dataset(volume).owners
+        if not owners.is_used_only_by(view, uses.keys()) or innermost(paths_on(view, node.id), path):
             continue
         if Dataset(volume).is_missing_on_host and infos[path].state is not PathState.DATA:
             raise FailedPrecondition(f"{volume_ref(view, volume)} is missing: {remedies(view, volume)}")

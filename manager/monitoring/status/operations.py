@@ -7,7 +7,7 @@ listed together with its parts. A user who sees only a part, as of a node's fail
 from pyswarm.common.types.operation import RECOVERY_KINDS, Operation, OperationState
 from pyswarm.common.types.status import RunningOperation
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.resources.volume_records.path_stacks import NO_STACK, stacks_in
+from pyswarm.manager.resources.volume_records.ownership import NO_STACK, stacks_in
 from pyswarm.manager.volume_data.operations import steps
 from pyswarm.manager.volume_data.operations.progress import ProgressOf, running_parts, with_progress
 from pyswarm.manager.volume_data.projects import restore as project_restore

@@ -33,7 +33,7 @@ def outdated_use_problems(view: View, uses: Mapping[str, Mapping[str, ForeignUse
         containers = report.get(name, ForeignUse()).containers
         if node is None or not containers or volume_id(node.id, name) in view.volumes:
             continue
-        if is_used_by_compose(volume, report) and can_move_out(view, volume):
+        if is_used_by_compose(volume, report, view.services.get) and can_move_out(view, volume):
             continue  # the swarm is about to let go of this volume
         problem = _problem(node, name, containers)
         problems[problem.id] = problem

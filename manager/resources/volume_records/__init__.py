@@ -1,6 +1,7 @@
 """Keeps tasks on the nodes that have their volumes' data, by recording which slot has data in which volume.
 
 - A *record* is the stored ``Volume`` object for one named volume or one host path on one node.
+- A *dataset* is derived from a record, and tells decisions whose the data is, where, and in what condition.
 - A *slot* is a numbered replica of a service, which successive tasks fill. A global service's tasks have slot 0.
 - A *claim* in a record says that a slot keeps data there. It keeps the slot's tasks on that node, unless the
   service is global or free.

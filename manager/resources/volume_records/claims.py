@@ -35,8 +35,8 @@ from pyswarm.manager.resources.volume_records.managed import (
     without_former_cache,
 )
 from pyswarm.manager.resources.volume_records.mounts import claim_of, named_volumes, volume_id
+from pyswarm.manager.resources.volume_records.ownership import as_used_by
 from pyswarm.manager.resources.volume_records.predecessors import in_place_of, with_predecessors
-from pyswarm.manager.resources.volume_records.provenance import as_used_by, provenance_of
 from pyswarm.manager.resources.volume_records.removed import (
     has_lasting_identity,
     may_have_successor,
@@ -318,7 +318,7 @@ def _after_removal(tx: Transaction, emptied: Volume, removed_uid: str) -> Volume
     """Returns a record that stays for a new volume, with the removed volume as a predecessor if that was a
     project's own.
     """
-    removed, provenance = removed_with(tx.view, removed_uid), provenance_of(tx.view, emptied)
+    removed, provenance = removed_with(tx.view, removed_uid), Dataset(emptied).owners.provenance(tx.view)
     if removed is None or not provenance.made_for or provenance.is_external:
         return emptied
     return in_place_of(tx.view, emptied, [removed])

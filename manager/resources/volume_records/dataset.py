@@ -1,8 +1,8 @@
-"""Derives what the swarm knows about the data of one identity: where it is, in what condition, and which other
-copies it has. Pure.
+"""Derives what the swarm knows about the data of one identity: whose it is, where it is, in what condition, and
+which other copies it has. Pure.
 
-1. Decisions ask a ``Dataset``. Only the code that stores ``has_data``, ``is_missing``, ``removed_node`` and
-   ``restore`` reads these fields of a record.
+1. Decisions ask a ``Dataset``. Only the code that stores ``has_data``, ``is_missing``, ``removed_node``,
+   ``restore`` and ``provenance`` reads these fields of a record.
 2. Several facts can hold at once, as when a volume is missing and its host is then lost. ``condition`` names the
    first ``DataCondition`` that holds. Each property tells one fact, whatever else holds.
 3. A property needs only the record. So the scheduler can ask without a view, and a transaction can ask about a
@@ -19,6 +19,7 @@ from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.sync_status import Condition
 from pyswarm.common.types.volume import RemovedNode, RestoreState
 from pyswarm.manager.consensus.state.view import View
+from pyswarm.manager.resources.volume_records.ownership import DataOwners
 
 #: The value of ``RecoveryCopy.at`` for a synchronous standby that has every write. It sorts as newer than any
 #: other copy.
@@ -60,6 +61,11 @@ class Dataset:
 
     def __init__(self, record: Volume) -> None:
         self._record = record
+
+    @property
+    def owners(self) -> DataOwners:
+        """The stacks and Compose projects to which the data belongs."""
+        return DataOwners(self._record)
 
     @property
     def node_id(self) -> str:

@@ -23,8 +23,8 @@ from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.claims import volumes_named
 from pyswarm.manager.resources.volume_records.image_mounts import recorded_volumes, with_image_volumes
 from pyswarm.manager.resources.volume_records.mounts import claim_of, named_volumes, volume_id
+from pyswarm.manager.resources.volume_records.ownership import as_used_by
 from pyswarm.manager.resources.volume_records.predecessors import with_predecessors
-from pyswarm.manager.resources.volume_records.provenance import as_used_by
 
 #: The most volumes that are recorded for one slot, and the longest path. They bound what a node can make the
 #: managers store.

@@ -10,7 +10,7 @@
 """
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from functools import cached_property
 from typing import NamedTuple
 
@@ -22,8 +22,7 @@ from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.mounts import follows
-
-FindService = Callable[[str], Service | None]
+from pyswarm.manager.resources.volume_records.ownership import FindService
 
 
 def follows_by_name(service: Service | None) -> bool:
@@ -113,6 +112,7 @@ class Namesakes:
         self.claimed: dict[tuple[str, int], Volume] = {}
         #: The volumes in which slots have kept data, by the service's name and then by the slot.
         self.of_slots: dict[str, dict[int, list[Volume]]] = defaultdict(dict)
+        self._left_by_stack: dict[str | None, list[Volume]] = {}
         for volume in self._volumes:
             for claim in volume.claims:
                 self.claimed[claim.service_id, claim.slot] = volume
@@ -129,6 +129,17 @@ class Namesakes:
         restored = (volume for volume in self._volumes if Dataset(volume).is_from_restore)
         return [volume for volume in restored if Dataset(volume).removed_host is None or not volume.claims]
 
+    def _left_for(self, stack: str | None) -> list[Volume]:
+        """Returns the unused volumes for which a new slot waits if its mount has the label of this stack."""
+        if stack not in self._left_by_stack:
+            left = self._left_by_stack[stack] = []
+            for volume in self.unused.values():
+                data = Dataset(volume)
+                is_wanted = data.is_irreplaceable and not data.owners.is_foreign_to(stack)
+                if is_wanted and not is_per_node(volume, self._find):
+                    left.append(volume)
+        return self._left_by_stack[stack]
+
     def locate(self, task: Task, spec: VolumeSpec, planned: Mapping[str, Mapping[str, int]]) -> Location | None:
         """Returns where the data is that a task which follows its data needs for the mounted volume ``spec``, or
         None if the task may get a new volume.
@@ -139,7 +150,7 @@ class Namesakes:
         if (own := self.claimed.get((task.service_id, task.slot))) is not None:
             volumes = [own]
         elif is_path(spec.name):
-            volumes = _path_for(task, self._volumes)
+            volumes = _path_for(task, self._volumes, self._find)
         elif follows_by_name(service):
             volumes = self._of_project(task)
         elif service is None:
@@ -179,12 +190,9 @@ class Namesakes:
         """Returns the unused volumes of which a new slot has to take one, or None if the service has enough other
         slots without a volume to take them all.
         """
-        stack, volumes = spec.labels.get(STACK_LABEL), []
-        for volume in self.unused.values():
-            is_foreign = bool(stack) and volume.spec.labels.get(STACK_LABEL, stack) != stack
-            is_free = volume.node_id not in planned and not is_per_node(volume, self._find)
-            if is_free and not is_foreign and _is_awaited(volume, service):
-                volumes.append(volume)
+        if service.spec.mode.is_job:
+            return None
+        volumes = [v for v in self._left_for(spec.labels.get(STACK_LABEL)) if v.node_id not in planned]
         if not volumes:
             return None
         name, mounts = service.spec.name, service.spec.task_template.container_spec.mounts
@@ -201,7 +209,7 @@ def _is_awaited(volume: Volume, service: Service) -> bool:
     return not service.spec.mode.is_job and Dataset(volume).is_irreplaceable
 
 
-def _path_for(task: Task, volumes: Collection[Volume]) -> list[Volume]:
+def _path_for(task: Task, volumes: Collection[Volume], find: FindService) -> list[Volume]:
     """Returns the records that the task has to use among ``volumes``, which are records of the same bind-mounted
     path on different hosts.
 
@@ -212,16 +220,9 @@ def _path_for(task: Task, volumes: Collection[Volume]) -> list[Volume]:
     return (
         _of_slot(task, volumes)
         or _of_service(task, volumes)
-        or [v for v in volumes if is_of_project(v, project)]
+        or [v for v in volumes if Dataset(v).owners.has_claim_of(project, find)]
         or _newest([v for v in volumes if Dataset(v).is_from_restore and not v.claims])
     )
-
-
-def is_of_project(volume: Volume, project: str) -> bool:
-    """Returns whether a service of the Compose project is recorded as keeping data in the volume, going by the
-    service's name, which begins with ``PROJECT_``. The service may have been removed.
-    """
-    return any(claim.service_name.startswith(f"{project}_") for claim in volume.claims)
 
 
 def _newest(volumes: Collection[Volume]) -> list[Volume]:

@@ -29,9 +29,9 @@ from pyswarm.common.types import Node, Service, Volume
 from pyswarm.common.types.volume import ForeignUse
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.claims import release_volume
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.groups import next_task
 from pyswarm.manager.resources.volume_records.image_mounts import with_image_volumes
-from pyswarm.manager.resources.volume_records.locations import is_of_project
 from pyswarm.manager.resources.volume_records.mounts import named_volumes
 from pyswarm.manager.resources.volume_records.outdated import (
     as_volume,
@@ -43,6 +43,7 @@ from pyswarm.manager.resources.volume_records.outdated import (
     removed_volumes,
     with_own_copy,
 )
+from pyswarm.manager.resources.volume_records.ownership import FindService
 from pyswarm.manager.resources.volume_records.stopped import tasks_using
 
 #: For how long a new record is not released. ``compose up`` records data before it creates the services, and is
@@ -101,17 +102,18 @@ def _possible_users(view: View, volume: Volume) -> Iterator[Service]:
     for claim in volume.claims:
         if (service := view.services.by_name(claim.service_name)) is not None:
             yield service
+    owners = Dataset(volume).owners
     for service in view.services.values():
-        if is_of_project(volume, service.spec.labels.get(STACK_LABEL, "")):
+        if owners.has_claim_of(service.spec.labels.get(STACK_LABEL, ""), view.services.get):
             yield service
 
 
-def is_used_by_compose(volume: Volume, uses: Mapping[str, ForeignUse]) -> bool:
+def is_used_by_compose(volume: Volume, uses: Mapping[str, ForeignUse], find: FindService) -> bool:
     """Returns whether Docker Compose has mounted the volume for the volume's own project. ``uses`` is a node's
-    report, by volume name.
+    report, by volume name. ``find`` returns a service by its ID.
     """
     projects = compose_projects_of(volume, uses.get(volume.spec.name, ForeignUse()))
-    return any(is_of_project(volume, project) for project in projects)
+    return any(Dataset(volume).owners.has_claim_of(project, find) for project in projects)
 
 
 def compose_projects_of(record: Volume | None, use: ForeignUse) -> tuple[str, ...]:
@@ -141,7 +143,8 @@ def must_wait(view: View, record: Volume, now: datetime) -> bool:
     """
     if tasks_using(view, record) or abs(now - record.created_at) < NEW_RECORD_TIME:
         return True
-    return any(lock.expires_at > now and is_of_project(record, lock.id) for lock in view.project_locks.values())
+    locked = (lock.id for lock in view.project_locks.values() if lock.expires_at > now)
+    return any(Dataset(record).owners.has_claim_of(project, view.services.get) for project in locked)
 
 
 def forget_copies(tx: Transaction, data: NodeData) -> None:

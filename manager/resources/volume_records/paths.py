@@ -35,10 +35,10 @@ from pyswarm.common.volumes.settings import with_options
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.claims import is_same_slot, put_volume
 from pyswarm.manager.resources.volume_records.dataset import DataCondition, Dataset
-from pyswarm.manager.resources.volume_records.locations import follows_by_name, is_of_project
+from pyswarm.manager.resources.volume_records.locations import follows_by_name
 from pyswarm.manager.resources.volume_records.managed import with_mount_settings, without_former_cache
 from pyswarm.manager.resources.volume_records.mounts import innermost, unrecorded_binds, volume_id
-from pyswarm.manager.resources.volume_records.path_stacks import with_stacks
+from pyswarm.manager.resources.volume_records.ownership import with_stacks
 from pyswarm.manager.resources.volume_records.removed import remember_removed
 from pyswarm.manager.resources.volume_records.settings import check_settings
 from pyswarm.manager.resources.volume_records.states import set_aside_of
@@ -89,7 +89,8 @@ def with_paths(tx: Transaction, service: Service) -> Service:
         return replace(service, paths=())
     records = [volume for volume in tx.view.volumes.values() if is_path(volume.spec.name)]
     own = [v.spec.name for v in records if _is_claimed(v, service.spec.name)]
-    of_project = [v.spec.name for v in records if is_of_project(v, service.spec.labels[PROJECT_LABEL])]
+    project = service.spec.labels[PROJECT_LABEL]
+    of_project = [v.spec.name for v in records if Dataset(v).owners.has_claim_of(project, tx.view.services.get)]
     found = [path for path in service.paths if path in own]
     for path, use in sorted(_uses_of(service.spec).items()):
         if record := innermost(own, path) or innermost(of_project, path):

@@ -11,9 +11,10 @@ from msgspec.structs import replace
 
 from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
 from pyswarm.common.types import Task, Volume, VolumeSpec
-from pyswarm.common.types.copies import Predecessor, Provenance
+from pyswarm.common.types.copies import Predecessor
 from pyswarm.common.types.volume import RemovedVolume
 from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.locations import follows_by_name
 from pyswarm.manager.resources.volume_records.outdated import removed_volumes
 from pyswarm.manager.resources.volume_records.removed import backed_up_uids
@@ -23,7 +24,7 @@ MAX_PREDECESSORS = 8
 
 def with_predecessors(tx: Transaction, volume: Volume, task: Task) -> Volume:
     """Returns the record of a volume that the task is the first to use, with its predecessors."""
-    if volume.provenance != Provenance(made_for=task.service_labels.get(STACK_LABEL, "")):
+    if not Dataset(volume).owners.is_own_volume_of(task.service_labels.get(STACK_LABEL, "")):
         return volume
     is_shared = follows_by_name(tx.view.services.get(task.service_id))
     found = [r for r in removed_volumes(tx.view) if is_predecessor(r, volume.spec, task, is_shared=is_shared)]
@@ -35,8 +36,10 @@ def is_predecessor(removed: RemovedVolume, spec: VolumeSpec, task: Task, *, is_s
     ``is_shared`` says that all tasks of the project use one volume of that name.
     """
     # The stack's label is the one that limits users.
-    record, own = removed.record, Provenance(made_for=task.service_labels.get(STACK_LABEL, ""))
-    if PROJECT_LABEL not in task.service_labels or not own.made_for or record is None or record.provenance != own:
+    record, stack = removed.record, task.service_labels.get(STACK_LABEL, "")
+    if PROJECT_LABEL not in task.service_labels or not stack or record is None:
+        return False
+    if not Dataset(record).owners.is_own_volume_of(stack):
         return False
     if record.spec.image_mount != spec.image_mount or (spec.image_mount is None and removed.name != spec.name):
         return False

@@ -24,7 +24,7 @@ from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.nodes.queries import QueryBroker
-from pyswarm.manager.resources.volume_records import provenance
+from pyswarm.manager.resources.volume_records import ownership
 from pyswarm.manager.resources.volume_records.claims import volumes_named
 from pyswarm.manager.resources.volume_records.dataset import DataCondition, Dataset, is_gone
 from pyswarm.manager.resources.volume_records.links import with_first_target
@@ -50,7 +50,7 @@ class PresenceWatcher(StoreLoop):
 
     It asks each node with volumes once a minute. It also asks at once after some events, for example when the node
     comes back, creates a volume, or rejects a task whose volumes should have data. Once a minute, it also
-    migrates the records that have no provenance (``provenance.py``).
+    migrates the records that have no provenance (``ownership.py``).
     """
 
     name = "volume-presence"
@@ -100,8 +100,8 @@ class PresenceWatcher(StoreLoop):
             self._due |= {node.id for node in self.store.view.nodes.values()}
             self._round_at_s = now_s + INTERVAL_S
             can_store = self.store.can_store(features.DATA_IDENTITY)
-            if lacking := provenance.unmigrated(self.store.view, can_store=can_store):
-                await self.store.update_each(lacking, provenance.migrate, reason="volume provenance")
+            if lacking := ownership.unmigrated(self.store.view, can_store=can_store):
+                await self.store.update_each(lacking, ownership.migrate, reason="volume provenance")
         if now_s >= self._retry_at_s:
             self._due, self._retried = self._due | self._retried, set()
         due, self._due = self._due, set()

@@ -22,7 +22,6 @@ from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.locations import is_per_node
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.outdated import MAX_REMEMBERED, removed_volumes, with_own_copy
-from pyswarm.manager.resources.volume_records.provenance import provenance_of
 
 #: The number of removed volumes that are remembered.
 MAX_REMOVED = 200
@@ -82,7 +81,7 @@ def _trimmed(view: View, volume: Volume) -> Volume:
         is_shadowed=volume.is_shadowed,
         last_used_on=volume.last_used_on,
         set_aside=volume.set_aside,
-        provenance=provenance_of(view, volume),
+        provenance=Dataset(volume).owners.provenance(view),
         predecessors=volume.predecessors,
     )
 

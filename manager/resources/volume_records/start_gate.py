@@ -27,7 +27,7 @@ from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.claims import volumes_named
 from pyswarm.manager.resources.volume_records.copies import remedies
 from pyswarm.manager.resources.volume_records.dataset import Dataset
-from pyswarm.manager.resources.volume_records.locations import is_in_use, is_of_project, is_per_node
+from pyswarm.manager.resources.volume_records.locations import is_in_use, is_per_node
 from pyswarm.manager.resources.volume_records.mounts import claim_of, follows, named_volumes, volume_id
 from pyswarm.manager.resources.volume_records.stopped import stopped_volumes, why_held
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
@@ -83,8 +83,10 @@ class StartGate:
             return [here]  # a user has brought this data for the services that mount its name
         project = service.spec.labels.get(PROJECT_LABEL)
         if is_path(spec.name):
+            if used or project is None:
+                return used
             paths = volumes_named(view, spec.name)
-            return used or [v for v in paths if project is not None and is_of_project(v, project)]
+            return [v for v in paths if Dataset(v).owners.has_claim_of(project, view.services.get)]
         max_replicas = service.spec.task_template.placement.max_replicas
         if project is not None and not needs_several_hosts(service.spec.replicas, max_replicas):
             return used or [v for v in volumes_named(view, spec.name) if not is_per_node(v, view.services.get)]
@@ -114,9 +116,9 @@ def _is_unused(view: View, copy: Volume, mounted: VolumeSpec) -> bool:
     """Returns whether the copy counts in rule 3 for a task with this mount."""
     if is_in_use(copy, view.services.get, view.services.by_name):
         return False
-    stack = mounted.labels.get(STACK_LABEL)
-    is_of_other_stack = bool(stack) and copy.spec.labels.get(STACK_LABEL, stack) != stack
-    return Dataset(copy).is_irreplaceable and not is_of_other_stack and not is_per_node(copy, view.services.get)
+    data = Dataset(copy)
+    is_of_other_stack = data.owners.is_foreign_to(mounted.labels.get(STACK_LABEL))
+    return data.is_irreplaceable and not is_of_other_stack and not is_per_node(copy, view.services.get)
 
 
 def _former_database(view: View, task: Task, node_id: str) -> str:

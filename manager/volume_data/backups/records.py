@@ -16,7 +16,7 @@ from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.manager.consensus.state import Transaction, View
-from pyswarm.manager.resources.volume_records.path_stacks import STACKS_LABEL
+from pyswarm.manager.resources.volume_records.ownership import STACKS_LABEL
 from pyswarm.manager.volume_data.operations.steps import DRILL, WaitForChange, completed, data_of, unfinished
 
 #: The kinds of operations that use repositories of backups.

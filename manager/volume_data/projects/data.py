@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.types import Service, Volume
 from pyswarm.common.types.project_data import Part
-from pyswarm.common.volumes.names import is_path, on_host
+from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.states import set_aside_of
@@ -27,44 +27,27 @@ def volumes_of(view: View, project: str) -> list[Volume]:
     Left out are volumes that are marked as caches, that have no data yet or only part of it, and unused data that
     a restore or a failover has set aside.
     """
-    # The name shop_old_db fits the projects shop and shop_old, so the history decides if there is one.
-    deployed: set[str] = set()
-    for deployment in view.deployments.values():
-        if deployment.spec.name == project:
-            deployed.update(service.name for service in deployment.spec.services)
-
-    def is_own(volume: Volume) -> bool:
-        if users := _stacks_using(view, volume):
-            return project in users
-        if is_path(volume.spec.name):
-            # A path has no stack label, but its claims remember the names of its services.
-            names = (claim.service_name for claim in volume.claims)
-            return any(name in deployed if deployed else name.startswith(f"{project}_") for name in names)
-        return volume.spec.labels.get(STACK_LABEL) == project and set_aside_of(view, volume) is None
-
-    whole = (
-        volume for volume in view.volumes.values() if Dataset(volume).was_made and not Dataset(volume).is_partial
-    )
-    found = (volume for volume in whole if not volume.settings.is_cache and is_own(volume))
+    found = []
+    for volume in view.volumes.values():
+        data = Dataset(volume)
+        if not data.was_made or data.is_partial or volume.settings.is_cache:
+            continue
+        if data.owners.is_data_of(view, project) and set_aside_of(view, volume) is None:
+            found.append(volume)
     return sorted(found, key=lambda volume: (volume.spec.name, volume.node_id))
 
 
 def is_shared(view: View, volume: Volume, project: str) -> bool:
     """Returns whether services outside the project keep data in the volume."""
-    return bool(_stacks_using(view, volume) - {project})
+    return bool(Dataset(volume).owners.present_stacks(view) - {project})
 
 
 def only_project(view: View, volumes: Iterable[Volume]) -> str:
     """Returns the one project to which all services belong that keep data in the volumes, or an empty text if
     there is no such project.
     """
-    stacks = {stack for volume in volumes for stack in _stacks_using(view, volume)}
+    stacks = {stack for volume in volumes for stack in Dataset(volume).owners.present_stacks(view)}
     return stacks.pop() if len(stacks) == 1 else ""
-
-
-def _stacks_using(view: View, volume: Volume) -> set[str]:
-    services = (view.services.get(claim.service_id) for claim in volume.claims)
-    return {service.spec.labels.get(STACK_LABEL, "") for service in services if service is not None}
 
 
 def shown(view: View, volume: Volume) -> str:

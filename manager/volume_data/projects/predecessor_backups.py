@@ -13,10 +13,10 @@ from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import ServiceSpec, Volume
 from pyswarm.common.types.backup import Backup
-from pyswarm.common.types.copies import Provenance
 from pyswarm.common.types.project_data import Part, ProjectRestoreRequest
 from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.mounts import mounts_of_volume, stand_in
 from pyswarm.manager.resources.volume_records.outdated import removed_volumes
 from pyswarm.manager.tasks.deployments.history import history_of
@@ -68,7 +68,7 @@ def without_successor(view: View, project: str, backups: BackupsByUid, at: datet
             record is None
             or removed_at is None
             or removed_at < at
-            or record.provenance != Provenance(made_for=project)
+            or not Dataset(record).owners.is_own_volume_of(project)
         ):
             continue
         mount = record.spec.image_mount
@@ -98,8 +98,7 @@ def restore_command(view: View, project: str, backup: Backup, removed_at: dateti
     """
     at = removed_at
     for removed in removed_volumes(view):
-        provenance = removed.record.provenance if removed.record is not None else None
-        is_own = provenance is not None and provenance.made_for == project
+        is_own = removed.record is not None and Dataset(removed.record).owners.was_made_for(project)
         if is_own and removed.removed_at is not None and backup.made_at <= removed.removed_at < at:
             at = removed.removed_at
     if (whole_second := at.replace(microsecond=0)) >= backup.made_at:

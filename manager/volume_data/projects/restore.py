@@ -27,7 +27,7 @@ from pyswarm.common.types.operation import Operation, OperationSpec, OperationSt
 from pyswarm.common.types.service import ServiceStop
 from pyswarm.manager.consensus.state import MAX_CHANGES, Transaction, View
 from pyswarm.manager.consensus.state.statuses import is_on_live_node
-from pyswarm.manager.resources.volume_records.path_stacks import NO_STACK, stacks_in, stacks_label
+from pyswarm.manager.resources.volume_records.ownership import NO_STACK, stacks_in, stacks_label
 from pyswarm.manager.tasks.orchestrator.plan_stopped import started
 from pyswarm.manager.tasks.orchestrator.recovery_order import start_in_order
 from pyswarm.manager.tasks.orchestrator.schedule import resumed

@@ -145,7 +145,7 @@ class ReplicaInventory:
         if not reports_foreign_use(view.nodes.find(node_id)):
             return True  # the copy stays outdated until its node is upgraded, or a service mounts the volume
         uses = await self._queries.ask(node_id, FOREIGN_USE, [volume.spec.name])
-        return is_used_by_compose(volume, uses)
+        return is_used_by_compose(volume, uses, view.services.get)
 
     async def _note_unsent(self, volume: Volume, node_id: str, result: bytes) -> None:
         if name := one_line(result_of(actions.SET_ASIDE, result), _MAX_NAME_CHARS):

@@ -7,11 +7,13 @@ from pathlib import Path
 import pytest
 
 MANAGER = Path(__file__).parents[3] / "manager"
-RAW_FIELDS = {"has_data", "is_missing", "removed_node", "restore"}
+RAW_FIELDS = {"has_data", "is_missing", "removed_node", "restore", "provenance"}
 #: The modules and the functions that may read a raw field.
 READERS = {
     "resources/volume_records/dataset.py",
+    "resources/volume_records/ownership.py",
     # These functions compute the next values of the fields.
+    "resources/volume_records/claims.py:with_history",
     "resources/volume_records/presence.py:as_inspected",
     "resources/volume_records/presence.py:as_seen",
     "resources/volume_records/relocation.py:_merged",

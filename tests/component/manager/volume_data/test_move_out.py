@@ -245,8 +245,8 @@ def test_a_host_of_an_earlier_release_keeps_a_copy_that_no_service_mounts_until_
 def test_the_volume_of_an_image_moves_out_only_while_a_container_mounts_it() -> None:
     spec = VolumeSpec(name="anonymous", image_mount=ImageMount(service_name="app_db", slot=1, target="/data"))
     volume = Volume(id="v", spec=spec, claims=(VolumeClaim(service_name="app_db", slot=1),))
-    assert is_used_by_compose(volume, {"anonymous": COMPOSE_IS_UP})
-    assert not is_used_by_compose(volume, {"anonymous": COMPOSE_IS_DOWN})
+    assert is_used_by_compose(volume, {"anonymous": COMPOSE_IS_UP}, {}.get)
+    assert not is_used_by_compose(volume, {"anonymous": COMPOSE_IS_DOWN}, {}.get)
 
 
 def test_the_node_that_last_used_a_volume_is_stored_in_format_6() -> None:

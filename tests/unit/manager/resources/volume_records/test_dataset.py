@@ -1,4 +1,4 @@
-"""What a ``Dataset`` says about each combination of a record's fields and its node's state."""
+"""What a ``Dataset`` says about the condition and the owners of data."""
 
 from itertools import product
 
@@ -6,9 +6,11 @@ import pytest
 from support.store import local_store
 from support.virtual_clock import VirtualClock
 
-from pyswarm.common.types import Node, NodeState, NodeStatus, Volume
+from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.types import Node, NodeState, NodeStatus, Volume, VolumeClaim, VolumeSpec
 from pyswarm.common.types.volume import RestoreState
 from pyswarm.manager.resources.volume_records.dataset import DataCondition, Dataset
+from pyswarm.manager.resources.volume_records.ownership import stacks_label
 
 BOTH = (False, True)
 
@@ -47,3 +49,26 @@ async def test_the_condition_is_the_first_that_holds_and_hides_no_fact(state: No
 def test_the_states_of_a_restore_are_told_apart(restore: RestoreState, expected: tuple[bool, ...]) -> None:
     data = Dataset(Volume(id="v", restore=restore))
     assert (data.is_from_restore, data.is_being_restored, data.has_failed_restore, data.is_restored) == expected
+
+
+@pytest.mark.parametrize(
+    ("name", "labels", "expected"),
+    [
+        ("/srv", stacks_label(["shop_old"]), ["shop_old"]),
+        ("/srv", stacks_label(["shop"]), ["shop"]),
+        ("/srv", stacks_label(["shop", "shop_old"]), ["shop", "shop_old"]),
+        ("/srv", stacks_label(["blog", ""]), ["shop", "shop_old"]),
+        ("/srv", {}, ["shop", "shop_old"]),
+        ("data", {STACK_LABEL: "shop_old"}, ["shop_old"]),
+        ("data", {STACK_LABEL: "shop"}, ["shop", "shop_old"]),
+        ("data", {}, ["shop", "shop_old"]),
+    ],
+)
+def test_labels_tell_the_project_of_a_removed_service(
+    name: str, labels: dict[str, str], expected: list[str]
+) -> None:
+    claim = VolumeClaim(service_name="shop_old_db", slot=1)
+    owners = Dataset(Volume(id="v", spec=VolumeSpec(name=name, labels=labels), claims=(claim,))).owners
+    assert [
+        project for project in ("", "blog", "shop", "shop_old") if owners.has_claim_of(project, {}.get)
+    ] == expected

@@ -1,0 +1,298 @@
+"""Decides whose data a volume or a host path has, and writes the evidence for that into its record. Decisions ask
+``Dataset.owners``. Pure.
+
+A volume's provenance says for which stack the volume was made, and whether a file has declared it external:
+
+1. A stack's file gives the mount of its own volume the stack's label. It gives the mount of an external volume
+   options without that label. A mount without options, as from ``--mount-add``, declares nothing.
+2. A volume is made for a stack if its first user declares it as the stack's own, unless it was found on its host
+   without a label of that stack or Compose project. The stack's label in a record proves nothing, because every
+   volume whose name begins with the stack's gets it there.
+3. A volume is external from the first task that declares it so, in any stack.
+4. For a record of an earlier release, the present services and the kept deployments stand in for those tasks.
+5. While a manager runs release 0.6, only ``EXTERNAL_VOLUME_LABEL`` can be stored. Any other volume then counts as
+   made for the stack in its label, because ``compose down -v`` deletes the evidence before it lists the volumes.
+
+A named volume has the label of one stack, but several stacks may write to a path:
+
+6. A path's record lists its stacks in ``STACKS_LABEL``. That label is copied to the path's backups, to operations
+   on it such as moves, and to the data that a restore has replaced.
+7. A stack stays listed for as long as the record exists, because its files outlast its services.
+8. A path includes the stacks of the recorded paths inside it, because its backups contain their files.
+9. A removed service that has used the path, and whose name fits none of the stacks, counts as a stack that no user
+   has. Release 0.5 did not store the stacks of paths, so nothing says whose data that is.
+
+A claim has only the name of its service, and ``shop_old_db`` fits the projects ``shop`` and ``shop_old``:
+
+10. The service's stack label decides between them. If the service does not exist, the record's labels decide.
+11. Without such evidence, the claim counts for both, because a task must not start without its data.
+"""
+
+import json
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Set
+
+import msgspec
+from msgspec.structs import replace
+
+from pyswarm.common.compatibility import features
+from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.ownership import EXTERNAL_VOLUME_LABEL, is_volume_of_compose
+from pyswarm.common.docker.recorded_paths import is_within
+from pyswarm.common.types import Service, Task, Volume, VolumeClaim
+from pyswarm.common.types.copies import Provenance
+from pyswarm.common.volumes.names import is_path
+from pyswarm.manager.consensus.state.transaction import Transaction
+from pyswarm.manager.consensus.state.view import View
+from pyswarm.manager.resources.volume_records.mounts import mounts_of_volume, stand_in
+
+#: The label with a path's stacks, as a JSON list. Paths do not get ``STACK_LABEL``, by which clients find the
+#: volumes that ``down -v`` removes.
+STACKS_LABEL = "com.pyswarm.stacks"
+#: The stack name for a service that is in no stack, or whose stack is unknown.
+NO_STACK = ""
+
+
+FindService = Callable[[str], Service | None]
+
+
+class DataOwners:
+    """The stacks and Compose projects to which the data of one volume or host path belongs."""
+
+    __slots__ = ("_record",)
+
+    def __init__(self, record: Volume) -> None:
+        self._record = record
+
+    def provenance(self, view: View) -> Provenance:
+        """Returns the volume's stored provenance, or else what the evidence shows."""
+        volume = self._record
+        if volume.provenance is not None:
+            return volume.provenance
+        found = _from_evidence(view, volume)
+        if view.cluster is not None and view.cluster.manager_format < features.DATA_IDENTITY:
+            return replace(found, made_for=volume.spec.labels.get(STACK_LABEL, ""))
+        return found
+
+    def was_made_for(self, stack: str) -> bool:
+        """Returns whether the stored provenance says that the volume was made for the stack."""
+        return self._record.provenance is not None and self._record.provenance.made_for == stack
+
+    def is_own_volume_of(self, stack: str) -> bool:
+        """Returns whether the stored provenance says that the volume was made for the stack, and that no file has
+        declared it external.
+        """
+        return self._record.provenance == Provenance(made_for=stack)
+
+    def present_stacks(self, view: View) -> set[str]:
+        """Returns the stacks of the existing services that keep data here, with ``NO_STACK`` for a service that is
+        in no stack.
+        """
+        services = (view.services.get(claim.service_id) for claim in self._record.claims)
+        return {service.spec.labels.get(STACK_LABEL, NO_STACK) for service in services if service is not None}
+
+    def path_stacks(self, view: View) -> set[str]:
+        """Returns the stacks that have data in a host path: those that its label lists, and those of the services
+        that use it. An empty name stands for a service that is in no stack, or whose stack is unknown.
+        """
+        record = self._record
+        stacks = stacks_in(record.spec.labels)
+        if record.claims:
+            # Paths are recorded before their services are created, so an unknown claim may have become known.
+            stacks.discard(NO_STACK)
+        stacks |= self.present_stacks(view)
+        absent_names = (claim.service_name for claim in record.claims if claim.service_id not in view.services)
+        if not all(_stacks_fitting(name, stacks) for name in absent_names):
+            stacks.add(NO_STACK)
+        return stacks
+
+    def has_claim_of(self, project: str, find: FindService) -> bool:
+        """Returns whether a service of the project is recorded as keeping data here. The service may have been
+        removed. ``find`` returns a service by its ID.
+        """
+        prefix = f"{project}_"
+        for claim in self._record.claims:
+            if claim.service_name.startswith(prefix) and not self._is_of_other_project(claim, project, find):
+                return True
+        return False
+
+    def _is_of_other_project(self, claim: VolumeClaim, project: str, find: FindService) -> bool:
+        """Returns whether a claim whose name fits the project is known to be another project's."""
+        if (service := find(claim.service_id)) is not None:
+            return service.spec.labels.get(STACK_LABEL, project) != project
+        spec = self._record.spec
+        stacks = _stacks_fitting(claim.service_name, stacks_in(spec.labels))
+        if is_path(spec.name):
+            return bool(stacks) and project not in stacks
+        # A named volume's label does not list all its users: shop_old may mount a volume of shop as external.
+        return any(len(stack) > len(project) for stack in stacks)
+
+    def is_data_of(self, view: View, project: str) -> bool:
+        """Returns whether a backup or a restore of the whole project concerns this data. The existing services
+        that keep data here decide. Without any, a named volume's label decides, or a path's former services.
+        """
+        record = self._record
+        if stacks := self.present_stacks(view):
+            return project in stacks
+        if not is_path(record.spec.name):
+            return record.spec.labels.get(STACK_LABEL) == project
+        history = (deployment for deployment in view.deployments.values() if deployment.spec.name == project)
+        if deployed := {service.name for deployment in history for service in deployment.spec.services}:
+            return any(claim.service_name in deployed for claim in record.claims)
+        return self.has_claim_of(project, view.services.get)
+
+    def is_foreign_to(self, stack: str | None) -> bool:
+        """Returns whether the volume has the label of another stack. Nothing is foreign to a mount of no stack."""
+        return bool(stack) and self._record.spec.labels.get(STACK_LABEL, stack) != stack
+
+    def is_charged_to(self, stacks: Collection[str]) -> bool:
+        """Returns whether the volume counts towards the allowance of a user with these stacks. The volume's stack
+        label decides. Without that label, the volume's name has to begin with ``STACK_``.
+        """
+        if stack := self._record.spec.labels.get(STACK_LABEL):
+            return stack in stacks
+        return bool(_stacks_fitting(self._record.spec.name, stacks))
+
+    def is_used_only_by(self, view: View, service_names: Set[str]) -> bool:
+        """Returns whether some of these services keep data here, and no others do. A removed service does not
+        count as another if its name agrees with one of theirs up to the first underscore.
+        """
+        names = {claim.service_name for claim in self._record.claims}
+        projects = {name.partition("_")[0] for name in names & service_names}
+        others = (
+            n for n in names - service_names if view.services.by_name(n) or n.partition("_")[0] not in projects
+        )
+        return bool(projects) and not any(others)
+
+
+def _stacks_fitting(name: str, stacks: Iterable[str]) -> list[str]:
+    """Returns those of the stacks after which a service or a volume of this name may be named."""
+    return [stack for stack in stacks if name.startswith(f"{stack}_")]
+
+
+def stacks_in(labels: Mapping[str, str]) -> set[str]:
+    """Returns the stacks that are named in the labels of a volume, a backup, or an operation on volumes such as a
+    move.
+    """
+    stacks = {labels[STACK_LABEL]} if STACK_LABEL in labels else set()
+    try:
+        return stacks.union(msgspec.json.decode(labels.get(STACKS_LABEL, "[]"), type=list[str]))
+    except msgspec.DecodeError:  # users can give a named volume any label
+        return stacks
+
+
+def stacks_label(stacks: Iterable[str]) -> dict[str, str]:
+    """Returns, as a dict, the label ``STACKS_LABEL`` with the stack names as a JSON list. The dict is empty unless
+    one of the names is not empty.
+    """
+    listed = sorted(set(stacks))
+    return {STACKS_LABEL: json.dumps(listed)} if any(listed) else {}
+
+
+def with_stacks(view: View, records: Mapping[str, Volume]) -> list[Volume]:
+    """Returns the records of one node's host paths, given by path, each with a label that lists the stacks which
+    have data in the path or in the recorded paths inside it.
+    """
+    own_stacks = {path: DataOwners(record).path_stacks(view) for path, record in records.items()}
+    labelled = []
+    for path, record in records.items():
+        stacks = set(own_stacks[path])
+        for inner, inner_stacks in own_stacks.items():
+            if is_within(inner, path):
+                stacks |= inner_stacks - {NO_STACK}
+        labels = record.spec.labels | stacks_label(stacks)
+        labelled.append(replace(record, spec=replace(record.spec, labels=labels)))
+    return labelled
+
+
+def as_used_by(tx: Transaction, volume: Volume, task: Task, *, is_first_use: bool) -> Volume:
+    """Returns the volume's record with what the task's mounts declare about the volume."""
+    declared = _declared(volume, [task])
+    if volume.provenance is not None:
+        known = volume.provenance
+    elif is_first_use:
+        known = _from_record(volume)
+    else:
+        known = _from_evidence(tx.view, volume)
+    made_for = known.made_for or (declared.made_for if is_first_use else "")
+    return _with(tx, volume, Provenance(made_for=made_for, is_external=known.is_external or declared.is_external))
+
+
+def as_found(tx: Transaction, volume: Volume, engine_labels: Mapping[str, str]) -> Volume:
+    """Returns the record of a volume that its host had before a stack's service came to use it. The volume was
+    made for that stack only if its labels on the engine say so.
+    """
+    stack, known = volume.spec.labels.get(STACK_LABEL, ""), volume.provenance or _from_record(volume)
+    is_own = engine_labels.get(STACK_LABEL) == stack or is_volume_of_compose(
+        volume.spec.name, engine_labels, stack
+    )
+    return _with(tx, volume, replace(known, made_for=stack if is_own else ""))
+
+
+def unmigrated(view: View, *, can_store: bool) -> list[Volume]:
+    """Returns the records that ``migrate`` would change. ``can_store`` says that all managers know provenances."""
+    lacking = [volume for volume in view.volumes.values() if volume.provenance is None]
+    if can_store:
+        return lacking
+    unlabelled = [volume for volume in lacking if EXTERNAL_VOLUME_LABEL not in volume.spec.labels]
+    return [volume for volume in unlabelled if _from_evidence(view, volume).is_external]
+
+
+def migrate(tx: Transaction, volume: Volume) -> bool:
+    """Stores the provenance of a record that has none. Returns whether there still was such a record."""
+    stored = tx.view.volumes.get(volume.id)
+    if stored is None or stored.provenance is not None:
+        return False
+    tx.update(_with(tx, stored, _from_evidence(tx.view, stored)))
+    return True
+
+
+def _with(tx: Transaction, volume: Volume, provenance: Provenance) -> Volume:
+    """Returns the record with as much of the provenance as all managers can store."""
+    if tx.can_store(features.DATA_IDENTITY):
+        return replace(volume, provenance=provenance)
+    if not provenance.is_external or STACK_LABEL not in volume.spec.labels:
+        return volume
+    return replace(volume, spec=replace(volume.spec, labels={**volume.spec.labels, EXTERNAL_VOLUME_LABEL: "true"}))
+
+
+def _from_record(volume: Volume) -> Provenance:
+    """Returns what a record shows by itself."""
+    stack = volume.spec.labels.get(STACK_LABEL, "")
+    # Only a file or the engine can have given the label to a volume that is not named after the stack.
+    is_own = volume.spec.image_mount is not None or not volume.spec.name.startswith(f"{stack}_")
+    return Provenance(made_for=stack if is_own else "", is_external=EXTERNAL_VOLUME_LABEL in volume.spec.labels)
+
+
+def _from_evidence(view: View, volume: Volume) -> Provenance:
+    recorded, declared = _from_record(volume), _declared(volume, _possible_users(view, volume))
+    return Provenance(
+        made_for=recorded.made_for or declared.made_for, is_external=recorded.is_external or declared.is_external
+    )
+
+
+def _possible_users(view: View, volume: Volume) -> Iterator[Task]:
+    """Yields a task for each present service, and each service of a kept deployment, that may mount the volume."""
+    specs = [service.spec for service in view.services.values()]
+    specs += [spec for deployment in view.deployments.values() for spec in deployment.spec.services]
+    for spec in specs:
+        slots = {claim.slot for claim in volume.claims if claim.service_name == spec.name}
+        if slots or any(mount.source == volume.spec.name for mount in spec.task_template.container_spec.mounts):
+            for slot in slots or (1,):
+                yield stand_in(spec, slot)
+
+
+def _declared(volume: Volume, tasks: Iterable[Task]) -> Provenance:
+    """Returns what the mounts of those tasks declare about the volume that belong to a stack."""
+    made_for, is_external = "", False
+    for task in tasks:
+        if STACK_LABEL not in task.service_labels:
+            continue
+        for mount in mounts_of_volume(task, volume.spec.name):
+            if mount.volume_options is None:
+                continue
+            stack = mount.volume_options.labels.get(STACK_LABEL)
+            if stack is None:
+                is_external = True
+            elif stack == volume.spec.labels.get(STACK_LABEL):
+                made_for = stack
+    return Provenance(made_for=made_for, is_external=is_external)
