@@ -105,14 +105,17 @@ def keep(tx: Transaction, task: Task, node_id: str) -> None:
     """
     if not task.service_id or not task.spec.container_spec.mounts:
         return
-    replaceable = _replaceable_names(tx.view, task, node_id)
-    used_names = {spec.name for spec in named_volumes(task) if _has_claims(tx.view, node_id, spec.name)}
+    specs = named_volumes(task)
+    known = [volume for spec in specs if (volume := tx.view.volumes.get(volume_id(node_id, spec.name)))]
+    # The task may create these volumes again, empty, if the node has lost them.
+    replaceable = {v.spec.name for v in known if Dataset(v).was_made and may_be_made(tx.view, task, v)}
+    used_names = {volume.spec.name for volume in known if volume.claims}
     for volume in claims_for(tx.view, task, node_id):
         put_volume(tx, volume)
     service = tx.view.services.get(task.service_id)
     managed = {spec.name: spec for spec in managed_volumes(task, service.managed_volumes if service else ())}
     for_agent = []
-    for spec in named_volumes(task):
+    for spec in specs:
         stored = tx.view.volumes.find(volume_id(node_id, spec.name))
         volume = stored if is_path(spec.name) else without_former_cache(stored, spec)
         if spec.name in managed:
@@ -136,23 +139,6 @@ def keep(tx: Transaction, task: Task, node_id: str) -> None:
             for_agent.append(task_volume)
     if for_agent:
         tx.update(replace(task, volumes=tuple(for_agent)))
-
-
-def _has_claims(view: View, node_id: str, name: str) -> bool:
-    volume = view.volumes.get(volume_id(node_id, name))
-    return volume is not None and bool(volume.claims)
-
-
-def _replaceable_names(view: View, task: Task, node_id: str) -> set[str]:
-    """Returns the names of the task's volumes that have data on the node, but that the task may create again,
-    empty, if the node has lost them.
-    """
-    names = set()
-    for spec in named_volumes(task):
-        volume = view.volumes.get(volume_id(node_id, spec.name))
-        if volume is not None and Dataset(volume).was_made and may_be_made(view, task, volume):
-            names.add(volume.spec.name)
-    return names
 
 
 def _with_uid(tx: Transaction, task: Task, name: str, volume: Volume, *, is_managed: bool) -> Volume:
