@@ -7,25 +7,28 @@ that describes it, and a file ``DIGEST.layer`` for each layer, which images shar
 import asyncio
 import os
 import shutil
-from collections.abc import AsyncGenerator, Container, Iterable, Iterator
-from contextlib import aclosing, contextmanager, suppress
+from collections.abc import AsyncGenerator, Container, Iterable
+from contextlib import aclosing, suppress
 from pathlib import Path
 
 import msgspec
 from msgspec.structs import replace
 
-from pyswarm.agent.engine import EngineError, ImageStore, LocalImage
+from pyswarm.agent.engine import EngineError, EngineUnavailable, ImageStore, LocalImage
 from pyswarm.agent.engine.archives import ImageLayer, SavedLayer, loadable
 from pyswarm.agent.images.owned import OwnedImages
 from pyswarm.agent.images.received import ReceivedImages
 from pyswarm.common.errors import FailedPrecondition, PyswarmError
+from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system.durable import make_directory_durably, read_struct, rename_durably, write_durably
 
 log = get_logger("images")
 
 #: What saved images leave free of their disk, which also has the swarm's state: a share, but at least some bytes.
-FREE_SHARE, FREE_BYTES = 0.15, 2**30
+FREE_SHARE, FREE_BYTES = 0.25, 2**30
+#: For how long a host offers no room after it has failed to save an image, so that another host is chosen.
+FAILED_FOR_S = 900.0
 _PIECE_BYTES = 1024 * 1024
 
 
@@ -41,11 +44,15 @@ class _SavedImage(msgspec.Struct, frozen=True):
 class SavedImages:
     """The images that this host has saved in ``folder``, each known by the digest of its content (its key)."""
 
-    def __init__(self, store: ImageStore, owned: OwnedImages, received: ReceivedImages, folder: Path) -> None:
+    def __init__(
+        self, store: ImageStore, owned: OwnedImages, received: ReceivedImages, clock: Clock, folder: Path
+    ) -> None:
         self._store = store
         self._owned = owned
         self._received = received
+        self._clock = clock
         self._folder = folder
+        self._failed_until_s = 0.0
         self._keeping = asyncio.Lock()
         self._loading = asyncio.Lock()
         self._saved: dict[str, _SavedImage] = {}
@@ -62,6 +69,8 @@ class SavedImages:
 
     def room_bytes(self) -> int:
         """Returns how many bytes further images may take."""
+        if self._clock.monotonic() < self._failed_until_s:
+            return 0
         usage = shutil.disk_usage(next(path for path in (self._folder, *self._folder.parents) if path.exists()))
         return max(usage.free - max(int(usage.total * FREE_SHARE), FREE_BYTES), 0)
 
@@ -75,13 +84,15 @@ class SavedImages:
         async with self._keeping:
             wanted = set(keys)
             for key in wanted:
-                with _logged(key):
+                with suppress(EngineError):  # The outage of an engine is logged elsewhere.
                     if image := await self.restore(key):
-                        await self._save(image)
+                        await self._try_to_save(image)
             async with self._loading:
                 self._saved = {key: saved for key, saved in self._saved.items() if key in wanted}
-                with _logged(""):
+                try:
                     await asyncio.to_thread(self._delete_unused)
+                except OSError as exc:
+                    log.warning("cannot delete a saved image", reason=str(exc))
 
     async def restore(self, key: str) -> LocalImage | None:
         """Returns the engine's image with this key. If the engine lacks the image, it is loaded from its saved
@@ -91,13 +102,19 @@ class SavedImages:
             saved = self._saved.get(key)
             image = await self._store.find(saved.image.id if saved else "", key)
             if image is None and saved is not None:
-                with _logged(key):
+                try:
                     return await self._load(saved)
+                except (PyswarmError, OSError) as exc:
+                    log.warning("cannot load a saved image", image=_name_of(saved.image), reason=str(exc))
+                    if isinstance(exc, FileNotFoundError):
+                        del self._saved[key]
             return image
 
     async def parts(self, key: str, wanted: Container[str]) -> AsyncGenerator[SavedLayer | bytes, None]:
         """Yields a saved image's configuration file, and the layers whose digests are in ``wanted``."""
-        saved = self._saved[key]
+        saved = self._saved.get(key)
+        if saved is None:
+            raise EngineError("the saved image was deleted")
         yield saved.configuration
         for digest in dict.fromkeys(saved.image.content.layers):
             if digest in wanted:
@@ -107,6 +124,15 @@ class SavedImages:
                     raise EngineError(f"a saved layer of the image cannot be read: {exc.strerror}") from exc
                 with file:
                     yield SavedLayer(digest, os.fstat(file.fileno()).st_size, file)
+
+    async def _try_to_save(self, image: LocalImage) -> None:
+        """Saves an image. After a failure the host offers no room for a while, unless its engine was away."""
+        try:
+            await self._save(image)
+        except (PyswarmError, OSError) as exc:
+            log.warning("cannot save an image", image=_name_of(image), reason=str(exc))
+            if not isinstance(exc, EngineUnavailable):
+                self._failed_until_s = self._clock.monotonic() + FAILED_FOR_S
 
     async def _save(self, image: LocalImage) -> None:
         """Writes the layers of an image that are not saved yet, and its description if that has changed."""
@@ -175,10 +201,5 @@ class SavedImages:
         return self._folder / f"{digest.rpartition(':')[2]}.layer"
 
 
-@contextmanager
-def _logged(key: str) -> Iterator[None]:
-    """Logs and suppresses an error of the engine or the disk."""
-    try:
-        yield
-    except (PyswarmError, OSError) as exc:
-        log.warning("cannot save an image, or load its saved copy", key=key, reason=str(exc))
+def _name_of(image: LocalImage) -> str:
+    return image.names[0] if image.names else image.id

@@ -102,7 +102,7 @@ class SwarmImages:
         self.received = ReceivedImages(folder / "brought")
         for image_id, content in self.received.contents().items():
             store.assume(image_id, content)
-        self.saved = SavedImages(store, self.owned, self.received, folder / "saved")
+        self.saved = SavedImages(store, self.owned, self.received, clock, folder / "saved")
         #: The lock that lets one image arrive at a time. A manager lets a node read only two layers at once, and
         #: images often have layers in common.
         self._download_lock = asyncio.Lock()

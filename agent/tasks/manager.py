@@ -373,8 +373,8 @@ class TaskManager(TaskDriver):
         await self._context.wait_engine()
 
     async def _unless_ended(self, work: Awaitable[object]) -> bool:
-        """Awaits ``work``, but cancels it if the task is told to end before it has reached STARTING. Returns
-        whether the work has finished.
+        """Awaits ``work``, but cancels it if the task is told to end before it has reached STARTING, or while
+        it is prepared again after a prune. Returns whether the work has finished.
         """
         working = asyncio.ensure_future(work)
         try:
@@ -384,7 +384,7 @@ class TaskManager(TaskDriver):
                     working.result()
                     return True
                 self._changed.clear()
-                unstarted = self.state.rank < TaskState.STARTING.rank
+                unstarted = self._is_pruned or self.state.rank < TaskState.STARTING.rank
                 if unstarted and transitions.must_end(self._desired, dropped=self._dropped):
                     return False
         finally:

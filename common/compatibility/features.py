@@ -159,3 +159,6 @@ URL_FLAWS: Final = 7
 
 #: The record of a node says which images its processor cannot run.
 FOREIGN_IMAGES: Final = 8
+#: Nodes run a container that keeps prunes away from volumes. An earlier release takes it for a user's container,
+#: so it waits until the managers can no longer go back.
+VOLUME_KEEPER: Final = 8

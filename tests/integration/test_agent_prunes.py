@@ -16,6 +16,7 @@ from pyswarm.agent.images.owned import OwnedImages
 from pyswarm.agent.images.received import ReceivedImages
 from pyswarm.agent.images.saved import SavedImages
 from pyswarm.agent.network.dataplane import local
+from pyswarm.common.runtime.clock import SystemClock
 
 pytestmark = pytest.mark.integration_docker
 
@@ -75,11 +76,13 @@ async def test_kept_volumes_outlast_a_prune_and_count_as_unused(engine: DockerEn
 
 
 async def test_a_later_agent_loads_a_saved_image_with_its_tags(
-    engine: DockerEngine, dockerd: Dockerd, tmp_path: Path
+    engine: DockerEngine, dockerd: Dockerd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr("pyswarm.agent.images.saved.FREE_SHARE", 0)
+
     def saved_images() -> SavedImages:
         owned, received = OwnedImages(tmp_path / "owned"), ReceivedImages(tmp_path / "brought")
-        return SavedImages(engine.image_store, owned, received, tmp_path / "saved")
+        return SavedImages(engine.image_store, owned, received, SystemClock(), tmp_path / "saved")
 
     dockerd.docker("commit", "--change=ENV RELEASE=1", dockerd.docker("create", "busybox", "true"), "job:1")
     dockerd.docker("tag", "job:1", "job:newest")

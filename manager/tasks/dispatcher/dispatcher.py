@@ -518,6 +518,7 @@ class Dispatcher:
         )
         # A separate data path need not lead through the router.
         is_cut_off = session.public_addr and not node.data_path_addr and not cluster.spec.encrypted
+        has_keepers = self._store.can_store(features.VOLUME_KEEPER)
         return pb.SessionMessage(
             session_id=session.id,
             node=msgspec.msgpack.encode(node),
@@ -531,7 +532,9 @@ class Dispatcher:
             volumes=pb.VolumeOrders(
                 trash_s=cluster.spec.pyswarm.volume_trash_s,
                 recorded=sorted(v.spec.name for v in view.volumes.by_node(node.id) if may_lack_label(v)),
-                claimed=sorted(v.spec.name for v in view.volumes.by_node(node.id) if is_claimed(v)),
+                claimed=sorted(
+                    v.spec.name for v in view.volumes.by_node(node.id) if has_keepers and is_claimed(v)
+                ),
             ),
         )
 

@@ -3,8 +3,8 @@
 from pathlib import Path
 
 import pytest
-from support.agents import a_network, a_task
-from support.fake_engine import FakeEngine
+from support.agents import a_network, a_task, until
+from support.fake_engine import BlockedEngine, FakeEngine
 from support.worker_bench import NODE, S, bench, wanted
 
 from pyswarm.agent.engine import NoSuchNetwork
@@ -58,3 +58,15 @@ async def test_a_check_says_repaired_only_if_the_network_is_back(tmp_path: Path)
         node.engine.prune()
         node.overlay.failures = [OverlayError("no such device")]
         assert [finding.repaired for finding in await node.worker.repair_networks(())] == [False]
+
+
+async def test_a_task_can_be_stopped_while_it_pulls_its_pruned_image(tmp_path: Path) -> None:
+    engine = BlockedEngine()
+    async with bench(tmp_path, engine, assigned=[APP, wanted(TASK, S.READY)]) as node:
+        await node.reaches(TASK, S.READY)
+        engine.prune()
+        engine.blocked.add("image")
+        await node.worker.incremental([TASK])
+        await until(engine.waiting.is_set, "the pull hangs")
+        await node.worker.incremental([wanted(TASK, S.SHUTDOWN)])
+        await node.reaches(TASK, S.SHUTDOWN)

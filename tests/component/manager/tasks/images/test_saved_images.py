@@ -2,10 +2,13 @@
 
 from pathlib import Path
 
+import pytest
 from msgspec.structs import replace
 from support.image_hosts import APP, BASE, OTHER, TOP, running
 from support.managers import eventually
 
+from pyswarm.agent.engine import EngineError
+from pyswarm.agent.images import saved as saved_images
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.types import EPOCH, ImageInfo
@@ -14,6 +17,11 @@ from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.tasks.images import ImageUpkeep
 from pyswarm.manager.tasks.images.holders import holders
 from pyswarm.manager.tasks.images.saving import plan_saving
+
+
+@pytest.fixture(autouse=True)
+def any_disk_has_room(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(saved_images, "FREE_SHARE", 0)
 
 
 def upgrade(tx: Transaction) -> None:
@@ -64,6 +72,23 @@ async def test_builds_share_layers_and_an_earlier_build_does_not_take_the_name_b
 
 def test_one_node_with_the_image_and_with_room_saves_it() -> None:
     full = ImageInventory(images=(ImageInfo(key="k", size_bytes=10),))
-    roomy, saving = replace(full, room_to_save_bytes=21), replace(full, saved=("k", "old"))
+    roomy, saving = replace(full, room_to_save_bytes=21), replace(full, saved=("k", "old"), room_to_save_bytes=1)
     assert plan_saving(["k"], {"a": full, "b": replace(roomy, images=()), "c": roomy, "d": roomy}) == {"c": ["k"]}
     assert plan_saving(["k"], {"a": roomy, "b": saving, "c": saving}) == {"b": ["k"], "c": []}
+    cramped = replace(full, saved=("k",))
+    assert plan_saving(["k"], {"a": cramped, "b": roomy}) == {"a": ["k"], "b": ["k"]}
+    assert plan_saving(["k"], {"a": cramped, "b": saving}) == {"a": [], "b": ["k"]}
+
+
+async def test_a_host_offers_neither_an_incomplete_copy_nor_room_after_a_failure(tmp_path: Path) -> None:
+    async with running(tmp_path, workers=0) as hosts:
+        engine, saved = hosts["m1"].store, hosts["m1"].images.saved
+        key = engine.add(APP, BASE)
+        await saved.keep([key])
+        next(tmp_path.glob("*/saved/*.layer")).unlink()
+        engine.images.clear()
+        await saved.keep([key])
+        assert (saved.images, saved.room_bytes() > 0) == ({}, True)
+        engine.failure = EngineError("no space left on device")
+        await saved.keep([engine.add(APP, BASE)])
+        assert (saved.images, saved.room_bytes()) == ({}, 0)
