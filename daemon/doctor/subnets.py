@@ -51,6 +51,7 @@ def _how_to_renumber(network: str) -> str:
             "'pyswarm network create --ingress -d overlay ingress', and create the services again"
         )
     return (
-        "delete any fixed subnet in its project's file, and run 'pyswarm compose down' and 'pyswarm compose up', "
-        "which keeps the volumes. Outside a project, remove the network with its services, and create them again"
+        "delete any fixed subnet in its project's file, and run 'pyswarm compose down' and 'pyswarm compose up'. "
+        "The project is down in between, and keeps its volumes unless you prune them. Outside a project, remove "
+        "the network with its services, and create them again"
     )

@@ -7,8 +7,9 @@ The rules:
 - The relay of a port with an allowlist takes only clients that the table of allowlists has admitted.
 - A relay ends as soon as the swarm no longer asks for it, whether or not the mesh is in order.
 - Beyond ``MAX_IPV6_PORTS``, single ports come before ranges, and short ranges before long ones. A service's ports
-  rank lower the more of them come before, so that no service takes all relays. A running relay gives way only to a
-  port of a better rank. Within a rank, TCP comes before UDP, and lower numbers come first.
+  rank lower the more of them come before, so that no service takes all relays. Within a rank, TCP comes before
+  UDP, and lower numbers come first.
+- A running relay gives way only to a port of a better rank that is among its service's first ``_ASSURED_PORTS``.
 """
 
 from collections.abc import Iterable, Mapping, Set
@@ -16,6 +17,9 @@ from typing import NamedTuple
 
 from pyswarm.common.services.port_families import MAX_IPV6_PORTS
 from pyswarm.overlay.etcd.model import OverlayState
+
+#: How many of a service's ports may take the relays of others. A long range must not cut off a neighbour.
+_ASSURED_PORTS = 32
 
 
 class RelayPort(NamedTuple):
@@ -83,7 +87,9 @@ def plan_relays(*, wanted: Mapping[RelayPort, int], in_mesh: Set[RelayPort], run
     ``MAX_IPV6_PORTS`` relays in all.
     """
     possible = [port for port in wanted if port in in_mesh or port in running]
-    possible.sort(key=lambda port: (wanted[port], port not in running, port))
+    possible.sort(
+        key=lambda port: (min(wanted[port], _ASSURED_PORTS + 1), port not in running, wanted[port], port)
+    )
     relayed = possible[:MAX_IPV6_PORTS]
     return RelayPlan(
         stop=sorted(running - set(relayed)),

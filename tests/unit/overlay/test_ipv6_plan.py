@@ -56,10 +56,12 @@ def test_a_service_with_too_many_ports_leaves_relays_to_a_later_service(many: se
     assert relayed(running, many=many, later=later) == running
 
 
-def test_a_long_range_takes_no_relay_from_a_shorter_range_or_from_its_own_services_single_ports() -> None:
-    shorter, longer = ports("udp", 9000, 200), ports("tcp", 100, 300)
-    running = relayed(shorter, shorter=shorter, longer=longer)
-    assert {*shorter, WEB, NAMES} <= relayed(running, shorter=shorter, longer={*longer, WEB, NAMES})
+@pytest.mark.parametrize("count", [199, 300])
+def test_a_long_range_takes_no_relay_from_a_neighbour_or_from_its_own_services_single_ports(count: int) -> None:
+    earlier, later = ports("udp", 9000, 200), ports("tcp", 100, count)
+    running = relayed(earlier, earlier=earlier, later=later)
+    assert earlier <= running
+    assert {WEB, NAMES} <= relayed(running, earlier=earlier, later={*later, WEB, NAMES})
 
 
 def test_a_port_on_ipv6_alone_admits_no_ipv4_client_whatever_its_list_says() -> None:
