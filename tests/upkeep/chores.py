@@ -3,8 +3,6 @@
 - An engine without live-restore ends its containers when it stops. Requests may fail until 3 s after that.
 - A reload of the firewall removes all rules. Requests may fail until the rules are restored.
 - Otherwise no request fails, and no web server is restarted.
-
-The limits are those of a quiet machine, and grow with its load.
 """
 
 import os
@@ -20,13 +18,13 @@ from itertools import product
 from typing import NamedTuple
 
 from lab import api
-from support.deadline import pace
 from support.env import wait_until
 from support.overlay_net import run
-from upkeep.project import CRASHER, RECOVERY_TIMEOUT_S, WEB, UpkeptProject
+from upkeep.project import CRASHER, CRASHER_NETWORK, RECOVERY_TIMEOUT_S, WEB, UpkeptProject
 
 ENGINES = {"h1": "own", "h2": "26", "h3": "28"}
 UPGRADED_HOST = "h2"
+#: These limits do not grow with the machine's load, because a swarm that waits for the engine would then pass.
 WITHDRAWN_S = 3.0
 RULES_RESTORED_S = 5.0
 #: A range that many VPNs use, and clients in its first subnets.
@@ -76,37 +74,46 @@ def _stop_engine(project: UpkeptProject, host: str) -> Outage | None:
     with ThreadPoolExecutor(1) as pool, open(os.pidfd_open(project.process_of(WEB, host))) as process:
         stopping = pool.submit(lab.kill, host, "engine", "TERM")
         assert select.select([process], [], [], RECOVERY_TIMEOUT_S)[0], "the web server outlives its engine"
-        outage = Outage(time.monotonic(), WITHDRAWN_S * pace(), host)
+        outage = Outage(time.monotonic(), WITHDRAWN_S, host)
         stopping.result()
     # The further second has enough requests that some of them would go to a replica that was not withdrawn.
     project.wait_served_by([other for other in hosts if other != host], outage.began_s + outage.limit_s + 1)
+    replicas = lab.sh(host, "pyswarm", "service", "ls", f"--filter=name={WEB}", "--format={{.Replicas}}").stdout
+    assert replicas.startswith("2/3"), f"'service ls' shows {replicas}"
     return outage
 
 
 def prune(project: UpkeptProject, host: str) -> None:
-    """Prunes a host while its crashing task waits for its restart."""
-    project.wait_for_start(host, project.starts(host))
-    wait_until(lambda: not project.process_of(CRASHER, host), RECOVERY_TIMEOUT_S, "the task crashes")
-    _prune_engine(project, host)
+    """Prunes a host until a prune has met its crashing task between two runs, and so has taken its network."""
+
+    def takes_network() -> bool:
+        return not project.process_of(CRASHER, host) and CRASHER_NETWORK in _prune_engine(project, host)
+
+    wait_until(takes_network, RECOVERY_TIMEOUT_S, "a prune takes the network of the crashing task")
 
 
 def prune_all_hosts(project: UpkeptProject, _host: str) -> None:
     """Prunes all hosts at the same moment, as cron does, so that no host can replace another host's images."""
+    task = project.run_job()
+    image_id = project.cluster.containers(task.node)[task.container]["Image"]
     with ThreadPoolExecutor() as pool:
-        list(pool.map(partial(_prune_engine, project), project.cluster.hosts))
+        deleted = "".join(pool.map(partial(_prune_engine, project), project.cluster.hosts))
+    assert image_id in deleted, f"the prunes have spared the job's image {image_id}: {deleted}"
     project.run_job()
 
 
-def _prune_engine(project: UpkeptProject, host: str) -> None:
-    project.lab.docker(host, "system", "prune", "--all", "--force", "--volumes")
+def _prune_engine(project: UpkeptProject, host: str) -> str:
+    """Prunes all that a host's engine can prune, and returns the output of ``docker system prune``."""
+    deleted = project.lab.docker(host, "system", "prune", "--all", "--force", "--volumes").stdout
     # Newer versions of the API spare named volumes by default.
     status, answer = api.request(project.lab.engine(host), "POST", "/v1.41/volumes/prune")
     assert status == HTTPStatus.OK, answer
+    return deleted
 
 
 def reload_firewall(project: UpkeptProject, host: str) -> Outage:
     project.lab.sh(host, "sh", "-ec", "nft flush ruleset; iptables -P FORWARD DROP")
-    return Outage(time.monotonic(), RULES_RESTORED_S * pace())
+    return Outage(time.monotonic(), RULES_RESTORED_S)
 
 
 def connect_vpn(project: UpkeptProject, host: str) -> None:
@@ -121,12 +128,13 @@ def connect_vpn(project: UpkeptProject, host: str) -> None:
             assert answer, f"the VPN's client {client} does not reach {host}"
         project.wait_for_start(host, project.starts(host))
     subnet = project.crasher_subnet()
+
+    def is_reported() -> bool:
+        problems = lab.sh(host, "pyswarm", "status", check=False).stdout.split("\n\n")
+        return any(subnet in problem and host in problem.split() for problem in problems)
+
     with _route(project, host, subnet):
-        wait_until(
-            lambda: subnet in lab.sh(host, "pyswarm", "status", check=False).stdout,
-            RECOVERY_TIMEOUT_S,
-            "status reports the colliding route",
-        )
+        wait_until(is_reported, RECOVERY_TIMEOUT_S, "status names the host with the colliding route")
 
 
 @contextmanager

@@ -4,7 +4,7 @@ import time
 from itertools import product
 from pathlib import Path
 
-from support.cluster import Cluster
+from support.cluster import Cluster, RunningTask
 from support.env import wait_until
 from support.outside import Outside
 from support.volume_commands import pyswarm
@@ -13,6 +13,7 @@ from upkeep.clients import Clients
 PORT = 8080
 RECOVERY_TIMEOUT_S = 60.0
 WEB, CRASHER, REPORT = "upkeep_web", "upkeep_crasher", "upkeep_report"
+CRASHER_NETWORK = "upkeep_lonely"
 
 
 class UpkeptProject:
@@ -40,17 +41,18 @@ class UpkeptProject:
         return 0
 
     def crasher_subnet(self) -> str:
-        return str(self.cluster.get("/networks/upkeep_lonely")["IPAM"]["Config"][0]["Subnet"])
+        return str(self.cluster.get(f"/networks/{CRASHER_NETWORK}")["IPAM"]["Config"][0]["Subnet"])
 
-    def run_job(self) -> None:
-        """Runs the scheduled job as if its time had come, and fails unless the job completes."""
+    def run_job(self) -> RunningTask:
+        """Runs the scheduled job as if its time had come, and returns its task once that has completed."""
         earlier = {task.id for task in self.cluster.tasks(REPORT)}
         pyswarm(self.cluster, "service", "update", "--detach", "--force", REPORT)
 
-        def has_completed() -> bool:
-            return any(task.state == "complete" and task.id not in earlier for task in self.cluster.tasks(REPORT))
+        def completed() -> list[RunningTask]:
+            tasks = self.cluster.tasks(REPORT)
+            return [task for task in tasks if task.state == "complete" and task.id not in earlier]
 
-        wait_until(has_completed, RECOVERY_TIMEOUT_S, "the scheduled job completes")
+        return wait_until(completed, RECOVERY_TIMEOUT_S, "the scheduled job completes")[0]
 
     def wait_recovered(self) -> None:
         """Waits until all of the project works on all hosts. It only observes, and so repairs nothing."""
