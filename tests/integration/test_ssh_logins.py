@@ -14,7 +14,9 @@ from support.laptop import log_out
 from support.names import own
 from support.overlay_net import Space, run
 
+from pyswarm.cli.api.endpoint import KnownManager
 from pyswarm.cli.api.http import ConnectionFailed
+from pyswarm.cli.api.remote.race import Attempt, AttemptOutcome, Prompts, Race
 from pyswarm.cli.api.remote.ssh import SshTransport
 from pyswarm.cli.api.ssh_host import SshHost
 from pyswarm.cli.provision.create import _reached_addrs
@@ -108,10 +110,34 @@ def test_commands_that_run_at_once_do_not_compete_for_sessions() -> None:
 
 
 @pytest.mark.usefixtures("server")
-def test_a_failure_new_groups_and_new_settings_each_cause_a_new_login(tmp_path: Path) -> None:
-    ports = {port_of_command()}
+def test_a_command_that_fails_passes_its_login_on() -> None:
+    port = port_of_command()
     with closing(SshTransport(URL)) as transport, pytest.raises(ConnectionFailed):
         transport.start("false", 30).makefile("rb").read()
+    assert port_of_command() == port
+
+
+@pytest.mark.usefixtures("server")
+def test_the_check_of_a_login_starts_no_shell(tmp_path: Path) -> None:
+    assert port_of_command() == port_of_command()
+    assert (tmp_path / "log").read_text().count("Starting session") == 2
+
+
+@pytest.mark.usefixtures("server")
+def test_another_identity_has_its_own_login(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    ports = {port_of_command()}
+    monkeypatch.setenv("SSH_AUTH_SOCK", f"{tmp_path}/agent")
+    ports.add(port_of_command())
+    config = tmp_path / "ssh_config"
+    config.write_text(f"IdentityFile {tmp_path}/preferred\n{config.read_text()}")
+    assert len({*ports, port_of_command()}) == 3
+
+
+@pytest.mark.usefixtures("server")
+def test_missing_rights_new_groups_and_new_settings_each_cause_a_new_login(tmp_path: Path) -> None:
+    ports = {port_of_command()}
+    with closing(SshTransport(URL)) as transport, pytest.raises(ConnectionFailed):
+        transport.start("echo connect: permission denied >&2; false", 30).makefile("rb").read()
     with closing(SshTransport(URL)) as transport:
         ports.add(port_of(transport))
         transport.stop_sharing()
@@ -130,13 +156,25 @@ def test_a_socket_that_another_user_could_have_made_is_not_used(change: tuple[st
     assert port_of_command() != port
 
 
-def test_a_connection_that_has_gone_silent_is_replaced(server: Space) -> None:
+class LoginAttempt(Attempt):
+    def _examine(self) -> AttemptOutcome:
+        assert isinstance(self.transport, SshTransport)
+        port_of(self.transport)
+        return AttemptOutcome.READY
+
+
+def test_a_connection_that_has_gone_silent_is_replaced_and_its_manager_is_kept(server: Space) -> None:
+    race = Race(lambda manager, _may_prompt: LoginAttempt(manager, SshTransport(manager.url), "", b"", 30))
     port = port_of_command()
     rule = ("INPUT", "-p", "tcp", "--sport", str(port), "-j", "DROP")
     server.sh("iptables", "-I", *rule)
     try:
-        assert port_of_command() != port
+        assert (
+            race.run([KnownManager(URL), KnownManager("ssh://root@127.0.0.2")], Prompts.FIRST) is race.attempts[0]
+        )
     finally:
+        for attempt in race.attempts:
+            attempt.transport.close()
         server.sh("iptables", "-D", *rule)
 
 

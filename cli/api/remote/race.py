@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, TypeAlias
 from pyswarm.cli.api.endpoint import KnownManager
 from pyswarm.cli.api.remote.probe import ManagerList, ManagerProbe, Refused
 from pyswarm.cli.api.remote.ssh import LoginFailed, SshTransport
+from pyswarm.cli.api.remote.ssh_logins import LOGIN_CHECK_TIMEOUT_S
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.remote.tcp import TcpTransport
@@ -144,7 +145,7 @@ class Race:
         ssh may ask for a password.
         """
         first = self._start(managers[0], may_prompt=prompts is Prompts.FIRST)
-        if ready := self._wait(_HEAD_START_S):
+        if ready := self._wait_for_head_start(first.transport):
             return ready
         for manager in managers[1:]:
             self._start(manager, may_prompt=False)
@@ -167,6 +168,16 @@ class Race:
         self._pending.add(attempt)
         attempt.start(self._ended.put)
         return attempt
+
+    def _wait_for_head_start(self, transport: Remote) -> Attempt | None:
+        """Returns the first attempt, which uses ``transport``, if it finds a manager with a leader within its head
+        start. The head start is extended while an earlier SSH login is checked, because that login also goes
+        silent when this machine moves to another network.
+        """
+        ready = self._wait(_HEAD_START_S)
+        if not ready and isinstance(transport, SshTransport) and transport.is_checking_login:
+            return self._wait(LOGIN_CHECK_TIMEOUT_S)
+        return ready
 
     def _wait(self, timeout_s: float | None) -> Attempt | None:
         """Waits for a connection attempt to find a manager with a leader, and returns that attempt. Returns None

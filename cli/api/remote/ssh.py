@@ -26,10 +26,11 @@ from pyswarm.cli.api.remote.ssh_config import (
     has_proxy,
     inherited_options,
     is_ip_address,
+    parse_config,
     run_ssh,
     without_alias,
 )
-from pyswarm.cli.api.remote.ssh_logins import SSH_FAILED, LoginPause, SharedLogin
+from pyswarm.cli.api.remote.ssh_logins import LoginPause, SharedLogin
 
 #: These options turn off the settings that a user's configuration has for interactive logins, as scp does.
 _OPTIONS = ("-T", "-oClearAllForwardings=yes", "-oRemoteCommand=none", "-oPermitLocalCommand=no")
@@ -38,6 +39,8 @@ _CONNECT_TIMEOUT_S = 30
 #: intervals without a response.
 _KEEPALIVE_INTERVAL_S = 30
 _EXIT_TIMEOUT_S = 2.0
+#: The exit code with which ssh reports its own failure, as opposed to a failure of the remote command.
+_SSH_FAILED = 255
 _TERMINAL_SIGNALS = (signal.SIGINT, signal.SIGQUIT)
 #: The signals that end the command without unwinding its stack.
 _FATAL_SIGNALS = (signal.SIGTERM, signal.SIGHUP)
@@ -45,6 +48,9 @@ _FATAL_SIGNALS = (signal.SIGTERM, signal.SIGHUP)
 _ERRORS_BYTES = 4096
 #: Phrases in ssh's errors which show that a password, or the confirmation of a host key, may help.
 _LOGIN_FAILURES = ("Permission denied", "Host key verification failed", "jump host")
+#: Lower-case phrases in a session's error which show that the user may have to join a group, such as docker or
+#: sudo. Only a new login has the new group.
+_MISSING_RIGHTS = ("permission denied", "sudoers")
 
 
 class LoginFailed(ConnectionFailed):
@@ -83,6 +89,8 @@ class SshTransport:
         self.resolved = self._address
         #: Whether ssh may ask for a password, or whether to trust a host key. If not, it fails instead.
         self.may_prompt = True
+        #: Whether the first session is waiting for the check of the login that an earlier command has left.
+        self.is_checking_login = False
         self._connect_timeout_s = connect_timeout_s
         self._is_closed = False
         self._destination = destination_arguments(self._address)
@@ -155,8 +163,7 @@ class SshTransport:
     def _record(self, error: str) -> None:
         """Records that a session has failed or, with an empty ``error``, that the host has answered."""
         self._pause().record(error)
-        if error:
-            # The remedy may need a new login, as joining the group docker does.
+        if any(words in error.lower() for words in _MISSING_RIGHTS):
             self._keeps_login = False
 
     def _choose_options(self) -> list[str]:
@@ -166,12 +173,15 @@ class SshTransport:
         Also sets ``self.resolved`` to the address with any ssh alias replaced by the real user, host and port, and
         claims the directory for the shared connection's control socket if one is added.
         """
-        config = effective_config(self._address, *_OPTIONS)
+        shown = run_ssh("-G", *_OPTIONS, *self._destination)
+        config = parse_config(shown)
         self.resolved = without_alias(self._address, config)
         options = [*_OPTIONS]
         if self._like:
             options += inherited_options(config, effective_config(parse_address(self._like), *_OPTIONS))
-        settings = repr((config, options))
+        # The environment chooses the identity too, also through a setting such as `IdentityAgent $AGENT`.
+        identity = (os.environ.get("SSH_AUTH_SOCK"), os.environ.get("KRB5CCNAME"))
+        settings = repr((os.path.expandvars(shown), options, identity))
         is_proxied = any(option.startswith("-oProxy") for option in options)
         if config.get("connecttimeout", "none") == "none":
             # The time in which the user types the password of a jump host counts too.
@@ -182,12 +192,16 @@ class SshTransport:
         path = config.get("controlpath")
         if path and (config.get("controlmaster") in ("auto", "autoask") or os.path.exists(path)):
             return options
-        self._login = SharedLogin(settings, self._destination)
+        self.is_checking_login = True
+        try:
+            self._login = SharedLogin(settings, self._destination)
+        finally:
+            self.is_checking_login = False
         return [*options, *self._login.options]
 
     def close(self) -> None:
         """Ends all sessions. The shared SSH connection is left for the next command, unless a session has failed
-        or ``stop_sharing`` was called.
+        for lack of rights or ``stop_sharing`` was called.
         """
         with self._lock:
             self._is_closed = True
@@ -273,7 +287,7 @@ class _SshSession(RawIOBase):
                 if "closed by UNKNOWN" in reason:
                     reason = "the jump host or ProxyCommand failed. Log in with ssh itself to see why"
                 self._on_result(reason)
-                is_login = code == SSH_FAILED and any(words in reason for words in _LOGIN_FAILURES)
+                is_login = code == _SSH_FAILED and any(words in reason for words in _LOGIN_FAILURES)
                 raise (LoginFailed if is_login else ConnectionFailed)(reason)
 
     def shutdown(self, how: int, /) -> None:

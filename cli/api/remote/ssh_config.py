@@ -30,7 +30,11 @@ def effective_config(address: Address, *options: str) -> dict[str, str]:
     """Returns the settings that ssh would use for a destination (``ssh -G``), by their lower-case names. A setting
     with several values has only the last. Raises OSError.
     """
-    shown = run_ssh("-G", *options, *destination_arguments(address))
+    return parse_config(run_ssh("-G", *options, *destination_arguments(address)))
+
+
+def parse_config(shown: str) -> dict[str, str]:
+    """Returns the last value of each setting in the output of ``ssh -G``."""
     return dict(line.partition(" ")[::2] for line in shown.splitlines())
 
 

@@ -2,7 +2,7 @@
 
 ``ufw limit ssh`` refuses the sixth connection within 30 s, and counts the connections that it refuses too.
 
-1. A connection outlasts its command, and the next command with the same ssh settings takes it over.
+1. A connection outlasts its command, and the next command with the same ssh settings and agent takes it over.
 2. Only one command uses a connection at a time, because sshd limits the sessions on a connection.
 3. A connection that does not answer when it is taken over is ended.
 4. After a host has refused a connection, a command pauses before it connects to that host again.
@@ -25,12 +25,10 @@ from pathlib import Path
 from pyswarm.cli.api.http import ConnectionFailed
 from pyswarm.cli.api.remote.ssh_config import run_ssh
 
-#: The exit code with which ssh reports its own failure, as opposed to a failure of the remote command.
-SSH_FAILED = 255
 #: How long a connection outlasts its last session.
 _PERSIST_S = 30
 #: How long a connection may take to answer when it is taken over.
-_CHECK_TIMEOUT_S = 2.0
+LOGIN_CHECK_TIMEOUT_S = 2.0
 #: The longest temporary directory that can hold the control socket. A socket's path has at most 103 bytes on
 #: macOS. This module appends 33 to the directory, and ssh another 17.
 _MAX_TMPDIR_BYTES = 53
@@ -56,19 +54,20 @@ class SharedLogin:
         self.options = ["-oControlMaster=auto", f"-oControlPersist={_PERSIST_S}", "-S", path]
         #: The arguments with which ssh uses the connection, or fails if there is none.
         self._without_login = ["-F", os.devnull, "-oProxyCommand=false", "-S", path, *destination]
-        if self._socket.exists() and not self._answers():
+        if self._socket.exists() and self._is_stuck():
             self._log_out()
 
-    def _answers(self) -> bool:
-        """Returns whether the host answers on the connection. ssh itself takes minutes to notice that the host is
-        off, or that this machine has moved to another network.
+    def _is_stuck(self) -> bool:
+        """Returns whether the connection is silent, or has no room for another session. ssh itself takes minutes
+        to notice that the host is off, or that this machine has moved to another network.
         """
-        argv, null = ["ssh", *self._without_login, "true"], subprocess.DEVNULL
+        # sshd declines an unknown subsystem at once, whereas any command would wait for the user's shell to start.
+        argv = ["ssh", "-s", *self._without_login, "pyswarm-ping"]
         try:
-            code = subprocess.call(argv, stdin=null, stdout=null, stderr=null, timeout=_CHECK_TIMEOUT_S)
+            done = subprocess.run(argv, input=b"", capture_output=True, timeout=LOGIN_CHECK_TIMEOUT_S, check=False)
         except subprocess.TimeoutExpired:
-            return False
-        return code != SSH_FAILED
+            return True
+        return b"Session open refused" in done.stderr
 
     def _log_out(self) -> None:
         with suppress(OSError):
