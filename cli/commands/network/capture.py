@@ -44,7 +44,8 @@ _LONGEST_WAIT_S = 3600.0
 #: The least time between two reads of the names. They are read again when a frame has an unknown address.
 _NAMES_REFRESH_S = 2.0
 _PIP = command_line("", sys.executable, option("-m", "pip"))
-_INSTALL = f"decoding frames needs scapy, which is not installed here: {_PIP} install scapy"
+#: The directory in which install.sh makes a new environment at each upgrade, without what pip has added by hand.
+_INSTALLER_HOME = "/opt/pyswarm/"
 
 
 def _count(text: str) -> int:
@@ -118,7 +119,10 @@ def _require_scapy() -> None:
     try:
         import scapy  # noqa: F401
     except ImportError as exc:
-        raise CliError(_INSTALL) from exc
+        remedy = f"{_PIP} install scapy"
+        if sys.prefix.startswith(_INSTALLER_HOME):
+            remedy = "run 'deploy/install.sh --upgrade --capture' in a clone of this release of pyswarm"
+        raise CliError(f"decoding frames needs scapy, which is not installed here: {remedy}") from exc
 
 
 @contextlib.contextmanager

@@ -199,6 +199,9 @@ def test_a_capture_without_root_or_scapy_is_refused_with_advice(monkeypatch: pyt
     monkeypatch.setitem(sys.modules, "scapy", None)
     result = CliRunner().invoke(root, ["network", "capture", "app"])
     assert f"{sys.executable} -m pip install scapy" in str(result.exception)
+    monkeypatch.setattr(sys, "prefix", "/opt/pyswarm/20270101-120000")
+    result = CliRunner().invoke(root, ["network", "capture", "app"])
+    assert "'deploy/install.sh --upgrade --capture' in a clone" in str(result.exception)
 
 
 @pytest.mark.parametrize("name", ["check", "capture"])
