@@ -4,7 +4,10 @@ require "json"
 # The settings of the lab. Each comes from its variable, or else from the lab that exists, or else from DEFAULTS.
 # The lab keeps its settings because a `vagrant up` in another shell must not start more machines than the first did.
 class LabSettings
+  # The name of the box that `make box` makes.
+  OWN_BOX = "pyswarm-debian13"
   DEFAULTS = {
+    "PYSWARM_BOX" => OWN_BOX,
     "PYSWARM_MANAGERS" => "3",
     "PYSWARM_WORKERS" => "2",
     "PYSWARM_MONITORING" => "on",
@@ -33,34 +36,37 @@ class LabSettings
     ON.include?(value)
   end
 
-  # Returns the name, URL or path of the box that the user has chosen, or nil for the box of `make box`.
+  # Returns the name, URL or path of the box for new machines.
   def box
     @values["PYSWARM_BOX"]
   end
 
+  def own_box?
+    box == OWN_BOX
+  end
+
   def save
     FileUtils.mkdir_p(@state_folder)
-    File.write(@file, JSON.generate(@values))
+    File.write("#{@file}.new", JSON.generate(@values))
+    File.rename("#{@file}.new", @file)
   end
 
   private
 
   def of_variables
-    values = ENV.to_h.slice("PYSWARM_BOX", *DEFAULTS.keys).transform_values(&:strip)
+    values = ENV.to_h.slice(*DEFAULTS.keys).transform_values(&:strip)
     values.reject { |_name, value| value.empty? }
   end
 
   def of_existing_lab
     return {} if existing_machines.empty?
-    return JSON.parse(File.read(@file)) if File.exist?(@file)
+    return JSON.parse(File.read(@file)) if File.size?(@file)
 
-    # Before 0.8, a lab kept no settings, and its numbers and its box were written into the Vagrantfile.
+    # A lab from before 0.8 has kept no settings, but Vagrant has noted the box of each machine.
     box_file = Dir.glob("machines/*/*/box_meta", base: @state_folder).first
-    {
-      "PYSWARM_MANAGERS" => [1, *machine_numbers("m", 0)].max.to_s,
-      "PYSWARM_WORKERS" => [0, *machine_numbers("w", 0)].max.to_s,
-      "PYSWARM_BOX" => box_file && JSON.parse(File.read(File.join(@state_folder, box_file)))["name"],
-    }
+    return {} unless box_file
+
+    { "PYSWARM_BOX" => JSON.parse(File.read(File.join(@state_folder, box_file)))["name"] }
   end
 
   def existing_machines

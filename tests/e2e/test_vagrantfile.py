@@ -96,8 +96,9 @@ def test_a_lab_of_an_earlier_release_keeps_its_box_and_its_machines(folder: Path
     (folder.parent / BOX_FILE).unlink()
     _record_machines(folder, "debian/bookworm64", "m1", "w1", "w3")
     machines = _machines(folder)
-    assert list(machines) == ["m1", "w1", "w2", "w3"]
+    assert list(machines) == ["m1", "m2", "m3", "w1", "w2", "w3"]
     assert {(machine["box"], machine["box_url"]) for machine in machines.values()} == {("debian/bookworm64", None)}
+    assert _refusal(folder, PYSWARM_BOX="pyswarm-debian13").startswith("The lab has no box yet.")
 
 
 def test_without_the_box_up_names_its_command_unless_another_box_is_chosen(folder: Path) -> None:
