@@ -30,7 +30,7 @@ PROGRAMS = {
     "upgrade": [sys.executable, "tests/upgrade/run.py"],
     "systemd": [sys.executable, "tests/systemd/run.py"],
     "ssh": [sys.executable, "tests/systemd/over_ssh.py"],
-    "vm": ["make", "--no-print-directory", "test-vm"],  # which installs a further package
+    "vagrant": ["make", "--no-print-directory", "test-vagrant"],  # which installs further packages
     "failover": [sys.executable, "tests/failover/run.py"],
     "mutants": [sys.executable, "tests/mutants/run.py"],
     "fuzz": [sys.executable, "tests/fuzz/run.py"],
