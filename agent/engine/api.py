@@ -191,8 +191,8 @@ class Engine(Protocol):
         ...
 
     async def architectures_in_registry(self, image: str, auth: RegistryAuth) -> list[str]:
-        """Returns the CPU architectures for which the image's registry has it. Raises EngineError if the registry
-        does not show the image.
+        """Returns the CPU architectures for which the image's registry has it, which are none if the registry
+        lacks the image or denies access. Raises EngineError if the registry gives no such answer.
         """
         ...
 

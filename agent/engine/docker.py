@@ -7,6 +7,7 @@ import os
 import socket
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
 from contextlib import suppress
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any
 
@@ -162,12 +163,18 @@ class DockerEngine:
         await self._images.ensure(image, auth, otherwise)
 
     async def architectures_in_registry(self, image: str, auth: RegistryAuth) -> list[str]:
-        """Returns the CPU architectures for which the image's registry has it. Raises EngineError if the registry
-        does not show the image.
+        """Returns the CPU architectures for which the image's registry has it, which are none if the registry
+        lacks the image or denies access. Raises EngineError if the registry gives no such answer.
         """
         headers = {"X-Registry-Auth": auth.value} if auth.value else {}
-        async with self._client.call("distribution"):
-            found = await self._client.docker._query_json(f"distribution/{with_tag(image)}/json", headers=headers)
+        path = f"distribution/{with_tag(image)}/json"
+        try:
+            async with self._client.call("distribution"):
+                found = await self._client.docker._query_json(path, headers=headers)
+        except EngineRefusal as exc:
+            if exc.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND):
+                return []
+            raise
         return [
             platform["architecture"] for platform in found.get("Platforms") or () if platform.get("architecture")
         ]

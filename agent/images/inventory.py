@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from pyswarm.agent.engine import Engine, NoSuchImage
 from pyswarm.agent.images.cleanup import is_low_on_space
+from pyswarm.agent.images.emulators import emulated_architectures
 from pyswarm.agent.images.owned import superseded
 from pyswarm.agent.images.transfer import MAX_REMEMBERED, SwarmImages, TransferProgress
 from pyswarm.common.errors import FailedPrecondition, PyswarmError
@@ -67,6 +68,7 @@ class NodeImages:
             images=tuple(replace(image, labels={}, parent="") for image in images),
             superseded=superseded_ids,
             arrivals=arrivals,
+            emulated=emulated_architectures(),
             is_low_on_space=bool(superseded_ids) and await is_low_on_space(self._engine.image_store),
         )
 

@@ -124,6 +124,8 @@ class ImageInventory(Object, frozen=True):
     arrivals: tuple[ImageArrival, ...] = ()
     #: Whether the disk with the images is low on space. Only a node with superseded images checks that.
     is_low_on_space: bool = False
+    #: The CPU architectures for which the node has an emulator.
+    emulated: tuple[str, ...] = ()
 
 
 class ImageFilter(Object, frozen=True):

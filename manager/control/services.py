@@ -159,7 +159,9 @@ class ServiceControl:
             auth = kept_auth(view, present, spec, auth_from)
         else:
             auth = callers_auth(view, given or "")
-        await PlatformSurvey(self._store, self._clock, self._queries).prepare(use_of(view, spec, auth.value))
+        await PlatformSurvey(self._store, self._clock, self._queries).prepare(
+            use_of(view, spec, auth.value), present
+        )
 
     async def _find_data(self, spec: ServiceSpec, present: Service | None) -> list[str]:
         """Records the volumes that the hosts have for a service, and returns warnings about data that it lacks."""

@@ -239,9 +239,8 @@ class FakeEngine:
 
     async def architectures_in_registry(self, image: str, auth: RegistryAuth) -> list[str]:
         await self._asked("distribution", image)
-        if (found := await self.registry.find(image)) is None:
-            raise EngineError("no route to the registry")
-        return [architecture_of(found.content)]
+        found = await self.registry.find(image)
+        return [architecture_of(found.content)] if found is not None else []
 
     async def pull_image(self, image: str, auth: RegistryAuth) -> None:
         await self._asked("pull", image)

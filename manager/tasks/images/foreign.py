@@ -5,12 +5,15 @@ images whose platforms are not in their service's spec, in a swarm with several 
 2. A node that has the service's image uses that copy, so the copy's architecture decides.
 3. Any other node needs an image that it can run: the service's image from another node, the registry's image, or
    its own image of that name.
-4. An image that no node can run is meant for emulation on the nodes that have it.
+4. A node's emulators count, except for an image from another node, which it would refuse. An image that no node
+   can run is not foreign to the nodes that have it.
 5. An image of which nothing is known is foreign to no node.
 6. All these images are foreign to a new node, until the leader has looked at them for that node.
+7. If the answer of a node or of the registry is missing, the node's record stays as it is for an image in use. A
+   new image is judged without that answer, unless a silent node would lose its task of a global service.
 """
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Set
 from datetime import datetime, timedelta
 from typing import NamedTuple
 
@@ -40,6 +43,13 @@ class ImageUse(NamedTuple):
     mark: str
     auth: RegistryAuth
     spec_version: int
+
+
+class PlatformFinding(NamedTuple):
+    """The IDs of the nodes that are not known to run an image, and of those for which an answer is missing."""
+
+    foreign: Set[str]
+    unsure: Set[str] = frozenset()
 
 
 def use_of(view: View, spec: ServiceSpec, auth: str = "", spec_version: int = 0) -> ImageUse:
@@ -73,6 +83,7 @@ class ImageArchitectures:
 
     def __init__(self, view: View, inventories: Mapping[str, ImageInventory]) -> None:
         self._machines = {node.id: architecture_of(node) for node in view.nodes.values() if architecture_of(node)}
+        self._inventories = inventories
         self._recorded = holders(view.nodes.values())
         running = (task for task in view.tasks.values() if task.status.state is TaskState.RUNNING)
         self._running = {(PlatformNeeds.of_task(task).image_mark, task.node_id) for task in running}
@@ -89,6 +100,15 @@ class ImageArchitectures:
         exact = self._copies_of(use.name, use.key)
         return not exact or bool(self.foreign_to(use, ()) - exact.keys())
 
+    def finding(self, use: ImageUse, in_registry: Collection[str] | None) -> PlatformFinding:
+        """Returns which nodes cannot run the image. ``in_registry`` is None if its registry has not answered."""
+        exact, foreign = self._copies_of(use.name, use.key), self.foreign_to(use, in_registry or ())
+        unsure = foreign - self._inventories.keys()
+        if in_registry is None:
+            is_only_in_registry = not exact and not use.key
+            unsure |= set(self._machines) if is_only_in_registry else foreign - exact.keys()
+        return PlatformFinding(foreign, unsure)
+
     def foreign_to(self, use: ImageUse, in_registry: Collection[str]) -> set[str]:
         """Returns the IDs of the nodes that cannot run the image. ``in_registry`` are the architectures for which
         its registry has it.
@@ -99,8 +119,11 @@ class ImageArchitectures:
             return set()
         able = set()
         for node_id, machine in self._machines.items():
-            choices = {exact[node_id]} if node_id in exact else {*obtainable, named.get(node_id, "")}
-            if (use.mark, node_id) in self._running or any(can_run(machine, made_for) for made_for in choices):
+            own = {exact[node_id]} if node_id in exact else {*in_registry, named.get(node_id, "")}
+            choices = own if node_id in exact else own | obtainable
+            is_native = any(can_run(machine, made_for) for made_for in choices)
+            is_emulated = not own.isdisjoint(self._inventories.get(node_id, ImageInventory()).emulated)
+            if is_native or is_emulated or (use.mark, node_id) in self._running:
                 able.add(node_id)
         return self._machines.keys() - (able or exact.keys())
 
@@ -115,27 +138,26 @@ class ImageArchitectures:
         return found or {node_id: self._machines[node_id] for node_id in silent}
 
 
-def with_findings(node: Node, foreign_to: Mapping[str, Collection[str]], now: datetime) -> Node:
-    """Returns the node with its record brought up to date for some images. ``foreign_to`` has the IDs of the nodes
-    that cannot run each of these images, by the image's mark.
-    """
-    images = {mark: noted_at for mark, noted_at in node.foreign_images.items() if mark not in foreign_to}
-    images |= {mark: now for mark, node_ids in foreign_to.items() if node.id in node_ids}
+def with_findings(node: Node, findings: Mapping[str, PlatformFinding], now: datetime) -> Node:
+    """Returns the node with its record brought up to date for some images, whose findings are given by mark."""
+    images = dict(node.foreign_images)
+    for mark, finding in findings.items():
+        if node.id in finding.unsure:
+            continue
+        if node.id in finding.foreign:
+            images[mark] = now
+        else:
+            images.pop(mark, None)
     return replace(node, foreign_images=images)
 
 
-def after_round(
-    node: Node, foreign_to: Mapping[str, Collection[str]], now: datetime, *, has_answered: bool
-) -> Node:
-    """Returns the node with its record brought up to date, where ``foreign_to`` covers all images in use.
-
-    No image becomes foreign to a node that has not answered, because the node may have its own.
+def after_round(node: Node, findings: Mapping[str, PlatformFinding], now: datetime) -> Node:
+    """Returns the node with its record brought up to date, where ``findings`` cover all images in use. The times
+    in the record stay, so that a round without news stores nothing.
     """
     images = {}
-    for mark, noted_at in node.foreign_images.items():
-        if mark not in foreign_to and abs(now - noted_at) < UNUSED_KEPT:
+    for mark in with_findings(node, findings, now).foreign_images:
+        noted_at = node.foreign_images.get(mark, now)
+        if mark in findings or abs(now - noted_at) < UNUSED_KEPT:
             images[mark] = noted_at
-    for mark, node_ids in foreign_to.items():
-        if node.id in node_ids and (has_answered or mark in node.foreign_images):
-            images[mark] = node.foreign_images.get(mark, now)
     return replace(node, foreign_images=images)

@@ -9,11 +9,14 @@ import pytest
 from msgspec.structs import replace
 from support.image_hosts import APP, BASE, OTHER, Hosts, running
 
+from pyswarm.agent.engine import EngineError
+from pyswarm.agent.images import emulators
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.types import Node, Placement, Platform, Service
 from pyswarm.common.types.base import timestamp
+from pyswarm.common.types.service import GlobalService, ServiceMode
 from pyswarm.manager.consensus.state import Transaction, entry
 from pyswarm.manager.resources.volume_records.groups import next_task
 from pyswarm.manager.tasks.images import ImageCopies, ImageUpkeep
@@ -36,7 +39,8 @@ async def report(hosts: Hosts, machines: dict[str, str]) -> None:
 
 
 @pytest.fixture
-async def hosts(tmp_path: Path) -> AsyncIterator[Hosts]:
+async def hosts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Hosts]:
+    monkeypatch.setattr(emulators, "HANDLERS", tmp_path / "binfmt_misc")
     async with running(tmp_path) as made:
         await report(made, MACHINES)
         yield made
@@ -101,6 +105,62 @@ async def test_a_registry_is_asked_again_only_some_time_after_it_has_failed(host
     await rounds.run(RETRY_S)
     registry.images.clear()
     await rounds.run(10 * RETRY_S)
+    assert "w2" in able(hosts, service)
+
+
+@pytest.mark.parametrize(("state", "is_able"), [("enabled", True), ("disabled", False)])
+async def test_a_host_with_an_emulator_may_start_the_image_that_it_has(
+    hosts: Hosts, state: str, is_able: bool
+) -> None:
+    emulators.HANDLERS.mkdir()
+    handler = "interpreter /usr/bin/qemu\nflags: POF\noffset 0\nmagic 7f454c4602010100000000000000000002003e00\n"
+    (emulators.HANDLERS / "qemu-x86_64").write_text(f"{state}\n{handler}")
+    hosts["w2"].store.add(APP, BASE, made_for="amd64")
+    service, _ = await hosts.service()
+    await Rounds(hosts).run()
+    assert ("w2" in able(hosts, service)) is is_able
+
+
+async def test_a_silent_host_keeps_its_images_and_its_global_task_but_gets_no_new_image(hosts: Hosts) -> None:
+    hosts["m1"].store.add(APP, BASE, made_for="amd64")
+    hosts["w2"].store.add(APP, OTHER, made_for="arm64")
+    old, _ = await hosts.service(mode=ServiceMode(everywhere=GlobalService()))
+    await hosts["w2"].task(old)
+    with mock.patch.object(hosts["w2"].store, "every", side_effect=EngineError("busy")):
+        await hosts.service(name="second")
+        assert "w2" in able(hosts, old)
+        hosts["m1"].store.add(APP, b"rebuilt", made_for="amd64")
+        new = await hosts.cluster.client().update_service(old.id, old.version.index, old.spec, resolve_image=True)
+        assert "w2" in able(hosts, new)
+        hosts["m1"].store.add("other:1", b"other", made_for="amd64")
+        other, _ = await hosts.service("other:1", name="other")
+        assert "w2" not in able(hosts, other)
+
+
+@pytest.mark.parametrize(("is_loaded", "expected"), [(True, ["m1", "w1", "w2"]), (False, ["w2"])])
+async def test_the_outage_of_a_registry_changes_no_record(
+    hosts: Hosts, is_loaded: bool, expected: list[str]
+) -> None:
+    if is_loaded:
+        hosts["m1"].store.add(APP, BASE, made_for="amd64")
+    hosts["m1"].engine.registry.add(APP, OTHER, made_for="arm64")
+    service, _ = await hosts.service()
+    with mock.patch.object(hosts["m1"].engine, "architectures_in_registry", side_effect=EngineError("no route")):
+        await Rounds(hosts).run()
+        await hosts.service(name="second")
+    assert able(hosts, service) == expected
+
+
+async def test_a_loaded_image_stays_off_other_architectures_in_a_swarm_that_reaches_no_registry(
+    hosts: Hosts,
+) -> None:
+    hosts["m1"].store.add(APP, BASE, made_for="amd64")
+    with mock.patch.object(hosts["m1"].engine, "architectures_in_registry", side_effect=EngineError("no route")):
+        service, _ = await hosts.service()
+        await Rounds(hosts).run()
+        assert "w2" not in able(hosts, service)
+        hosts["w2"].store.add(APP, OTHER, made_for="arm64")
+        await Rounds(hosts).run()
     assert "w2" in able(hosts, service)
 
 

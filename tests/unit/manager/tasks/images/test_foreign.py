@@ -12,7 +12,14 @@ from pyswarm.common.types import ImageInfo, Node, Platform
 from pyswarm.common.types.image import ImageInventory
 from pyswarm.common.types.node import NodeImage
 from pyswarm.manager.resources.volume_records.groups import Group, Slot, next_task
-from pyswarm.manager.tasks.images.foreign import UNUSED_KEPT, ImageArchitectures, after_round, as_newcomer, use_of
+from pyswarm.manager.tasks.images.foreign import (
+    UNUSED_KEPT,
+    ImageArchitectures,
+    PlatformFinding,
+    after_round,
+    as_newcomer,
+    use_of,
+)
 from pyswarm.manager.tasks.scheduler.platforms import PlatformNeeds
 from pyswarm.manager.tasks.scheduler.port_hosts import port_host_of
 from pyswarm.manager.volume_data.drills.hosts import fits
@@ -83,12 +90,13 @@ def test_an_image_stays_foreign_while_its_only_host_is_silent() -> None:
 
 
 def test_a_round_spares_a_silent_node_and_the_record_for_a_service_that_is_being_created() -> None:
-    assert after_round(ARM, {"mark": {"h2"}}, NOW, has_answered=False) == ARM
-    noted = after_round(ARM, {"mark": {"h2"}}, NOW, has_answered=True)
+    sure, unsure = {"mark": PlatformFinding({"h2"})}, {"mark": PlatformFinding({"h2"}, {"h2"})}
+    assert after_round(ARM, unsure, NOW) == ARM
+    noted = after_round(ARM, sure, NOW)
     assert noted != ARM
-    assert after_round(noted, {"mark": {"h2"}}, NOW + UNUSED_KEPT, has_answered=False) == noted
-    assert after_round(noted, {}, NOW + UNUSED_KEPT / 2, has_answered=True) == noted
-    assert after_round(noted, {}, NOW + UNUSED_KEPT, has_answered=True) == ARM
+    assert after_round(noted, unsure, NOW + UNUSED_KEPT) == noted
+    assert after_round(noted, {}, NOW + UNUSED_KEPT / 2) == noted
+    assert after_round(noted, {}, NOW + UNUSED_KEPT) == ARM
 
 
 def test_a_new_node_waits_for_the_leaders_look_only_in_a_swarm_of_several_architectures() -> None:
