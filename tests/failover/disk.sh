@@ -44,16 +44,7 @@ tar -C "$image" -c . | docker import --change 'CMD ["sh", "-e", "/serve"]' - pos
 kill $engine
 wait $engine
 
-mkdir -p "$root/var/lib/pyswarm-volumes"
-echo '/dev/vda /var/lib/pyswarm-volumes ext4 x-systemd.device-timeout=15min 0 0' >>"$root/etc/fstab"
-# The events of all other devices would take a third of each boot.
-mkdir "$root/etc/systemd/system/systemd-udev-trigger.service.d"
-printf '[Service]\nExecStart=\nExecStart=udevadm trigger --action=add -s pci -s virtio -s block\n' \
-  >"$root/etc/systemd/system/systemd-udev-trigger.service.d/few.conf"
-# rsync brings changed source into a machine that runs.
-printf '[root]\npath = /\nread only = no\nuid = root\ngid = root\nreverse lookup = no\n' >"$root/etc/rsyncd.conf"
-printf '[Socket]\nListenStream=873\nAccept=yes\n[Install]\nWantedBy=sockets.target\n' >"$root/etc/systemd/system/files.socket"
-printf '[Service]\nExecStart=/usr/bin/rsync --daemon\nStandardInput=socket\n' >"$root/etc/systemd/system/files@.service"
+"$(dirname "$0")/guest.sh" "$root"
 chroot "$root" systemctl -q enable files.socket
 chroot "$root" systemctl -q disable busybox-image haproxy e2scrub_reap getty@tty1 \
   apt-daily.timer apt-daily-upgrade.timer dpkg-db-backup.timer e2scrub_all.timer fstrim.timer

@@ -15,17 +15,33 @@ from pathlib import Path
 from lab.names import Lab
 from support import debian_image
 from support.env import wait_until
-from systemd.hosts import ROOT, VirtualMachine, make_once, preinstall, qemu_command, run, run_in_machine
+from systemd.hosts import (
+    ENGINE_PACKAGES,
+    HERE,
+    PC,
+    ROOT,
+    make_once,
+    make_root,
+    preinstall,
+    qemu_command,
+    run,
+    run_in_machine,
+)
 
 FOLDER = Path("/var/tmp/failover-machines")
 #: The files of PostgreSQL's image.
 POSTGRES_ROOT = FOLDER / "postgres"
 #: How long a step in a guest may take.
 LIMIT_S = 300.0
+GUEST_SCRIPT = Path(__file__).with_name("guest.sh")
 _DISK_SCRIPT = Path(__file__).with_name("disk.sh")
+#: To unpack these packages would take an emulated processor a quarter of an hour.
+_PACKAGES = (
+    *ENGINE_PACKAGES,
+    *("udev", "kmod", "etcd-server", "nftables", "python3-venv"),
+    *("btrfs-progs", "xfsprogs", "restic", "rsync", "haproxy"),
+)
 _COMPONENTS = ("cli", "gateway", "manager", "agent", "overlay", "daemon", "proto", "common")
-#: Without vector instructions, whose emulation is slower than the plain code that programs fall back to.
-_CPU = "qemu64"
 #: To compile AppArmor's profiles would take another third of each boot.
 _KERNEL_PARAMETERS = ("apparmor=0", "quiet", "audit=0", "norandmaps")
 
@@ -35,16 +51,12 @@ def make_disk() -> Path:
     image = str(debian_image.root_file_system())  # its name has a digest of its options
 
     def make_folder() -> None:
-        VirtualMachine.ensure_folder()
-        run(
-            "cp",
-            "--sparse=always",
-            *(str(VirtualMachine.folder / name) for name in ("disk", "vmlinuz")),
-            str(FOLDER),
-        )
+        make_root(FOLDER, "bookworm", *_PACKAGES)
+        run(str(HERE / "disk.sh"), str(FOLDER))
         run(str(_DISK_SCRIPT), str(FOLDER), image)
 
-    make_once(FOLDER, make_folder, *VirtualMachine.inputs(), _DISK_SCRIPT.read_text(), image)
+    scripts = (HERE / "root.sh", HERE / "disk.sh", HERE / "units.sh", _DISK_SCRIPT, GUEST_SCRIPT)
+    make_once(FOLDER, make_folder, *_PACKAGES, *(script.read_text() for script in scripts), image)
     disk = FOLDER / "installed"
     run("cp", "--sparse=always", str(FOLDER / "disk"), str(disk))
     preinstall(disk)
@@ -53,6 +65,10 @@ def make_disk() -> Path:
 
 class Guest:
     """A virtual machine whose volumes are on a second disk."""
+
+    board = PC
+    #: Without vector instructions, whose emulation is slower than the plain code that programs fall back to.
+    cpu = "qemu64"
 
     def __init__(self, lab: Lab, number: int) -> None:
         self.name = f"g{number}"
@@ -66,9 +82,9 @@ class Guest:
         return self._folder / f"{self.name}.{suffix}"
 
     def create(self, root_disk: Path) -> None:
-        """Makes its disks and its port on the switch."""
+        """Makes its disks and its port on the switch. The kernel is the file ``vmlinuz`` beside ``root_disk``."""
         self._folder.mkdir(exist_ok=True)
-        run("cp", str(FOLDER / "vmlinuz"), str(self._folder))
+        run("cp", str(root_disk.with_name("vmlinuz")), str(self._folder))
         run("cp", "--sparse=always", str(root_disk), str(self._file("disk")))
         run("mke2fs", "-q", "-t", "ext4", "-E", "assume_storage_prezeroed=1", str(self._file("volumes")), "8G")
         # A bridge takes the lowest address of its ports, and the hosts would go on sending to the former one.
@@ -92,7 +108,9 @@ class Guest:
         """Starts it unless it runs, and returns at once."""
         if self.is_on:
             return
-        command = qemu_command(self._folder, self.name, self.address, _CPU, *_KERNEL_PARAMETERS)
+        command = qemu_command(
+            self._folder, self.name, self.address, self.cpu, *_KERNEL_PARAMETERS, board=self.board
+        )
         command += [
             "-drive",
             f"file={self._file('volumes')},format=raw,if=none,id=volumes,cache=unsafe,werror=report",

@@ -10,8 +10,9 @@ from pathlib import Path
 from statistics import median
 
 from failover.clients import pgbench, stored_ids
+from failover.guest_swarm import wait
 from failover.guests import Guest
-from failover.swarm import HEARTBEAT_S, Database, Swarm, holds, wait
+from failover.swarm import HEARTBEAT_S, Database, Swarm, holds
 
 XFS = Database("db", "data", 5432)
 BTRFS = Database("shop_db", "shop_data", 5433)

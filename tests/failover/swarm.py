@@ -1,19 +1,17 @@
 """Three managers on a lab, two guests as their workers, and the databases that run on those."""
 
-import subprocess
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any, NamedTuple, TypeVar
+from pathlib import Path
+from typing import Any, NamedTuple
 
 from failover.clients import Load, stored_ids
-from failover.guests import LIMIT_S, Guest
+from failover.guest_swarm import GuestSwarm, wait
+from failover.guests import Guest, make_disk
 from lab.names import lab_of
 from support.cluster import Cluster
-from support.env import wait_until
 from support.lab import Lab
-
-T = TypeVar("T")
 
 MANAGERS = 3
 #: An emulated host may be busy for many seconds.
@@ -30,37 +28,25 @@ class Database(NamedTuple):
     port: int
 
 
-class Swarm:
-    """Gives commands to the first manager, and checks the databases against what their clients were told."""
+class Swarm(GuestSwarm):
+    """A swarm that checks the databases against what their clients were told."""
 
     def __init__(self, lab: Lab) -> None:
-        self.lab = lab
-        self.cluster = Cluster(lab, MANAGERS, MANAGERS)
-        self.guests = [Guest(lab_of(lab.prefix), number) for number in (1, 2)]
+        guests = [Guest(lab_of(lab.prefix), number) for number in (1, 2)]
+        super().__init__(Cluster(lab, MANAGERS, MANAGERS), guests)
         self.loads: dict[Database, Load] = {}
         self.checked_commits = 0
         self.figures: dict[str, str] = {}
+
+    def make_disk(self) -> Path:
+        return make_disk()
 
     def form(self) -> None:
         """Makes the swarm, while the guests boot. Tasks run only on those."""
         self.cluster.form("--dispatcher-heartbeat", f"{HEARTBEAT_S}s")
         for host in self.cluster.managers:
             self.pyswarm("node", "update", "--availability", "drain", host)
-        token = self.pyswarm("swarm", "join-token", "--quiet", "worker").strip()
-        for guest in self.guests:
-            guest.wait_for_daemon()
-            # The command may stop waiting, as Docker's does, while the host goes on joining.
-            print(guest.sh(f"pyswarm swarm join --token {token} {self.lab.ip('h1')}:2377 2>&1", check=False))
-        for guest in self.guests:
-            self.wait_for_node(guest, "ready")
-
-    def pyswarm(self, *arguments: str, check: bool = True) -> str:
-        """Returns what a command prints."""
-        return self.command(*arguments, check=check).stdout
-
-    def command(self, *arguments: str, check: bool = True) -> subprocess.CompletedProcess[str]:
-        """Runs a command."""
-        return self.lab.sh("h1", "pyswarm", *arguments, check=check, timeout_s=2 * LIMIT_S)
+        self.join_guests()
 
     def figure(self, what: str, value: str) -> None:
         """Keeps a result for the end of the run."""
@@ -97,20 +83,6 @@ class Swarm:
 
         # Each listing costs the guests processor time.
         wait(has_state, f"the standby of {database.volume} is {' or '.join(states)}", interval_s=3.0)
-
-    def wait_for_node(self, guest: Guest, state: str) -> None:
-        """Waits until the managers call it ``ready`` or ``down``."""
-
-        def states() -> dict[str, str]:
-            return {node["Description"].get("Hostname"): node["Status"]["State"] for node in self.cluster.nodes()}
-
-        wait(lambda: states().get(guest.name) == state, f"{guest.name} is {state}")
-
-    def switch_on(self, guest: Guest) -> None:
-        """Starts a guest unless it runs, and waits until it is ready."""
-        guest.power_on()
-        guest.wait_for_daemon()
-        self.wait_for_node(guest, "ready")
 
     def tasks(self, database: Database) -> set[str]:
         """Returns the ids of the tasks that it has had."""
@@ -149,16 +121,6 @@ class Swarm:
         lost = [commit for commit in commits if commit.id not in stored]
         assert not lost, f"{database.service} has lost {len(lost)} of {len(commits)} commits, first {lost[0]}"
         print(f"{database.service} has all {len(commits)} acknowledged commits", flush=True)
-
-    def diagnosis(self) -> str:
-        """Returns what helps to understand a failure."""
-        shown = [self.pyswarm(*command, check=False) for command in (("status",), ("volume", "ls"))]
-        return "\n".join([*shown, *(f"--- {guest.name}\n{guest.diagnosis()}" for guest in self.guests)])
-
-
-def wait(probe: Callable[[], T], what: str, interval_s: float = 1.0) -> T:
-    """Waits for as long as a step in a guest may take."""
-    return wait_until(probe, LIMIT_S, what, interval_s)
 
 
 def holds(probe: Callable[[], bool], seconds: float, what: str) -> None:

@@ -4,6 +4,7 @@
 set -euo pipefail
 folder=$1
 root=$folder/root
+here=$(dirname "$(realpath "$0")")
 
 # Debian's kernel for clouds reads such a disk by itself, so there is no initial RAM disk, nor the packages that make one.
 mkdir "$folder/kernel"
@@ -15,34 +16,7 @@ mv lib/modules "$root/usr/lib/"
 mv boot/vmlinuz-* "$folder/vmlinuz"
 chroot "$root" depmod "${package#linux-image-}"
 
-# An emulated processor takes minutes for what others do in a second.
-mkdir "$root/etc/systemd/system.conf.d"
-printf '[Manager]\nDefaultTimeoutStartSec=15min\n' >"$root/etc/systemd/system.conf.d/timeout.conf"
-
-units=$root/etc/systemd/system
-mkdir "$units/systemd-networkd-wait-online.service.d"
-printf '[Service]\nExecStart=\nExecStart=/lib/systemd/systemd-networkd-wait-online --timeout=0\n' \
-  >"$units/systemd-networkd-wait-online.service.d/timeout.conf"
-cat >"$units/commands.socket" <<'UNIT'
-[Socket]
-ListenStream=99
-Accept=yes
-
-[Install]
-WantedBy=sockets.target
-UNIT
-cat >"$units/commands@.service" <<'UNIT'
-[Unit]
-Description=Runs what is sent, and answers with its output and exit code
-CollectMode=inactive-or-failed
-
-[Service]
-Environment=HOME=/root
-ExecStart=/bin/sh -c 'sh -c "$(cat)"; echo " $?"'
-StandardInput=socket
-StandardError=journal
-KillMode=process
-UNIT
+"$here/units.sh" "$root"
 chroot "$root" systemctl -q disable etcd
 chroot "$root" systemctl -q enable systemd-networkd systemd-network-generator commands.socket
 echo '/dev/nvme0n1 / ext4 defaults 0 1' >"$root/etc/fstab"

@@ -12,12 +12,12 @@ import tomllib
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from datetime import UTC, datetime
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import NamedTuple
 
 from pyroute2 import netns
-from support.dependencies import CONSTRAINTS, FOR_BUILD
+from support.dependencies import CONSTRAINTS, FOR_BUILD, FOR_CAPTURE
 from support.env import wait_until
 from support.steps import step
 from systemd.wheels import fetch_wheels
@@ -30,9 +30,20 @@ SWITCH = f"psw{PREFIX}sd"
 #: Without its own, a bridge takes that of a port, and changes it when that host is switched off.
 _SWITCH_MAC = "02:00:00:00:00:01"
 _COMMANDS_PORT = 99
-_ENGINE = ("docker.io", "apparmor", "ca-certificates")
+ENGINE_PACKAGES = ("docker.io", "apparmor", "ca-certificates")
 #: A file of these makes no difference to who installs pyswarm from a clone.
 NOT_CLONED = shutil.ignore_patterns(".*", "tokens", "__pycache__")
+
+
+class Board(NamedTuple):
+    """A kind of computer that qemu emulates, with the kernel's name for its serial console."""
+
+    emulator: str
+    model: str
+    console: str
+
+
+PC = Board("qemu-system-x86_64", "q35", "ttyS0")
 
 
 class Host(ABC):
@@ -40,13 +51,11 @@ class Host(ABC):
 
     #: How long a step on the host may take.
     limit_s: float
-    #: The period of nodes' heartbeats, where the cluster's own is too short for such hosts.
-    heartbeat = ""
     #: Where what hosts of this kind are made from is kept.
     folder: Path
     #: Debian's release, and the packages that such hosts have before pyswarm is installed.
     suite = "bookworm"
-    packages: tuple[str, ...] = _ENGINE
+    packages: tuple[str, ...] = ENGINE_PACKAGES
 
     def __init__(self, name: str, address: str) -> None:
         self.name = name
@@ -174,67 +183,6 @@ class Container(Host):
         shutil.rmtree(self.folder / self.name, ignore_errors=True)
 
 
-class VirtualMachine(Host):
-    """A host with a kernel of its own, on a processor that qemu emulates where it cannot lend this machine's."""
-
-    limit_s = 3600.0
-    heartbeat = "10s"
-    folder = Path("/var/tmp/systemd-machines")
-    #: To unpack them takes an emulated processor a quarter of an hour.
-    packages = (
-        *_ENGINE,
-        *("udev", "kmod", "etcd-server", "nftables", "python3-venv"),
-        *("btrfs-progs", "xfsprogs", "restic", "rsync", "haproxy"),
-    )
-    #: An emulated processor is some 40 times slower, so at full speed ordinary work would run into every timeout.
-    _CLOCK_RATE = 0.1
-    _CLOCKS_STARTED = datetime.now(UTC)
-
-    def __init__(self, name: str, address: str) -> None:
-        super().__init__(name, address)
-        self._disk = self.folder / f"{name}.disk"
-        run("cp", "--sparse=always", str(self.folder / "disk"), str(self._disk))
-        preinstall(self._disk)
-        with netns_of(SWITCH):
-            run("ip", "tuntap", "add", name, "mode", "tap")
-            run("ip", "link", "set", name, "master", "switch", "up")
-
-    @classmethod
-    def inputs(cls) -> tuple[str, ...]:
-        return (*super().inputs(), (HERE / "disk.sh").read_text())
-
-    @classmethod
-    def make_folder(cls) -> None:
-        super().make_folder()
-        run(str(HERE / "disk.sh"), str(cls.folder))
-
-    def _boot(self) -> subprocess.Popen[bytes]:
-        command = qemu_command(self.folder, self.name, self.address, cpu="max")
-        with netns_of(SWITCH):
-            return subprocess.Popen(command, stdin=subprocess.DEVNULL, env={**os.environ, **self._slow_clock()})
-
-    @classmethod
-    def _slow_clock(cls) -> dict[str, str]:
-        """The variables that give qemu a clock which is slow, and shows the same time as the other machines'."""
-        now = cls._CLOCKS_STARTED + (datetime.now(UTC) - cls._CLOCKS_STARTED) * cls._CLOCK_RATE
-        return {
-            "LD_PRELOAD": "/usr/$LIB/faketime/libfaketimeMT.so.1",
-            "FAKETIME": f"@{now:%Y-%m-%d %H:%M:%S} x{cls._CLOCK_RATE}",
-            "TZ": "UTC",
-        }
-
-    def sh(self, command: str, check: bool = True) -> str:
-        with netns_of(SWITCH):
-            return run_in_machine(self.address, command, self.limit_s, check)
-
-    def install(self) -> None:
-        self.sh("systemctl is-active pyswarmd")  # it was on the disk before the first boot
-
-    def remove(self) -> None:
-        self._kill()
-        self._disk.unlink(missing_ok=True)
-
-
 def preinstall(disk: Path) -> None:
     """Installs this clone on the disk of a virtual machine that is off."""
     with TemporaryDirectory() as scratch:
@@ -242,16 +190,18 @@ def preinstall(disk: Path) -> None:
         run(str(HERE / "preinstall.sh"), str(disk), clone)
 
 
-def qemu_command(folder: Path, name: str, address: str, cpu: str, *parameters: str) -> list[str]:
+def qemu_command(
+    folder: Path, name: str, address: str, cpu: str, *parameters: str, board: Board = PC
+) -> list[str]:
     """Returns what starts a virtual machine whose disk in the folder, and whose tap device, have its name.
 
     ``parameters`` are for its kernel.
     """
     number = int(address.rpartition(".")[2])
     # The kernel's check of its timer can fail on an emulated processor. A panic ends qemu.
-    kernel = "root=/dev/nvme0n1 rw console=ttyS0 mitigations=off net.ifnames=0 no_timer_check panic=-1"
+    kernel = f"root=/dev/nvme0n1 rw console={board.console} mitigations=off net.ifnames=0 no_timer_check panic=-1"
     network = f"ip={address}:::255.255.255.0:{name}:eth0:off"
-    command = ["qemu-system-x86_64", "-M", "q35", "-accel", "tcg,tb-size=1024", "-cpu", cpu, "-m", "3G"]
+    command = [board.emulator, "-M", board.model, "-accel", "tcg,tb-size=1024", "-cpu", cpu, "-m", "3G"]
     command += ["-display", "none", "-no-reboot", "-serial", f"file:{folder / name}.log"]
     command += ["-kernel", str(folder / "vmlinuz")]
     command += ["-append", " ".join((kernel, network, f"systemd.hostname={name}", *parameters))]
@@ -283,7 +233,7 @@ def run_in_machine(address: str, command: str, limit_s: float, check: bool = Tru
 def make_once(folder: Path, make: Callable[[], None], *inputs: str) -> None:
     """Fills a folder with packages, unless it has those that this clone depends on, from the same inputs."""
     dependencies = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
-    needed = "\n".join((*dependencies, *FOR_BUILD, CONSTRAINTS.read_text(), *inputs))
+    needed = "\n".join((*dependencies, *FOR_BUILD, *FOR_CAPTURE, CONSTRAINTS.read_text(), *inputs))
     stamp = folder / "made"
     if not stamp.exists() or stamp.read_text() != needed:
         with step(f"packages are fetched into {folder}, once"):
