@@ -14,7 +14,7 @@ LONG_GROUPS := $(E2E_GROUPS) emulator psql
 # `make test` must not even import these files, because some of them import libraries that it does not install.
 E2E_FILES = $(shell grep -rL --include='test_*.py' mark.main_job tests/e2e)
 COMPONENTS := cli gateway manager agent overlay daemon proto common
-.PHONY: help demo demo-down box test test-e2e test-long test-long-status test-quick test-explore test-project test-systemd test-ssh test-vagrant test-failover test-names test-upgrade fuzz sim mutants chaos soak check bench bench-compose bench-growth bench-https bench-monitoring bench-move-in bench-network bench-scheduler bench-services bench-store bench-volumes proto docs setup venv constraints format
+.PHONY: help demo demo-down box test test-e2e test-long test-long-status test-quick test-explore test-project test-systemd test-ssh test-vagrant test-arm test-failover test-names test-upgrade fuzz sim mutants chaos soak check bench bench-compose bench-growth bench-https bench-monitoring bench-move-in bench-network bench-scheduler bench-services bench-store bench-volumes proto docs setup venv constraints format
 
 ##@ Getting started
 
@@ -100,6 +100,10 @@ test-ssh: ## Test the commands that work over SSH, on three hosts behind NAT
 test-vagrant: box ## Run `vagrant up` with two emulated machines, and the checks of `test-systemd` on them
 	@deploy/setup.sh emulator libvirt vagrant
 	@$(PY) tests/vagrant/run.py
+
+test-arm: ## Join an emulated Arm host to x86 hosts, and test its networks, images, backups and loss
+	@deploy/setup.sh arm debian
+	@$(PY) tests/arm/run.py $(STEPS)
 
 test-failover: ## Test PostgreSQL under load with a synchronous standby, on two emulated machines with DRBD
 	@deploy/setup.sh debian emulator

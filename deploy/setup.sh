@@ -20,6 +20,7 @@ for_tests=("${for_demo[@]}" procps:ps e2fsprogs:mkfs.ext4 docker-registry openss
   bind9:named bind9-dnsutils:nsupdate)
 # What only some of the slower targets need. The Makefile names the groups of each target.
 declare -A groups=(
+  [arm]='qemu-system-arm:qemu-system-aarch64 ipxe-qemu kmod:depmod'
   [browser]=chromium
   [debian]=mmdebstrap
   [emulator]=qemu-system-x86:qemu-system-x86_64

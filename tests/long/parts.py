@@ -31,6 +31,7 @@ PROGRAMS = {
     "systemd": [sys.executable, "tests/systemd/run.py"],
     "ssh": [sys.executable, "tests/systemd/over_ssh.py"],
     "vagrant": ["make", "--no-print-directory", "test-vagrant"],  # which installs further packages
+    "arm": ["make", "--no-print-directory", "test-arm"],
     "failover": [sys.executable, "tests/failover/run.py"],
     "mutants": [sys.executable, "tests/mutants/run.py"],
     "fuzz": [sys.executable, "tests/fuzz/run.py"],
