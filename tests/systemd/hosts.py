@@ -9,7 +9,6 @@ import shutil
 import socket
 import subprocess
 import tomllib
-from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -46,13 +45,13 @@ class Board(NamedTuple):
 PC = Board("qemu-system-x86_64", "q35", "ttyS0")
 
 
-class Host(ABC):
-    """A host; ``start`` again after ``shut_down`` is a reboot."""
+class Container:
+    """A host of namespaces, like a system container. ``start`` again after ``shut_down`` is a reboot."""
 
     #: How long a step on the host may take.
-    limit_s: float
+    limit_s = 60.0
     #: Where what hosts of this kind are made from is kept.
-    folder: Path
+    folder = Path("/var/tmp/systemd-hosts")  # none of the names that are looked for at the end
     #: Debian's release, and the packages that such hosts have before pyswarm is installed.
     suite = "bookworm"
     packages: tuple[str, ...] = ENGINE_PACKAGES
@@ -60,6 +59,9 @@ class Host(ABC):
     def __init__(self, name: str, address: str) -> None:
         self.name = name
         self.address = address
+        self._netns = f"{SWITCH}-{name}"
+        self._cgroup = Path(run("findmnt", "-nf", "-t", "cgroup2", "-o", "TARGET").strip()) / self._netns
+        self._plug_in()
 
     @classmethod
     def ensure_folder(cls) -> None:
@@ -75,18 +77,6 @@ class Host(ABC):
     def make_folder(cls) -> None:
         """Makes what all hosts of this kind start from. Debian's packages come from its archive."""
         make_root(cls.folder, cls.suite, *cls.packages)
-
-    @abstractmethod
-    def sh(self, command: str, check: bool = True) -> str:
-        """Returns what a command prints on the host; nothing while the host is off."""
-
-    @abstractmethod
-    def install(self) -> None:
-        """Returns once pyswarm runs on the host, installed from a copy of this clone in /pyswarm."""
-
-    @abstractmethod
-    def remove(self) -> None:
-        """Ends the host and deletes what it stored."""
 
     def start(self) -> None:
         """Starts the host, and returns once all its units are started."""
@@ -109,9 +99,6 @@ class Host(ABC):
         failed = self.sh("systemctl --failed --no-legend")
         assert not failed, failed
 
-    @abstractmethod
-    def _boot(self) -> subprocess.Popen[bytes]: ...
-
     def shut_down(self) -> None:
         """Shuts the host down as its power button does."""
         self.sh("systemctl poweroff 2>&1", check=False)
@@ -121,19 +108,6 @@ class Host(ABC):
         if hasattr(self, "_process") and self._process.poll() is None:
             self._process.kill()
             self._process.wait()
-
-
-class Container(Host):
-    """A host of namespaces, like a system container."""
-
-    limit_s = 60.0
-    folder = Path("/var/tmp/systemd-hosts")  # none of the names that are looked for at the end
-
-    def __init__(self, name: str, address: str) -> None:
-        super().__init__(name, address)
-        self._netns = f"{SWITCH}-{name}"
-        self._cgroup = Path(run("findmnt", "-nf", "-t", "cgroup2", "-o", "TARGET").strip()) / self._netns
-        self._plug_in()
 
     def _plug_in(self) -> None:
         run("ip", "netns", "add", self._netns)
@@ -162,6 +136,7 @@ class Container(Host):
         return children.read_text().strip() if children.exists() else ""
 
     def sh(self, command: str, check: bool = True) -> str:
+        """Returns what a command prints on the host; nothing while the host is off."""
         if not (first := self._first):
             return ""
         enter = ["nsenter", "--target", first, "--all", "env", "-i", "HOME=/root"]
@@ -173,10 +148,12 @@ class Container(Host):
         return Path(f"/proc/{self._first}/root{path}")
 
     def install(self) -> None:
+        """Returns once pyswarm runs on the host, installed from a copy of this clone in /pyswarm."""
         shutil.copytree(ROOT, self.path("/pyswarm"), ignore=NOT_CLONED)
         print(self.sh("/pyswarm/deploy/install.sh --with-packages 2>&1"), flush=True)
 
     def remove(self) -> None:
+        """Ends the host and deletes what it stored."""
         self._kill()  # its first process, and with it all others, ends too
         self._remove_cgroup()
         run("ip", "netns", "del", self._netns, check=False)  # a server that is switched off has none
