@@ -128,6 +128,8 @@ class ImageInventory(Object, frozen=True):
     #: images. A node before release 0.8 has no room.
     saved: tuple[str, ...] = ()
     room_to_save_bytes: int = 0
+    #: The CPU architectures for which the node has an emulator.
+    emulated: tuple[str, ...] = ()
 
 
 class ImageFilter(Object, frozen=True):

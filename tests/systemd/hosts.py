@@ -9,15 +9,14 @@ import shutil
 import socket
 import subprocess
 import tomllib
-from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from datetime import UTC, datetime
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import NamedTuple
 
 from pyroute2 import netns
-from support.dependencies import CONSTRAINTS, FOR_BUILD
+from support.dependencies import CONSTRAINTS, FOR_BUILD, FOR_CAPTURE
 from support.env import wait_until
 from support.steps import step
 from systemd.wheels import fetch_wheels
@@ -30,27 +29,39 @@ SWITCH = f"psw{PREFIX}sd"
 #: Without its own, a bridge takes that of a port, and changes it when that host is switched off.
 _SWITCH_MAC = "02:00:00:00:00:01"
 _COMMANDS_PORT = 99
-_ENGINE = ("docker.io", "apparmor", "ca-certificates")
+ENGINE_PACKAGES = ("docker.io", "apparmor", "ca-certificates")
 #: A file of these makes no difference to who installs pyswarm from a clone.
 NOT_CLONED = shutil.ignore_patterns(".*", "tokens", "__pycache__")
 
 
-class Host(ABC):
-    """A host; ``start`` again after ``shut_down`` is a reboot."""
+class Board(NamedTuple):
+    """A kind of computer that qemu emulates, with the kernel's name for its serial console."""
+
+    emulator: str
+    model: str
+    console: str
+
+
+PC = Board("qemu-system-x86_64", "q35", "ttyS0")
+
+
+class Container:
+    """A host of namespaces, like a system container. ``start`` again after ``shut_down`` is a reboot."""
 
     #: How long a step on the host may take.
-    limit_s: float
-    #: The period of nodes' heartbeats, where the cluster's own is too short for such hosts.
-    heartbeat = ""
+    limit_s = 60.0
     #: Where what hosts of this kind are made from is kept.
-    folder: Path
+    folder = Path("/var/tmp/systemd-hosts")  # none of the names that are looked for at the end
     #: Debian's release, and the packages that such hosts have before pyswarm is installed.
     suite = "bookworm"
-    packages: tuple[str, ...] = _ENGINE
+    packages: tuple[str, ...] = ENGINE_PACKAGES
 
     def __init__(self, name: str, address: str) -> None:
         self.name = name
         self.address = address
+        self._netns = f"{SWITCH}-{name}"
+        self._cgroup = Path(run("findmnt", "-nf", "-t", "cgroup2", "-o", "TARGET").strip()) / self._netns
+        self._plug_in()
 
     @classmethod
     def ensure_folder(cls) -> None:
@@ -66,18 +77,6 @@ class Host(ABC):
     def make_folder(cls) -> None:
         """Makes what all hosts of this kind start from. Debian's packages come from its archive."""
         make_root(cls.folder, cls.suite, *cls.packages)
-
-    @abstractmethod
-    def sh(self, command: str, check: bool = True) -> str:
-        """Returns what a command prints on the host; nothing while the host is off."""
-
-    @abstractmethod
-    def install(self) -> None:
-        """Returns once pyswarm runs on the host, installed from a copy of this clone in /pyswarm."""
-
-    @abstractmethod
-    def remove(self) -> None:
-        """Ends the host and deletes what it stored."""
 
     def start(self) -> None:
         """Starts the host, and returns once all its units are started."""
@@ -100,9 +99,6 @@ class Host(ABC):
         failed = self.sh("systemctl --failed --no-legend")
         assert not failed, failed
 
-    @abstractmethod
-    def _boot(self) -> subprocess.Popen[bytes]: ...
-
     def shut_down(self) -> None:
         """Shuts the host down as its power button does."""
         self.sh("systemctl poweroff 2>&1", check=False)
@@ -112,19 +108,6 @@ class Host(ABC):
         if hasattr(self, "_process") and self._process.poll() is None:
             self._process.kill()
             self._process.wait()
-
-
-class Container(Host):
-    """A host of namespaces, like a system container."""
-
-    limit_s = 60.0
-    folder = Path("/var/tmp/systemd-hosts")  # none of the names that are looked for at the end
-
-    def __init__(self, name: str, address: str) -> None:
-        super().__init__(name, address)
-        self._netns = f"{SWITCH}-{name}"
-        self._cgroup = Path(run("findmnt", "-nf", "-t", "cgroup2", "-o", "TARGET").strip()) / self._netns
-        self._plug_in()
 
     def _plug_in(self) -> None:
         run("ip", "netns", "add", self._netns)
@@ -153,6 +136,7 @@ class Container(Host):
         return children.read_text().strip() if children.exists() else ""
 
     def sh(self, command: str, check: bool = True) -> str:
+        """Returns what a command prints on the host; nothing while the host is off."""
         if not (first := self._first):
             return ""
         enter = ["nsenter", "--target", first, "--all", "env", "-i", "HOME=/root"]
@@ -164,75 +148,16 @@ class Container(Host):
         return Path(f"/proc/{self._first}/root{path}")
 
     def install(self) -> None:
+        """Returns once pyswarm runs on the host, installed from a copy of this clone in /pyswarm."""
         shutil.copytree(ROOT, self.path("/pyswarm"), ignore=NOT_CLONED)
         print(self.sh("/pyswarm/deploy/install.sh --with-packages 2>&1"), flush=True)
 
     def remove(self) -> None:
+        """Ends the host and deletes what it stored."""
         self._kill()  # its first process, and with it all others, ends too
         self._remove_cgroup()
         run("ip", "netns", "del", self._netns, check=False)  # a server that is switched off has none
         shutil.rmtree(self.folder / self.name, ignore_errors=True)
-
-
-class VirtualMachine(Host):
-    """A host with a kernel of its own, on a processor that qemu emulates where it cannot lend this machine's."""
-
-    limit_s = 3600.0
-    heartbeat = "10s"
-    folder = Path("/var/tmp/systemd-machines")
-    #: To unpack them takes an emulated processor a quarter of an hour.
-    packages = (
-        *_ENGINE,
-        *("udev", "kmod", "etcd-server", "nftables", "python3-venv"),
-        *("btrfs-progs", "xfsprogs", "restic", "rsync", "haproxy"),
-    )
-    #: An emulated processor is some 40 times slower, so at full speed ordinary work would run into every timeout.
-    _CLOCK_RATE = 0.1
-    _CLOCKS_STARTED = datetime.now(UTC)
-
-    def __init__(self, name: str, address: str) -> None:
-        super().__init__(name, address)
-        self._disk = self.folder / f"{name}.disk"
-        run("cp", "--sparse=always", str(self.folder / "disk"), str(self._disk))
-        preinstall(self._disk)
-        with netns_of(SWITCH):
-            run("ip", "tuntap", "add", name, "mode", "tap")
-            run("ip", "link", "set", name, "master", "switch", "up")
-
-    @classmethod
-    def inputs(cls) -> tuple[str, ...]:
-        return (*super().inputs(), (HERE / "disk.sh").read_text())
-
-    @classmethod
-    def make_folder(cls) -> None:
-        super().make_folder()
-        run(str(HERE / "disk.sh"), str(cls.folder))
-
-    def _boot(self) -> subprocess.Popen[bytes]:
-        command = qemu_command(self.folder, self.name, self.address, cpu="max")
-        with netns_of(SWITCH):
-            return subprocess.Popen(command, stdin=subprocess.DEVNULL, env={**os.environ, **self._slow_clock()})
-
-    @classmethod
-    def _slow_clock(cls) -> dict[str, str]:
-        """The variables that give qemu a clock which is slow, and shows the same time as the other machines'."""
-        now = cls._CLOCKS_STARTED + (datetime.now(UTC) - cls._CLOCKS_STARTED) * cls._CLOCK_RATE
-        return {
-            "LD_PRELOAD": "/usr/$LIB/faketime/libfaketimeMT.so.1",
-            "FAKETIME": f"@{now:%Y-%m-%d %H:%M:%S} x{cls._CLOCK_RATE}",
-            "TZ": "UTC",
-        }
-
-    def sh(self, command: str, check: bool = True) -> str:
-        with netns_of(SWITCH):
-            return run_in_machine(self.address, command, self.limit_s, check)
-
-    def install(self) -> None:
-        self.sh("systemctl is-active pyswarmd")  # it was on the disk before the first boot
-
-    def remove(self) -> None:
-        self._kill()
-        self._disk.unlink(missing_ok=True)
 
 
 def preinstall(disk: Path) -> None:
@@ -242,16 +167,18 @@ def preinstall(disk: Path) -> None:
         run(str(HERE / "preinstall.sh"), str(disk), clone)
 
 
-def qemu_command(folder: Path, name: str, address: str, cpu: str, *parameters: str) -> list[str]:
+def qemu_command(
+    folder: Path, name: str, address: str, cpu: str, *parameters: str, board: Board = PC
+) -> list[str]:
     """Returns what starts a virtual machine whose disk in the folder, and whose tap device, have its name.
 
     ``parameters`` are for its kernel.
     """
     number = int(address.rpartition(".")[2])
     # The kernel's check of its timer can fail on an emulated processor. A panic ends qemu.
-    kernel = "root=/dev/nvme0n1 rw console=ttyS0 mitigations=off net.ifnames=0 no_timer_check panic=-1"
+    kernel = f"root=/dev/nvme0n1 rw console={board.console} mitigations=off net.ifnames=0 no_timer_check panic=-1"
     network = f"ip={address}:::255.255.255.0:{name}:eth0:off"
-    command = ["qemu-system-x86_64", "-M", "q35", "-accel", "tcg,tb-size=1024", "-cpu", cpu, "-m", "3G"]
+    command = [board.emulator, "-M", board.model, "-accel", "tcg,tb-size=1024", "-cpu", cpu, "-m", "3G"]
     command += ["-display", "none", "-no-reboot", "-serial", f"file:{folder / name}.log"]
     command += ["-kernel", str(folder / "vmlinuz")]
     command += ["-append", " ".join((kernel, network, f"systemd.hostname={name}", *parameters))]
@@ -283,7 +210,7 @@ def run_in_machine(address: str, command: str, limit_s: float, check: bool = Tru
 def make_once(folder: Path, make: Callable[[], None], *inputs: str) -> None:
     """Fills a folder with packages, unless it has those that this clone depends on, from the same inputs."""
     dependencies = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
-    needed = "\n".join((*dependencies, *FOR_BUILD, CONSTRAINTS.read_text(), *inputs))
+    needed = "\n".join((*dependencies, *FOR_BUILD, *FOR_CAPTURE, CONSTRAINTS.read_text(), *inputs))
     stamp = folder / "made"
     if not stamp.exists() or stamp.read_text() != needed:
         with step(f"packages are fetched into {folder}, once"):
