@@ -156,7 +156,10 @@ def traces(lab: Lab, host: str) -> dict[str, str]:
 
     links = {link["ifname"] for link in json.loads(inside("ip", "-j", "link"))}
     return {
-        "tables": " ".join(sorted(inside("nft", "list", "tables").splitlines())),
+        # The engine's tables are left out, because they depend on what has happened since the engine's start.
+        "tables": " ".join(
+            sorted(line for line in inside("nft", "list", "tables").splitlines() if "pyswarm" in line)
+        ),
         "rules": inside("ip", "rule"),
         "routes": inside("ip", "-4", "route", "show", "table", "all", "proto", "112"),
         "links": " ".join(sorted(name for name in links if name.startswith("psw") and name != "pswgw")),
