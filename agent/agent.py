@@ -165,7 +165,7 @@ class Agent:
         self._volumes = HostVolumes(engine, volumes, own_dirs=(str(data_dir), str(run_dir)))
         self.task_use = TaskUseRecord(engine, Path(data_dir) / TASK_VOLUMES)
         self._recorded_volumes = RecordedVolumes(engine, Path(data_dir) / RECORDED_VOLUMES)
-        self._claimed_volumes = ClaimedVolumes()
+        self._claimed_volumes = ClaimedVolumes(engine, self._volumes)
         self.volume_removal = LocalVolumeRemoval(self._volumes, self.task_use, self._recorded_volumes)
         self._volume_monitor = VolumeMonitor(self._volumes, clock, collectors, self._description_changed)
         self._worker = Worker(

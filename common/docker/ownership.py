@@ -32,6 +32,7 @@ EXTERNAL_VOLUME_LABEL = "pyswarm.compose.external"
 DRILL_OBJECT_LABEL = "com.pyswarm.drill"
 DRILL_PREFIX = "pyswarm-drill."
 #: On the container that keeps prunes away from the volumes of services, whose name begins with ``KEEPER_PREFIX``.
+#: Also on a volume that the engine has created for that container's mount.
 KEEPER_LABEL = "com.pyswarm.keeper"
 KEEPER_PREFIX = "pyswarm-keeper."
 

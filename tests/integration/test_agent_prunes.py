@@ -75,6 +75,19 @@ async def test_kept_volumes_outlast_a_prune_and_count_as_unused(engine: DockerEn
     assert set(dockerd.docker("images", "--quiet").split()) <= set(images.split())
 
 
+async def test_the_keeper_starts_although_a_volume_has_lost_its_directory(
+    engine: DockerEngine, dockerd: Dockerd
+) -> None:
+    kept, broken = (dockerd.docker("volume", "create") for _ in range(2))
+    os.rmdir((await engine.volumes(broken))[0].mountpoint)
+    try:
+        await engine.keeper.keep([kept, broken])
+        assert dockerd.docker("ps", "-q", f"--filter=volume={kept}")
+    finally:
+        await engine.keeper.keep([])
+        dockerd.docker("volume", "rm", "--force", kept, broken)
+
+
 async def test_a_later_agent_loads_a_saved_image_with_its_tags(
     engine: DockerEngine, dockerd: Dockerd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -16,10 +16,12 @@ from support.sized_volumes import sized_spec, volume_store
 
 from pyswarm.agent.engine import DockerEngine, EngineError
 from pyswarm.agent.volumes.local import loop
+from pyswarm.agent.volumes.local.claimed import ClaimedVolumes
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.local.monitor import VolumeMonitor
 from pyswarm.agent.volumes.local.store import VolumeDamaged, VolumeStore
 from pyswarm.agent.volumes.local.task_volumes import TaskVolumes
+from pyswarm.common.docker.ownership import KEEPER_LABEL
 from pyswarm.common.docker.volume_drivers import local_options
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.runtime.clock import SystemClock
@@ -98,6 +100,55 @@ async def test_a_plain_volume_that_somebody_else_has_made_is_refused(
     dockerd.docker("volume", "create", "data")
     with pytest.raises(VolumeDamaged, match="another one was made in its place"):
         await _options(engine, volumes, labelled)
+
+
+async def test_a_volume_that_the_keeper_has_made_is_refused_while_it_is_empty(
+    engine: DockerEngine, volumes: HostVolumes
+) -> None:
+    moved_in = TaskVolume(name="data", has_data=True)
+    made = await engine.create_volume("data", {}, {KEEPER_LABEL: ""}, as_given=True)
+    with pytest.raises(VolumeDamaged, match="another one was made in its place"):
+        await _options(engine, volumes, moved_in)
+    os.mkdir(Path(made.mountpoint, "tables"))
+    assert await _options(engine, volumes, moved_in) == {}
+
+
+async def test_the_keeper_leaves_no_empty_volume_in_place_of_a_pruned_volume(
+    engine: DockerEngine, volumes: HostVolumes, dockerd: Dockerd, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    kept, pruned = (dockerd.docker("volume", "create") for _ in range(2))
+    create = engine.keeper._create
+
+    async def create_after_prune(name: str, volume_names: list[str]) -> object:
+        monkeypatch.setattr(engine.keeper, "_create", create)
+        dockerd.docker("volume", "rm", pruned)
+        return await create(name, volume_names)
+
+    monkeypatch.setattr(engine.keeper, "_create", create_after_prune)
+    claimed = ClaimedVolumes(engine, volumes)
+    claimed.set([kept, pruned])
+    await claimed.check(engine.keeper)
+    left = await engine.volumes(pruned)
+    keepers = dockerd.docker("ps", "-q", f"--filter=volume={kept}").split()
+    await engine.keeper.keep([])
+    dockerd.docker("volume", "rm", "--force", kept, pruned)
+    assert (left, len(keepers)) == ([], 1)
+
+
+async def test_the_keeper_lets_go_of_a_plain_volume_once_its_namesake_with_a_size_is_usable(
+    engine: DockerEngine, volumes: HostVolumes, dockerd: Dockerd
+) -> None:
+    await _options(engine, volumes, NEW)
+    await engine.remove_volume("data", force=True)
+    dockerd.docker("volume", "create", "data")
+    claimed = ClaimedVolumes(engine, volumes)
+    claimed.set(["data"])
+    await volumes.store.mark("data", is_complete=False)
+    await claimed.check(engine.keeper)
+    assert dockerd.docker("ps", "-q", "--filter=volume=data")
+    await volumes.store.mark("data", is_complete=True)
+    await claimed.check(engine.keeper)
+    dockerd.docker("volume", "rm", "data")
 
 
 async def test_a_successor_is_made_with_its_epoch(engine: DockerEngine, volumes: HostVolumes) -> None:

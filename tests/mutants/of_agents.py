@@ -26,7 +26,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "keeper-not-started",
         "a prune on the engine takes no volume of a service",
-        "Keeper.keep",
+        "Keeper._mount",
         "await container.start()",
         "pass",
         "integration/test_agent_prunes.py::test_kept_volumes_outlast_a_prune_and_count_as_unused",

@@ -3,8 +3,11 @@
 import asyncio
 from collections.abc import Iterable
 
-from pyswarm.agent.engine import EngineError, EngineUnavailable
-from pyswarm.agent.engine.keeper import Keeper
+from pyswarm.agent.engine import Engine, EngineError, EngineUnavailable
+from pyswarm.agent.engine.keeper import Keeper, is_recreated
+from pyswarm.agent.volumes.local.deletion_plan import Part, Why
+from pyswarm.agent.volumes.local.host import HostVolumes
+from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.asyncio_tasks import wait_at_most
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
@@ -20,7 +23,10 @@ class ClaimedVolumes:
     of an earlier agent stays as it is.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, engine: Engine, host: HostVolumes) -> None:
+        self._engine = engine
+        self._host = host
+        self._store = host.store
         self._names: frozenset[str] | None = None
         self._is_due = asyncio.Event()
 
@@ -35,6 +41,31 @@ class ClaimedVolumes:
         if self._names:
             self._is_due.set()
 
+    def _plain_names(self) -> frozenset[str]:
+        """Returns the names to protect, without those of usable fixed-size volumes. A plain volume with such a
+        name is a stray, which the user must be able to remove on the engine.
+        """
+        return frozenset(name for name in self._names or () if not self._is_sized(name))
+
+    def _is_sized(self, name: str) -> bool:
+        try:
+            return self._store.has(name) and self._store.get(name).is_complete
+        except (PyswarmError, OSError):
+            return False
+
+    async def check(self, keeper: Keeper) -> None:
+        """Brings the keeper up to date, and deletes the empty volumes that its mounts have created in place of
+        pruned volumes, so that the managers see the loss.
+        """
+        for name in await keeper.keep(self._plain_names()):
+            try:
+                async with self._store.lock(name):
+                    for volume in await self._engine.volumes(name):
+                        if is_recreated(volume.labels, volume.mountpoint):
+                            await self._host.delete(name, Why.REDUNDANT, Part.ENGINE)
+            except PyswarmError as exc:
+                log.warning("an empty volume stays in place of a pruned volume", volume=name, reason=str(exc))
+
     async def run(self, keeper: Keeper, clock: Clock) -> None:
         """Checks the keeper after each change and at intervals, until it is cancelled."""
         logged = ""
@@ -42,7 +73,7 @@ class ClaimedVolumes:
             self._is_due.clear()
             try:
                 if self._names is not None:
-                    await keeper.keep(self._names)
+                    await self.check(keeper)
                 logged = ""
             except EngineError as exc:
                 # The outage of an engine is logged elsewhere.

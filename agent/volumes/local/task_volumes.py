@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager
 from msgspec.structs import replace
 
 from pyswarm.agent.engine import Engine
+from pyswarm.agent.engine.keeper import is_recreated
 from pyswarm.agent.volumes.local.deletion_plan import Part, Why
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.local.marks import plain_data
@@ -137,7 +138,8 @@ class TaskVolumes:
                 size = option("--size", local_options(mount)["size"])
                 update = quoted_command("pyswarm volume update", on_host(host, name), size)
                 raise FailedPrecondition(f"volume {name} is on {host} without a size: give it one with {update}")
-            if wanted.is_labelled and VOLUME_LABEL not in existing.labels:
+            lacks_label = wanted.is_labelled and VOLUME_LABEL not in existing.labels
+            if lacks_label or (wanted.has_data and is_recreated(existing.labels, existing.mountpoint)):
                 raise VolumeDamaged(name, f"it was deleted on {host}, and another one was made in its place")
             return False
         if self._store.has(name):
