@@ -169,7 +169,7 @@ class ImageCopies:
         first, architecture = copies[0], self._architecture(spec, copies)
         if not key and not is_newer_than_tasks(copies, self._store.view.tasks.by_service(service_id)):
             return ResolvedSpec(_with_key(spec, first.key, architecture) if await self._can_be_stored() else spec)
-        if key and is_outdated(copies, key, self._managers(), typed_at):
+        if key and is_outdated(await self._with_nameless(copies, name, key), key, self._managers(), typed_at):
             warnings = [
                 _STAYS.format(name=name, why=f"that of {first.hostname} is older", remedy="takes that one")
             ]
@@ -179,6 +179,19 @@ class ImageCopies:
             return ResolvedSpec(spec, [_STAYS.format(name=name, why=why, remedy="takes the new one")])
         rebuilt = _with_key(spec, first.key, architecture, rebuilt=True)
         return ResolvedSpec(rebuilt, _differences(name, copies, architecture))
+
+    async def _with_nameless(self, copies: list[ImageCopy], name: str, key: str) -> list[ImageCopy]:
+        """Returns ``copies``, the nodes' images called ``name``. If none has the content ``key``, they are
+        followed by the copies of that content that a prune has left without the name, or only saved.
+
+        A node with another image of the name is not asked, as a user may have loaded that image there on purpose.
+        """
+        if any(copy.key == key for copy in copies):
+            return copies
+        search = _Search(self._store, self._queries, name, SETTLE_S)
+        managers, workers = search.listening()
+        named_on = {copy.node_id for copy in copies}
+        return copies + await search.ask(sorted({*managers, *workers} - named_on), key)
 
     async def _warn_of_unused_build(self, spec: ServiceSpec, typed_at: str) -> list[str]:
         """Returns a list with one warning if ``typed_at``, the manager that the user talks to, has built or loaded

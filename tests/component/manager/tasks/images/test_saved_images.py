@@ -15,6 +15,7 @@ from pyswarm.common.types import EPOCH, ImageInfo
 from pyswarm.common.types.image import ImageInventory
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.tasks.images import ImageUpkeep
+from pyswarm.manager.tasks.images.copies import ImageCopies
 from pyswarm.manager.tasks.images.holders import holders
 from pyswarm.manager.tasks.images.saving import plan_saving
 
@@ -52,6 +53,21 @@ async def test_tasks_on_all_hosts_get_an_image_that_no_engine_has_any_more(tmp_p
         await hosts.cluster.client().remove_service(service.id)
         await upkeep.save(await upkeep.inventories(), EPOCH)
         await eventually(lambda: not list(tmp_path.glob("*/saved/*")), "the saved image is deleted")
+
+
+async def test_naming_a_pruned_image_again_takes_no_older_build(tmp_path: Path) -> None:
+    async with running(tmp_path, workers=1) as hosts:
+        store, builder = hosts.cluster.store, hosts["m1"]
+        await store.update(upgrade)
+        hosts["w1"].store.rebuild(APP, BASE, OTHER)
+        key = builder.store.rebuild(APP, BASE, TOP)
+        service, _ = await hosts.service()
+        await builder.images.saved.keep([key])
+        builder.store.images.clear()
+        copies = ImageCopies(store, hosts.cluster.managers[0].queries)
+        spec, warnings = await copies.settle(service.spec, service, builder.identity.node_id, resolve=True)
+        assert spec.pyswarm.image_key == key
+        assert "is older" in warnings[0]
 
 
 async def test_builds_share_layers_and_an_earlier_build_does_not_take_the_name_back(tmp_path: Path) -> None:
