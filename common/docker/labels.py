@@ -4,6 +4,9 @@ from collections.abc import Mapping
 
 #: On the objects of a stack, such as its services and networks, with the stack's name.
 STACK_LABEL = "com.docker.stack.namespace"
+#: The label with a path's stacks, as a JSON list. Paths do not get ``STACK_LABEL``, by which clients find the
+#: volumes that ``down -v`` removes.
+STACKS_LABEL = "com.pyswarm.stacks"
 #: On a service of a Compose project: the constraint that ``compose up`` has added for its data.
 HOST_LABEL = "pyswarm.compose.host"
 #: On a service that has moved in from Docker Compose: the ID of the node on which clients expect its ports.

@@ -35,7 +35,7 @@ import msgspec
 from msgspec.structs import replace
 
 from pyswarm.common.compatibility import features
-from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.labels import STACK_LABEL, STACKS_LABEL
 from pyswarm.common.docker.ownership import EXTERNAL_VOLUME_LABEL, is_volume_of_compose
 from pyswarm.common.docker.recorded_paths import is_within
 from pyswarm.common.types import Service, Task, Volume, VolumeClaim
@@ -45,9 +45,6 @@ from pyswarm.manager.consensus.state.transaction import Transaction
 from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.resources.volume_records.mounts import mounts_of_volume, stand_in
 
-#: The label with a path's stacks, as a JSON list. Paths do not get ``STACK_LABEL``, by which clients find the
-#: volumes that ``down -v`` removes.
-STACKS_LABEL = "com.pyswarm.stacks"
 #: The stack name for a service that is in no stack, or whose stack is unknown.
 NO_STACK = ""
 
@@ -154,14 +151,19 @@ class DataOwners:
 
     def is_used_only_by(self, view: View, service_names: Set[str]) -> bool:
         """Returns whether some of these services keep data here, and no others do. A removed service does not
-        count as another if its name agrees with one of theirs up to the first underscore.
+        count as another if it was in the project of one of them, to judge by the names and the path's stacks.
         """
-        names = {claim.service_name for claim in self._record.claims}
-        projects = {name.partition("_")[0] for name in names & service_names}
-        others = (
-            n for n in names - service_names if view.services.by_name(n) or n.partition("_")[0] not in projects
-        )
-        return bool(projects) and not any(others)
+        names, stacks = {claim.service_name for claim in self._record.claims}, self.path_stacks(view)
+        projects = {_likely_project(name, stacks) for name in names & service_names}
+        for name in names - service_names:
+            if view.services.by_name(name) or _likely_project(name, stacks) not in projects:
+                return False
+        return bool(projects)
+
+
+def _likely_project(service_name: str, stacks: Iterable[str]) -> str:
+    """Returns the longest of the stacks that fits a service's name, or else the name up to its first ``_``."""
+    return max(_stacks_fitting(service_name, stacks), key=len, default=service_name.partition("_")[0])
 
 
 def _stacks_fitting(name: str, stacks: Iterable[str]) -> list[str]:

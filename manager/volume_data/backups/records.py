@@ -8,7 +8,7 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.labels import STACK_LABEL, STACKS_LABEL
 from pyswarm.common.errors import InvalidArgument, NotFound
 from pyswarm.common.text import abridged, excerpt
 from pyswarm.common.types import NodeRole
@@ -16,7 +16,6 @@ from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.manager.consensus.state import Transaction, View
-from pyswarm.manager.resources.volume_records.ownership import STACKS_LABEL
 from pyswarm.manager.volume_data.operations.steps import DRILL, WaitForChange, completed, data_of, unfinished
 
 #: The kinds of operations that use repositories of backups.

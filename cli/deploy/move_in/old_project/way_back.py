@@ -2,7 +2,9 @@
 repeated.
 """
 
+import json
 from collections.abc import Mapping, Sequence
+from typing import Any
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import listed
@@ -16,8 +18,9 @@ from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.tasks.states import has_ended
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.foreign import ForeignHost
-from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.labels import STACK_LABEL, STACKS_LABEL
 from pyswarm.common.docker.recorded_paths import is_within
+from pyswarm.common.volumes.names import is_path
 
 
 def go_back(client: Client, project: Project, move: MoveInRecord, hosts: Sequence[ForeignHost]) -> str:
@@ -52,12 +55,27 @@ def has_left(client: Client, project: str, server: ForeignHost) -> bool:
     for volume in client.get("/pyswarm/volumes")["Volumes"]:
         if volume["Pyswarm"]["NodeID"] == server.id:
             continue
-        is_of_project = any(
-            claim["ServiceName"].startswith(f"{project}_") for claim in volume["Pyswarm"]["Claims"]
-        )
-        if is_of_project and any(is_within(source, volume["Name"]) for source in sources):
+        if not any(is_within(source, volume["Name"]) for source in sources):
+            continue
+        path_labels = (volume.get("Labels") or {}) if is_path(volume["Name"]) else {}
+        stacks = json.loads(path_labels.get(STACKS_LABEL, "[]"))
+        if any(_may_be_of(client, project, claim, stacks) for claim in volume["Pyswarm"]["Claims"]):
             return True
     return False
+
+
+def _may_be_of(client: Client, project: str, claim: Mapping[str, Any], path_stacks: Sequence[str]) -> bool:
+    """Returns whether a claim's name fits the project, and the claim is not known to be another project's, as
+    ``shop_old_db`` also fits ``shop``. The service's label decides, or else the stacks of the claimed path.
+    """
+    name = claim["ServiceName"]
+    if not name.startswith(f"{project}_"):
+        return False
+    if service_id := claim.get("ServiceID"):
+        for service in client.get("/services"):
+            if service["ID"] == service_id:
+                return bool((service["Spec"].get("Labels") or {}).get(STACK_LABEL, project) == project)
+    return project in path_stacks or not any(name.startswith(f"{stack}_") for stack in path_stacks)
 
 
 def _require_tasks_ended(client: Client, project: str, server: ForeignHost, hostnames: Mapping[str, str]) -> None:

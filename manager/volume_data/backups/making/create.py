@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by
-from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.labels import STACK_LABEL, STACKS_LABEL
 from pyswarm.common.docker.recorded_paths import FILE_LABEL
 from pyswarm.common.errors import FailedPrecondition, PyswarmError
 from pyswarm.common.ids import new_id
@@ -39,7 +39,7 @@ from pyswarm.common.types.operation import Operation, OperationSpec
 from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.mounts import volume_id
-from pyswarm.manager.resources.volume_records.ownership import NO_STACK, STACKS_LABEL, stacks_in, stacks_label
+from pyswarm.manager.resources.volume_records.ownership import NO_STACK, stacks_in, stacks_label
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.backups import defaults, large, rates, records, sets
 from pyswarm.manager.volume_data.backups.making import unrecorded

@@ -123,6 +123,21 @@ def test_there_is_no_way_back_to_data_that_has_failed_over(name: str, node_id: s
     assert has_left(client, "shop", home) is expected
 
 
+@pytest.mark.parametrize("service_id", ["id", ""])
+@pytest.mark.parametrize("stack", ["shop", "shop_old"])
+def test_the_data_of_a_similar_project_does_not_bar_the_way_back(stack: str, service_id: str) -> None:
+    old = container(ForeignMount("bind", "/srv", "/a"))
+    home = ForeignHost("h2", "h2", containers=(replace(old, labels=compose_labels("shop")),))
+    details = {"NodeID": "h3", "Claims": [{"ServiceID": service_id, "ServiceName": "shop_old_db"}]}
+    labels = None if service_id else {"com.pyswarm.stacks": f'["{stack}"]'}
+    answers = {
+        "/pyswarm/volumes": {"Volumes": [{"Name": "/srv", "Labels": labels, "Pyswarm": details}]},
+        "/services": [{"ID": "id", "Spec": {"Labels": {"com.docker.stack.namespace": stack}}}],
+    }
+    client: Any = SimpleNamespace(get=answers.get)
+    assert has_left(client, "shop", home) is (stack == "shop")
+
+
 @pytest.mark.parametrize(
     ("labels", "changes"),
     [({NETWORK_LABEL: "overlay"}, ["DELETE /networks/found", "POST /networks/create"]), (None, [])],

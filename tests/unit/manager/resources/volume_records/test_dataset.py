@@ -72,3 +72,14 @@ def test_labels_tell_the_project_of_a_removed_service(
     assert [
         project for project in ("", "blog", "shop", "shop_old") if owners.has_claim_of(project, {}.get)
     ] == expected
+
+
+@pytest.mark.parametrize("asking", ["shop_web", "shop_old_db"])
+@pytest.mark.parametrize(("stacks", "expected"), [(["shop", "shop_old"], False), (["shop"], True), ([], True)])
+async def test_a_removed_service_of_a_similar_project_shares_a_path(
+    asking: str, stacks: list[str], expected: bool
+) -> None:
+    store, _ = local_store(VirtualClock())
+    claims = (VolumeClaim(service_name="shop_web"), VolumeClaim(service_name="shop_old_db"))
+    record = Volume(id="v", spec=VolumeSpec(name="/srv", labels=stacks_label(stacks)), claims=claims)
+    assert Dataset(record).owners.is_used_only_by(store.view, {asking}) is expected
