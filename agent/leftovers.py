@@ -107,7 +107,7 @@ async def _stop_and_remove(engine: LeftoverEngine, container: ContainerInfo) -> 
 
 
 async def _remove_with_retries(
-    work: Callable[[], Awaitable[None]], what: str, pauses_s: Sequence[float] = _RETRY_DELAYS_S
+    work: Callable[[], Awaitable[object]], what: str, pauses_s: Sequence[float] = _RETRY_DELAYS_S
 ) -> None:
     """Calls ``work``, and retries it after each of the delays in ``pauses_s`` while it fails. The last failure is
     only logged, but EngineUnavailable is raised at once.
