@@ -70,7 +70,10 @@ def test_the_plan_lists_every_difference(cluster: Cluster, tmp_path: Path, relea
         server.variables.append(f"DOCKER_CONFIG={tmp_path}")
         server.docker_up()
         # Docker Compose 1 adds a variable to a container that takes over anonymous volumes.
+        # On engine 26, it can recreate a container only with an older API, with which it would set no links.
+        server.variables.append("COMPOSE_API_VERSION=1.41")
         server.docker_up("--force-recreate", "db")
+        server.variables.pop()
 
         trip = round_trip(server, "--keep-live", "./certs")
 

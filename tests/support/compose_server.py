@@ -63,8 +63,7 @@ def _debian_compose() -> tuple[str, ...]:
     """Returns the command of Debian 12's Docker Compose 1.29, which is unpacked and not installed."""
     (root,) = programs.chosen(programs.COMPOSE, "1")
     modules = f"PYTHONPATH={root}/usr/lib/python3/dist-packages"
-    # From API 1.45 (engine 26) on, images lack a field without which this release cannot recreate a container.
-    return ("env", modules, "COMPOSE_API_VERSION=1.41", "/usr/bin/python3", f"{root}/usr/bin/docker-compose")
+    return ("env", modules, "/usr/bin/python3", f"{root}/usr/bin/docker-compose")
 
 
 class ComposeServer:
