@@ -13,6 +13,7 @@ from pathlib import Path
 
 import uvloop
 
+from pyswarm.agent.engine.shutdown import stop_containers
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.child_process import write_pid_file
@@ -39,8 +40,8 @@ _READY_POLL_S = 0.05
 
 
 def main(argv: Sequence[str] | None = None) -> None:
-    """Runs ``pyswarmd``: the daemon, or the one-off action ``--clean`` or ``--remove-saved-rules``. The exit code
-    is 0 after SIGTERM or SIGINT, 1 with a message of one line when it cannot run, and 2 for wrong options.
+    """Runs ``pyswarmd``: the daemon, or a one-off action such as ``--clean``. The exit code is 0 after SIGTERM or
+    SIGINT, 1 with a message of one line when it cannot run, and 2 for wrong options.
     """
     options = parse_args(sys.argv[1:] if argv is None else argv)
     configure_logging("daemon", options.log_level)
@@ -54,8 +55,12 @@ def main(argv: Sequence[str] | None = None) -> None:
             folders = Folders(options.data_dir, options.run_dir)
             uvloop.run(clean(folders, options.engine, force=options.force))
             print("removed all that pyswarm made on this host, except images and volumes")
-            return
-        uvloop.run(remove_saved_rules() if options.remove_saved_rules else run(options))
+        elif options.remove_saved_rules:
+            uvloop.run(remove_saved_rules())
+        elif options.stop_containers:
+            uvloop.run(stop_containers(options.engine))
+        else:
+            uvloop.run(run(options))
     except PyswarmError as exc:
         print(f"pyswarmd: {exc}", file=sys.stderr)
         sys.exit(1)

@@ -81,6 +81,7 @@ class DaemonOptions(msgspec.Struct, frozen=True, kw_only=True):
     #: end.
     clean: bool = False
     remove_saved_rules: bool = False
+    stop_containers: bool = False
     force: bool = False
 
     @property
@@ -376,6 +377,12 @@ def _parser() -> argparse.ArgumentParser:
         action="store_true",
         default=None,
         help="remove the rules of pyswarm and the engine that were loaded with a saved nftables ruleset, and exit",
+    )
+    parser.add_argument(
+        "--stop-containers",
+        action="store_true",
+        default=None,
+        help="stop pyswarm's containers, as before the host shuts down, and exit",
     )
     parser.add_argument("--version", action="version", version=f"pyswarmd {VERSION}")
     return parser

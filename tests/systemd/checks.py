@@ -80,12 +80,19 @@ def check_lab(manager: Machine, worker: Machine, reboot: Callable[[], None]) -> 
         use_volume(manager, worker)
     with step("the daemon has priority over containers, and its backups do not"):
         check_priority(manager, worker)
+    with step("with live-restore, a restart of the unit for shutdowns stops no container"):
+        start_task_that_notes_its_stop(manager, worker)
+        worker.sh("systemctl restart pyswarm-shutdown && test ! -e /srv/stops/noted")
     with step("the lab comes back from a reboot, with a saved ruleset that only the boot cleans up"):
         worker.sh("echo 'table ip pyswarm_saved {}' >/etc/nftables.conf && systemctl enable -q nftables")
         reboot()
         assert worker.sh("systemctl is-active pyswarm-ruleset", check=False) == "active\n"
         wait_until_all_answer(manager, worker)
         wait_until(lambda: in_db(worker, "cat /data/order") == "42\n", worker.limit_s, "the data is back")
+    with step("the shutdown has sent a task its stop signal, and the task runs again although it exited with 0"):
+        assert worker.sh("cat /srv/stops/noted") == "stopped\n"
+        wait_until(lambda: worker.sh("docker ps -qf name=noting"), worker.limit_s, "the task runs again")
+        manager.sh("pyswarm service rm noting")
     with step("a restart of the daemon waits for no other unit"):
         manager.sh("systemctl restart pyswarmd")
         assert manager.sh("systemctl show --value -p ExecMainStartTimestampMonotonic pyswarm-ruleset") == "0\n"
@@ -144,6 +151,18 @@ def use_volume(manager: Machine, worker: Machine) -> None:
     assert manager.sh(f"cat {VOLUME_DIRECTORY}/volumes/restored/mnt/live/order") == "42\n"
     manager.sh(f"pyswarm volume move restored {worker.name}")
     assert worker.sh(f"cat {VOLUME_DIRECTORY}/volumes/restored/mnt/live/order") == "42\n"
+
+
+def start_task_that_notes_its_stop(manager: Machine, worker: Machine) -> None:
+    """Turns on the worker's live-restore, and starts a task there that ignores SIGTERM and ends on SIGINT."""
+    worker.sh("""echo '{"live-restore": true}' >/etc/docker/daemon.json && systemctl reload docker""")
+    worker.sh("mkdir -p /srv/stops")
+    script = 'trap "echo stopped >/stops/noted; exit 0" INT; while :; do sleep 1; done'
+    manager.sh(
+        "pyswarm service create -q --name noting --constraint node.role==worker --restart-condition on-failure "
+        f"--stop-signal INT --mount type=bind,source=/srv/stops,target=/stops busybox sh -c '{script}'"
+    )
+    assert worker.sh("docker info -f '{{.LiveRestoreEnabled}}'") == "true\n"
 
 
 def check_priority(manager: Machine, worker: Machine) -> None:

@@ -22,7 +22,8 @@ def main() -> None:
     hosts: dict[str, Container] = {}
 
     def reboot_worker() -> None:
-        hosts["w1"].shut_down()
+        with step("the worker shuts down"):
+            hosts["w1"].shut_down()
         hosts["w1"].start()
 
     with switch():
