@@ -13,8 +13,6 @@ from pyswarm.common.types.paths import ProbedPaths
 from pyswarm.common.types.proxy import ProxySettings
 from pyswarm.common.types.usage import RequestCounts
 from pyswarm.overlay.antispoof.plan import Sender
-from pyswarm.overlay.bridge import bridge_network_options, engine_range
-from pyswarm.overlay.datapath import overhead_bytes, overlay_mtu, peer_addrs, uses_forwarder
 from pyswarm.overlay.dns.nameservers import name_servers, others_servers
 from pyswarm.overlay.dns.probe import RunningContainer, failed_lookups
 from pyswarm.overlay.dns.upstream import ResolvConf
@@ -22,8 +20,10 @@ from pyswarm.overlay.enginerules.plan import EngineContainer, EnginePort
 from pyswarm.overlay.enginerules.service import EngineView
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState
-from pyswarm.overlay.hostroutes import host_routes
-from pyswarm.overlay.leftovers import (
+from pyswarm.overlay.host.bridge import bridge_network_options, engine_range
+from pyswarm.overlay.host.datapath import overhead_bytes, overlay_mtu, peer_addrs, uses_forwarder
+from pyswarm.overlay.host.hostroutes import host_routes
+from pyswarm.overlay.host.leftovers import (
     give_back_host,
     remove_leftover_bridges,
     remove_leftover_devices,
@@ -35,10 +35,10 @@ from pyswarm.overlay.leftovers import (
 from pyswarm.overlay.linux.address import own_addrs, remove_local_addr
 from pyswarm.overlay.linux.netns import entered
 from pyswarm.overlay.linux.tcp_sockets import tcp_listeners
-from pyswarm.overlay.netmap import network_map
 from pyswarm.overlay.parts import OverlayParts
 from pyswarm.overlay.proxy.process import proxy_runs
 from pyswarm.overlay.shaping.plan import BandwidthLimits
+from pyswarm.overlay.state.netmap import network_map
 from pyswarm.overlay.types.network import (
     EGRESS_DEVICE,
     RESOLVER_ADDR,

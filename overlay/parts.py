@@ -16,41 +16,41 @@ from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Finding
 from pyswarm.overlay.antispoof.service import AntiSpoofing
-from pyswarm.overlay.applied import AppliedState
 from pyswarm.overlay.checks.hostcheck import HostCheck
 from pyswarm.overlay.checks.pathcheck import PathCheck
 from pyswarm.overlay.checks.selfcheck import SelfCheck
-from pyswarm.overlay.datapath import overlay_mtu, uses_forwarder
-from pyswarm.overlay.desired import DesiredState
+from pyswarm.overlay.coordination.nameupdates import NameUpdates
+from pyswarm.overlay.coordination.nftmonitor import NftMonitor
 from pyswarm.overlay.dns.service import RESOLV_CONF, NameService
 from pyswarm.overlay.enginerules.service import AskEngine, EngineRules
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import Synced
+from pyswarm.overlay.firewall.service import HostFirewall
 from pyswarm.overlay.forwarding.reconcile import Reconciler
 from pyswarm.overlay.forwarding.service import Forwarding
-from pyswarm.overlay.ipv6.service import Ipv6Relays
-from pyswarm.overlay.kernelthread import KernelThread
-from pyswarm.overlay.leftovers import (
+from pyswarm.overlay.host.datapath import overlay_mtu, uses_forwarder
+from pyswarm.overlay.host.leftover_tables import remove_leftover_tables
+from pyswarm.overlay.host.leftovers import (
     remove_devices_of_other_transport,
 )
+from pyswarm.overlay.ipv6.service import Ipv6Relays
 from pyswarm.overlay.linux.address import put_local_addr
-from pyswarm.overlay.mesh.firewall.service import HostFirewall
-from pyswarm.overlay.mesh.leftover_tables import remove_leftover_tables
+from pyswarm.overlay.loops.kernelthread import KernelThread
 from pyswarm.overlay.mesh.reconcile import MeshReconciler
 from pyswarm.overlay.mesh.service import MeshService
-from pyswarm.overlay.metrics import OverlayMetrics
-from pyswarm.overlay.nameupdates import NameUpdates
-from pyswarm.overlay.nftmonitor import NftMonitor
-from pyswarm.overlay.order import UpdateOrder
 from pyswarm.overlay.proxy.access_log import AccessLog
 from pyswarm.overlay.proxy.metrics import RequestMetrics
 from pyswarm.overlay.proxy.process import HaproxyProcess
 from pyswarm.overlay.proxy.request_log import RequestLog
 from pyswarm.overlay.proxy.service import ProxyService
 from pyswarm.overlay.reachability.service import Reachability
-from pyswarm.overlay.repairs import Repairs
 from pyswarm.overlay.replication.service import ReplicationService
+from pyswarm.overlay.reporting.metrics import OverlayMetrics
+from pyswarm.overlay.reporting.repairs import Repairs
 from pyswarm.overlay.shaping.service import ShapingService
+from pyswarm.overlay.state.applied import AppliedState
+from pyswarm.overlay.state.desired import DesiredState
+from pyswarm.overlay.state.order import UpdateOrder
 from pyswarm.overlay.transport.choice import Transports
 from pyswarm.overlay.transport.encrypted import Encrypted
 from pyswarm.overlay.transport.udp import Udp

@@ -16,7 +16,7 @@ from pyswarm.daemon.doctor.firewall import SAVED_RULESET, blocked_containers, cl
 from pyswarm.daemon.doctor.subnets import route_overlaps
 from pyswarm.manager.resources.allocator.subnets import MIN_MTU
 from pyswarm.overlay.api import RESOLVER_ADDR, overhead_bytes
-from pyswarm.overlay.mesh.firewall.plan import RequiredPort
+from pyswarm.overlay.firewall.plan import RequiredPort
 
 #: Clocks that differ by more than this can break TLS, as nodes' certificates are back-dated by only an hour.
 MAX_APART_S = 3600.0

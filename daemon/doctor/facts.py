@@ -6,7 +6,7 @@ from pyswarm.agent.engine.subnets import BridgeSubnet
 from pyswarm.common.drbd.support import DrbdSupport
 from pyswarm.common.types import HostRoute
 from pyswarm.common.types.conntrack import ConntrackUsage
-from pyswarm.overlay.mesh.firewall.rules import BaseChain
+from pyswarm.overlay.firewall.rules import BaseChain
 
 
 class ListeningProcess(msgspec.Struct, frozen=True):

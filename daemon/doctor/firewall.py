@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterator, Sequence
 
 from pyswarm.daemon.doctor.facts import DoctorFacts
-from pyswarm.overlay.mesh.firewall.plan import (
+from pyswarm.overlay.firewall.plan import (
     UNREADABLE_FILTER,
     BlockedTraffic,
     RequiredPort,

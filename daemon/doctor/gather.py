@@ -62,9 +62,9 @@ from pyswarm.overlay.api import (
     proxy_runs,
     uses_forwarder,
 )
+from pyswarm.overlay.firewall.host import has_replication_device, outer_interfaces, read_firewalls
 from pyswarm.overlay.linux.arp import rival_mac
 from pyswarm.overlay.linux.conntrack import conntrack_usage
-from pyswarm.overlay.mesh.firewall.host import has_replication_device, outer_interfaces, read_firewalls
 from pyswarm.overlay.reachability.plan import TABLE_PREFIX
 
 INFO_LIMIT_S = 10.0

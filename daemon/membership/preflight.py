@@ -11,7 +11,7 @@ from typing import Literal, Protocol
 from pyswarm.agent.engine import EngineError
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.daemon.addresses import choose_data_path_addr, host_addresses
-from pyswarm.overlay.datapath import uses_forwarder
+from pyswarm.overlay.host.datapath import uses_forwarder
 from pyswarm.overlay.wireguard.device import why_unavailable
 
 #: Each program, its Debian package, and whether only managers need it.

@@ -19,7 +19,7 @@ from typing import Final
 
 import msgspec
 
-from pyswarm.overlay.mesh.names import EGRESS_BRIDGES
+from pyswarm.overlay.types.names import EGRESS_BRIDGES
 from pyswarm.overlay.types.network import EGRESS_DEVICE, is_overlay_bridge
 from pyswarm.overlay.types.nftables import NftChain, NftSet, NftTable
 

@@ -14,8 +14,8 @@ from pyswarm.overlay.linux.links import index_of
 from pyswarm.overlay.linux.nft import Nft
 from pyswarm.overlay.linux.nftmessages import TableSocket
 from pyswarm.overlay.linux.rtnetlink import RouteSocket
-from pyswarm.overlay.mesh.names import EGRESS_BRIDGES
-from pyswarm.overlay.mesh.table_reconciler import TableReconciler
+from pyswarm.overlay.linux.table_reconciler import TableReconciler
+from pyswarm.overlay.types.names import EGRESS_BRIDGES
 
 
 class PortReconciler:

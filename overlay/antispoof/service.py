@@ -15,15 +15,15 @@ from collections.abc import Callable, Collection, Iterable
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Finding
-from pyswarm.overlay.addresswatcher import AddressWatcher, OtherNamespace
 from pyswarm.overlay.antispoof import kernel
 from pyswarm.overlay.antispoof.plan import LEASE_S, LinkReport, Sender
 from pyswarm.overlay.antispoof.reconcile import PortReconciler
 from pyswarm.overlay.errors import OverlayError
-from pyswarm.overlay.kernelthread import KernelThread
 from pyswarm.overlay.linux import rtnetlink
 from pyswarm.overlay.linux.notifications import KernelNotifications
-from pyswarm.overlay.passloop import PassLoop
+from pyswarm.overlay.loops.addresswatcher import AddressWatcher, OtherNamespace
+from pyswarm.overlay.loops.kernelthread import KernelThread
+from pyswarm.overlay.loops.passloop import PassLoop
 from pyswarm.overlay.types.findings import FAILED
 
 log = get_logger("overlay")

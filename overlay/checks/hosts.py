@@ -10,9 +10,9 @@ from pyswarm.common.text import abridged
 from pyswarm.common.types import Finding, NetworkTransport, ProbeResult, TransportProbe
 from pyswarm.common.types.paths import HostNetwork, PathKind, ProbedPaths, kind_number
 from pyswarm.overlay.etcd.model import NetworkEntry, OverlayState
-from pyswarm.overlay.mesh import names
 from pyswarm.overlay.mesh.plan import probe_addrs, probe_device
 from pyswarm.overlay.transport.choice import Transports
+from pyswarm.overlay.types import names
 from pyswarm.overlay.types.echo import Echo
 from pyswarm.overlay.types.findings import FAILED
 from pyswarm.overlay.types.network import LocalNetwork, Underlay

@@ -10,7 +10,7 @@ from pyswarm.overlay.checks.paths import ContainerPath, paths, sample, unanswere
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState
 from pyswarm.overlay.linux.arp import ask
-from pyswarm.overlay.metrics import OverlayMetrics
+from pyswarm.overlay.reporting.metrics import OverlayMetrics
 from pyswarm.overlay.transport.choice import Transports
 from pyswarm.overlay.types.network import ArpRequest, LocalNetwork
 

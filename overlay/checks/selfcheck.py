@@ -26,8 +26,8 @@ from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState, endpoint_name
 from pyswarm.overlay.forwarding.service import PassFindings
 from pyswarm.overlay.linux.conntrack import conntrack_usage
-from pyswarm.overlay.metrics import OverlayMetrics
-from pyswarm.overlay.repairs import Repairs
+from pyswarm.overlay.reporting.metrics import OverlayMetrics
+from pyswarm.overlay.reporting.repairs import Repairs
 from pyswarm.overlay.types.findings import FAILED
 
 log = get_logger("overlay")

@@ -22,7 +22,7 @@ import msgspec
 
 from pyswarm.common.types import NetworkTransport
 from pyswarm.overlay.etcd.model import EndpointEntry, EndpointKey, OverlayState, ServiceEntry, endpoint_name
-from pyswarm.overlay.index import TermIndex
+from pyswarm.overlay.state.index import TermIndex
 
 A, PTR, MX, AAAA, ANY = 1, 12, 15, 28, 255
 NOERROR, NXDOMAIN = 0, 3

@@ -20,21 +20,21 @@ import msgspec
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.starting import allow_many_open_files
-from pyswarm.overlay.addresswatcher import AddressWatcher, OtherNamespace
 from pyswarm.overlay.dns.handler import OpenQueries, QueryHandler
 from pyswarm.overlay.dns.held_redirects import HeldRedirects
 from pyswarm.overlay.dns.metrics import DnsMetrics
 from pyswarm.overlay.dns.resolver import Resolver
 from pyswarm.overlay.dns.upstream import Upstream
 from pyswarm.overlay.errors import OverlayError
-from pyswarm.overlay.kernelthread import KernelThread
 from pyswarm.overlay.linux.dnsredirect import (
     ENGINE_RESOLVER,
     DnsRedirect,
     namespace_at,
     redirect_queries,
 )
-from pyswarm.overlay.passloop import PassLoop
+from pyswarm.overlay.loops.addresswatcher import AddressWatcher, OtherNamespace
+from pyswarm.overlay.loops.kernelthread import KernelThread
+from pyswarm.overlay.loops.passloop import PassLoop
 
 log = get_logger("dns")
 

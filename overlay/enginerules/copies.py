@@ -12,8 +12,8 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from pyswarm.overlay.enginerules import plan
-from pyswarm.overlay.mesh.iptables import RULES
-from pyswarm.overlay.mesh.names import ENCRYPTED_DEVICE
+from pyswarm.overlay.firewall.iptables import RULES
+from pyswarm.overlay.types.names import ENCRYPTED_DEVICE
 
 Listing = Sequence[Mapping[str, Any]]
 """The JSON objects of nftables, with numbers for names."""

@@ -112,7 +112,7 @@ def engines(rules: Rules) -> Rules:
     are kept.
 
     A repeated jump to one of the engine's chains counts once. The engine renews its jump to DOCKER-USER with each
-    network, and `overlay.mesh.iptables` may have added another meanwhile, which it removes again.
+    network, and `firewall.iptables` may have added another meanwhile, which it removes again.
     """
     bridges = {"lo"}
     for chains in rules.values():

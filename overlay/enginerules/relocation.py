@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple
 
 from pyswarm.overlay.enginerules import copies, plan
 from pyswarm.overlay.errors import OverlayError
-from pyswarm.overlay.mesh.firewall.plan import CONTAINER_BRIDGES
+from pyswarm.overlay.firewall.plan import CONTAINER_BRIDGES
 
 _FORWARD: Final = "FORWARD"
 _BUILT_IN: Final = frozenset({"PREROUTING", "INPUT", _FORWARD, "OUTPUT", "POSTROUTING"})

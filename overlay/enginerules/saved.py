@@ -12,8 +12,8 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.enginerules import copies, plan, relocation
 from pyswarm.overlay.enginerules.plan import Rules
 from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.firewall.iptables import is_unreadable, saved_rules
 from pyswarm.overlay.linux.nft import Nft
-from pyswarm.overlay.mesh.iptables import is_unreadable, saved_rules
 
 log = get_logger("overlay")
 

@@ -22,14 +22,14 @@ from pyswarm.overlay.enginerules import plan, rebuild
 from pyswarm.overlay.enginerules.plan import EngineContainer, EngineHost, Rules
 from pyswarm.overlay.enginerules.saved import readable_rules, remove_copies
 from pyswarm.overlay.errors import OverlayError
-from pyswarm.overlay.kernelthread import KernelThread
+from pyswarm.overlay.firewall.iptables import restore_rules
 from pyswarm.overlay.linux.address import device_subnets, own_addrs
 from pyswarm.overlay.linux.conntrack import delete_flows
 from pyswarm.overlay.linux.dockerd import EngineProcess, engine_process
-from pyswarm.overlay.mesh.iptables import restore_rules
-from pyswarm.overlay.mesh.stale import engine_search
-from pyswarm.overlay.passloop import PassLoop
+from pyswarm.overlay.loops.kernelthread import KernelThread
+from pyswarm.overlay.loops.passloop import PassLoop
 from pyswarm.overlay.types.findings import FAILED, MISSING
+from pyswarm.overlay.types.flows import engine_search
 from pyswarm.overlay.types.network import EGRESS_DEVICE
 
 log = get_logger("overlay")

@@ -11,9 +11,7 @@ from collections.abc import Callable, Mapping
 from pyswarm.overlay.forwarding.plan import contradicts
 from pyswarm.overlay.linux import rtnetlink
 from pyswarm.overlay.linux.notifications import KernelNotifications
-from pyswarm.overlay.linux.settings import RTM_NEWNETCONF, RTMGRP_NETCONF, is_forwarding_off
-from pyswarm.overlay.mesh.names import DEVICES
-from pyswarm.overlay.mesh.routing import (
+from pyswarm.overlay.linux.routing import (
     RTM_DELROUTE,
     RTM_DELRULE,
     RTMGRP_ROUTE,
@@ -21,6 +19,8 @@ from pyswarm.overlay.mesh.routing import (
     is_our_route,
     is_our_rule,
 )
+from pyswarm.overlay.linux.settings import RTM_NEWNETCONF, RTMGRP_NETCONF, is_forwarding_off
+from pyswarm.overlay.types.names import DEVICES
 from pyswarm.overlay.types.network import Entries, EntryEvent, is_overlay_bridge, is_vxlan_device
 
 #: An attribute that occurs in the link message of a bridge, but not in those of its ports.

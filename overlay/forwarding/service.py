@@ -23,22 +23,22 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.pace import Pace
 from pyswarm.common.types import Finding
-from pyswarm.overlay.desired import DesiredState
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState, Synced
 from pyswarm.overlay.forwarding.monitor import Monitor
 from pyswarm.overlay.forwarding.reconcile import NetworkOutcome, Reconciler
 from pyswarm.overlay.forwarding.reports import ProblemLog
-from pyswarm.overlay.kernelthread import KernelThread
 from pyswarm.overlay.linux.conntrack import delete_flows
+from pyswarm.overlay.loops.kernelthread import KernelThread
+from pyswarm.overlay.loops.passloop import PassLoop
 from pyswarm.overlay.mesh.reconcile import MeshOutcome
 from pyswarm.overlay.mesh.service import MeshService
 from pyswarm.overlay.mesh.stale import ended_searches
-from pyswarm.overlay.metrics import OverlayMetrics
-from pyswarm.overlay.order import Endpoints, UpdateOrder, with_away
-from pyswarm.overlay.passloop import PassLoop
-from pyswarm.overlay.readiness import lists_restricted_ports, lists_task, publishes, same_paths
-from pyswarm.overlay.repairs import Repairs
+from pyswarm.overlay.reporting.metrics import OverlayMetrics
+from pyswarm.overlay.reporting.repairs import Repairs
+from pyswarm.overlay.state.desired import DesiredState
+from pyswarm.overlay.state.order import Endpoints, UpdateOrder, with_away
+from pyswarm.overlay.state.readiness import lists_restricted_ports, lists_task, publishes, same_paths
 from pyswarm.overlay.types.findings import FAILED
 from pyswarm.overlay.types.network import LocalNetwork
 from pyswarm.overlay.types.proxy import ProxyRoute

@@ -9,7 +9,7 @@ import errno
 import socket
 import struct
 
-from pyswarm.overlay.mesh.names import ADMITTED_MARK, MARK_MASK
+from pyswarm.overlay.types.names import ADMITTED_MARK, MARK_MASK
 
 _SO_ATTACH_FILTER, _SO_DETACH_FILTER = 26, 27
 # The instructions of classic BPF, from linux/filter.h.

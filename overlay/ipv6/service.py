@@ -16,7 +16,7 @@ from pyswarm.overlay.etcd.model import OverlayState
 from pyswarm.overlay.ipv6.plan import RelayPort, plan_relays, ports_with_allowlist, wanted_ports
 from pyswarm.overlay.ipv6.process import RelayProcesses, host_has_ipv6
 from pyswarm.overlay.ipv6.tcp_relay import MAX_CONNECTIONS
-from pyswarm.overlay.passloop import PassLoop
+from pyswarm.overlay.loops.passloop import PassLoop
 from pyswarm.overlay.types.mesh import Publication
 
 log = get_logger("overlay")

@@ -17,7 +17,7 @@ from collections.abc import Iterable
 from ipaddress import IPv4Network, IPv6Network, collapse_addresses, ip_address
 
 from pyswarm.overlay.etcd.model import OverlayState, RestrictedPort
-from pyswarm.overlay.mesh import names
+from pyswarm.overlay.types import names
 from pyswarm.overlay.types.network import RESOLVER_ADDR, RESOLVER_PORT
 from pyswarm.overlay.types.nftables import NftChain, NftSet, NftTable
 

@@ -13,8 +13,8 @@ ports are published. Pure.
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
-from pyswarm.overlay.mesh import names
 from pyswarm.overlay.transport.base import Transport
+from pyswarm.overlay.types import names
 from pyswarm.overlay.types.network import EGRESS_DEVICE, RESOLVER_ADDR, RESOLVER_PORT, Underlay, bridge_name
 from pyswarm.overlay.types.nftables import NftChain, NftSet, NftTable
 

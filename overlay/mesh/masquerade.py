@@ -8,8 +8,9 @@ destinations, such as another site that knows the route back, and a second masqu
 from collections.abc import Iterable
 
 from pyswarm.common.types import Finding
-from pyswarm.overlay.mesh import enginetable, iptables, names
-from pyswarm.overlay.mesh.table_reconciler import TableReconciler
+from pyswarm.overlay.firewall import enginetable, iptables
+from pyswarm.overlay.linux.table_reconciler import TableReconciler
+from pyswarm.overlay.types import names
 from pyswarm.overlay.types.findings import MISSING
 from pyswarm.overlay.types.nftables import NftChain, NftTable
 

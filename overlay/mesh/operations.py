@@ -7,20 +7,17 @@ from collections.abc import Mapping
 
 import msgspec
 
-from pyswarm.overlay.mesh import names
 from pyswarm.overlay.transport.base import Transport
+from pyswarm.overlay.transport.devices import plan_device
+from pyswarm.overlay.types import names
 from pyswarm.overlay.types.mesh import (
-    DelAddr,
     DelPolicy,
     DelRoute,
     DelRule,
     KernelMesh,
     Mesh,
-    MeshDevice,
-    MeshDeviceState,
     MeshOp,
     MeshRoute,
-    PutAddr,
     PutPolicy,
     PutRoute,
     PutRule,
@@ -28,11 +25,6 @@ from pyswarm.overlay.types.mesh import (
 )
 from pyswarm.overlay.types.network import (
     CreateVxlan,
-    DeleteLink,
-    DelFdbSelf,
-    DelNeighbour,
-    PutFdbSelf,
-    PutNeighbour,
 )
 
 
@@ -97,32 +89,6 @@ def _plan_routes(want: frozenset[MeshRoute], have: frozenset[MeshRoute]) -> tupl
     new = want - have
     replaced = {route.key for route in new}
     return [PutRoute(route) for route in new], [DelRoute(r) for r in have - want if r.key not in replaced]
-
-
-def plan_device(
-    name: str, want: MeshDevice, have: MeshDeviceState, transport: Transport
-) -> tuple[list[MeshOp], list[MeshOp]]:
-    """Returns the operations that bring one VXLAN device, its address, and its FDB and neighbour entries to the
-    desired state. The first list creates and updates. The second list removes, and is to be applied later.
-    """
-    link = want.link
-    if link is None:
-        return [], [] if have.link is None else [DeleteLink(name)]
-    create, finish = transport.plan_device(link.device, have.link)
-    if create:
-        have = MeshDeviceState()
-    before: list[MeshOp] = [*create]
-    if link.addr not in have.addrs:
-        before.append(PutAddr(name, link.addr))
-    before += finish
-    before += [PutFdbSelf(name, mac, dst) for mac, dst in want.fdb.items() if have.fdb.get(mac) != dst]
-    before += [
-        PutNeighbour(name, addr, mac) for addr, mac in want.neighbours.items() if have.neighbours.get(addr) != mac
-    ]
-    after: list[MeshOp] = [DelAddr(name, addr) for addr in sorted(have.addrs - {link.addr})]
-    after += [DelNeighbour(name, addr) for addr in have.neighbours if addr not in want.neighbours]
-    after += [DelFdbSelf(name, mac) for mac in have.fdb if mac not in want.fdb]
-    return before, after
 
 
 def _devices(want: Mesh) -> set[str]:

@@ -35,12 +35,12 @@ from pyswarm.overlay.etcd.model import (
     ServiceEntry,
     needs_tunnel,
 )
-from pyswarm.overlay.mesh import names
 from pyswarm.overlay.mesh.allow import restricted_mesh_ports
 from pyswarm.overlay.mesh.guard import guard_table
 from pyswarm.overlay.mesh.proxy import PROXY_RULES, proxy_routes
 from pyswarm.overlay.mesh.ruleset import Encryption, mesh_table
 from pyswarm.overlay.transport.base import Transport
+from pyswarm.overlay.types import names
 from pyswarm.overlay.types.addresses import normal_addr, normal_host
 from pyswarm.overlay.types.mesh import (
     BlockPolicy,

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.types import Domain, DomainOptions, DomainTarget
 from pyswarm.overlay.etcd.model import EndpointEntry, ServiceEntry
-from pyswarm.overlay.mesh import names
+from pyswarm.overlay.types import names
 from pyswarm.overlay.types.mesh import MeshRule
 from pyswarm.overlay.types.proxy import ProxyRoute, ProxyServer
 

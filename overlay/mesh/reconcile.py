@@ -14,21 +14,22 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Finding
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState, RestrictedPort
+from pyswarm.overlay.firewall.enginetable import let_pass
+from pyswarm.overlay.firewall.iptables import CHAIN
 from pyswarm.overlay.linux.linkchanges import netlink
 from pyswarm.overlay.linux.links import index_of
+from pyswarm.overlay.linux.mesh_netlink import MeshNetlink
 from pyswarm.overlay.linux.nft import Nft
-from pyswarm.overlay.mesh import allow, names
-from pyswarm.overlay.mesh.enginetable import let_pass
+from pyswarm.overlay.linux.table_reconciler import TableReconciler
+from pyswarm.overlay.mesh import allow
 from pyswarm.overlay.mesh.flows import StaleFlows
-from pyswarm.overlay.mesh.iptables import CHAIN
 from pyswarm.overlay.mesh.masquerade import Masquerade
-from pyswarm.overlay.mesh.netlink import MeshNetlink
 from pyswarm.overlay.mesh.operations import only_tasks_differ, plan_mesh, plan_tasks
 from pyswarm.overlay.mesh.plan import MeshHost, desired_mesh
 from pyswarm.overlay.mesh.ruleset import TIMEOUTS
 from pyswarm.overlay.mesh.stale import targets_of
-from pyswarm.overlay.mesh.table_reconciler import TableReconciler
 from pyswarm.overlay.transport.choice import Transports
+from pyswarm.overlay.types import names
 from pyswarm.overlay.types.findings import MISSING, mesh_findings
 from pyswarm.overlay.types.mesh import DelRoute, Mesh, MeshOp, Publication, SetSetting
 from pyswarm.overlay.types.network import DeleteLink, Entries, Underlay

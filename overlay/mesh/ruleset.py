@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from pyswarm.overlay.mesh import names
+from pyswarm.overlay.types import names
 from pyswarm.overlay.types.flows import HALF_CLOSED_TIMEOUT_S
 from pyswarm.overlay.types.mesh import Publication
 from pyswarm.overlay.types.network import EGRESS_DEVICE, RESOLVER_ADDR
@@ -225,7 +225,7 @@ def _encryption_rules(mtu: int) -> dict[str, tuple[tuple[str, ...], tuple[str, .
                 # If the kernel has forgotten a connection, replies would be taken for a new one to the outside.
                 f"{from_task} ct state invalid drop",
                 f"{from_task} ct state new tcp flags & syn == 0 drop",
-                # The mark lets these packets pass the XFRM policies of `overlay.mesh.policies`.
+                # The mark lets these packets pass the XFRM policies of `overlay.linux.policies`.
                 f"ip saddr @inside {checked}",
                 f"ip daddr @inside {checked}",
             ),

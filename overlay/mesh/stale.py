@@ -20,10 +20,9 @@ from functools import partial
 from socket import IPPROTO_TCP, IPPROTO_UDP
 from typing import NamedTuple
 
-from pyswarm.overlay.mesh import names
-from pyswarm.overlay.types.flows import Flow, FlowSearch
+from pyswarm.overlay.types import names
+from pyswarm.overlay.types.flows import Flow, FlowSearch, was_not_forwarded
 from pyswarm.overlay.types.mesh import Mesh
-from pyswarm.overlay.types.network import RESOLVER_ADDR
 
 _PROTOCOLS = {"tcp": IPPROTO_TCP, "udp": IPPROTO_UDP}
 _BOTH_MARKS = names.ENTRY_MARK | names.ORIGIN_MARK
@@ -164,30 +163,6 @@ def _predates_forwarding(flow: Flow, targets: FlowTargets) -> bool:
     forwarded.
     """
     return was_not_forwarded(flow, targets.udp_ports, targets.here)
-
-
-def was_not_forwarded(flow: Flow, ports: Collection[int], here: Collection[str]) -> bool:
-    """Returns whether ``flow`` is a UDP flow to one of ``ports``, on a loopback address or one of this host's
-    addresses ``here``, but not on the address of pyswarm's DNS resolver.
-
-    Callers ask only about flows without the routing mesh's conntrack marks, for which this means that the flow
-    began before the port was forwarded.
-    """
-    to_here = flow.sent_to in here or flow.sent_to.startswith("127.")
-    return (
-        flow.protocol == IPPROTO_UDP and flow.sent_to_port in ports and to_here and flow.sent_to != RESOLVER_ADDR
-    )
-
-
-def engine_search(ports: Collection[int], here: Collection[str]) -> FlowSearch:
-    """Returns the conntrack search for flows that came to these UDP ports before the engine forwarded the ports to
-    containers. Engines before version 23 do not delete such flows.
-    """
-
-    def stale(flow: Flow) -> bool:
-        return flow.routed_to == flow.sent_to and was_not_forwarded(flow, ports, here)
-
-    return FlowSearch(stale, IPPROTO_UDP, mark=0, mask=_BOTH_MARKS)
 
 
 def ended_searches(addrs: Iterable[str]) -> list[FlowSearch]:

@@ -12,7 +12,7 @@ from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState
 from pyswarm.overlay.linux.links import index_of
 from pyswarm.overlay.linux.nft import Nft
-from pyswarm.overlay.mesh.table_reconciler import TableReconciler
+from pyswarm.overlay.linux.table_reconciler import TableReconciler
 from pyswarm.overlay.reachability.plan import (
     FAMILY,
     ROUTES,

@@ -13,9 +13,8 @@ import msgspec
 
 from pyswarm.common.drbd.replication_network import REPLICATION_PORTS, REPLICATION_SUBNET, replication_addr
 from pyswarm.overlay.etcd.model import MAX_MESH_INDEX, NodeEntry
-from pyswarm.overlay.mesh.names import REPLICATION_DEVICE, REPLICATION_TABLE, mesh_mac
-from pyswarm.overlay.mesh.operations import plan_device
 from pyswarm.overlay.transport.base import Transport
+from pyswarm.overlay.transport.devices import plan_device
 from pyswarm.overlay.types.mesh import (
     DelRule,
     MeshDevice,
@@ -27,6 +26,7 @@ from pyswarm.overlay.types.mesh import (
     PutRoute,
     PutRule,
 )
+from pyswarm.overlay.types.names import REPLICATION_DEVICE, REPLICATION_TABLE, mesh_mac
 from pyswarm.overlay.types.network import ALIAS_PREFIX, CreateVxlan, TunnelDevice, Underlay
 from pyswarm.overlay.types.nftables import NftChain, NftSet, NftTable
 

@@ -7,15 +7,15 @@ from collections.abc import Mapping
 from pyswarm.overlay.etcd.model import NodeEntry
 from pyswarm.overlay.linux.linkchanges import netlink
 from pyswarm.overlay.linux.links import index_of, vxlan_links
+from pyswarm.overlay.linux.mesh_netlink import MeshNetlink
+from pyswarm.overlay.linux.routing import change_routing, our_routes, our_rules
 from pyswarm.overlay.linux.settings import disable_ipv6
-from pyswarm.overlay.mesh.names import REPLICATION_DEVICE, REPLICATION_TABLE
-from pyswarm.overlay.mesh.netlink import MeshNetlink
-from pyswarm.overlay.mesh.routing import change_routing, our_routes, our_rules
-from pyswarm.overlay.mesh.table_reconciler import TableReconciler
+from pyswarm.overlay.linux.table_reconciler import TableReconciler
 from pyswarm.overlay.replication.plan import ROUTE_PROTOCOL, ReplicationPath, desired_path, plan_path
 from pyswarm.overlay.transport.base import Transport
 from pyswarm.overlay.transport.encrypted import Encrypted
 from pyswarm.overlay.types.mesh import RoutingOp
+from pyswarm.overlay.types.names import REPLICATION_DEVICE, REPLICATION_TABLE
 
 
 class _Kernel(MeshNetlink):

@@ -7,12 +7,12 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState, replicates
-from pyswarm.overlay.kernelthread import KernelThread
-from pyswarm.overlay.mesh.firewall.firewalld import trust_device
-from pyswarm.overlay.mesh.names import REPLICATION_DEVICE
-from pyswarm.overlay.passloop import PassLoop
+from pyswarm.overlay.firewall.firewalld import trust_device
+from pyswarm.overlay.loops.kernelthread import KernelThread
+from pyswarm.overlay.loops.passloop import PassLoop
 from pyswarm.overlay.replication.reconcile import PathReconciler
 from pyswarm.overlay.transport.base import Transport
+from pyswarm.overlay.types.names import REPLICATION_DEVICE
 
 log = get_logger("overlay")
 

@@ -13,8 +13,8 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Finding
 from pyswarm.overlay.errors import OverlayError
-from pyswarm.overlay.kernelthread import KernelThread
-from pyswarm.overlay.passloop import PassLoop
+from pyswarm.overlay.loops.kernelthread import KernelThread
+from pyswarm.overlay.loops.passloop import PassLoop
 from pyswarm.overlay.shaping.plan import (
     IN,
     OUT,

@@ -35,7 +35,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from pyswarm.overlay.etcd.model import EndpointEntry, EndpointKey, OverlayState
-from pyswarm.overlay.index import TermIndex
+from pyswarm.overlay.state.index import TermIndex
 from pyswarm.overlay.types.addresses import is_ipv4
 from pyswarm.overlay.types.flows import Flow
 

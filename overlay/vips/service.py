@@ -26,8 +26,8 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.pace import Pace
 from pyswarm.common.types import Finding
 from pyswarm.overlay.etcd.model import EndpointEntry, OverlayState, endpoint_name
-from pyswarm.overlay.kernelthread import KernelThread
-from pyswarm.overlay.passloop import PassLoop
+from pyswarm.overlay.loops.kernelthread import KernelThread
+from pyswarm.overlay.loops.passloop import PassLoop
 from pyswarm.overlay.types.findings import FAILED, vip_findings
 from pyswarm.overlay.vips.batch import NO_FLOWS, ClientContainer, PairCache, TableJob, apply_batch
 from pyswarm.overlay.vips.losses import LossFinder

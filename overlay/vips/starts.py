@@ -14,7 +14,7 @@ from contextlib import ExitStack
 
 import msgspec
 
-from pyswarm.overlay.addresswatcher import AddressWatcher, OtherNamespace
+from pyswarm.overlay.loops.addresswatcher import AddressWatcher, OtherNamespace
 from pyswarm.overlay.vips.messages import VipMessages
 from pyswarm.overlay.vips.namespace import Namespace, NamespaceGone
 from pyswarm.overlay.vips.plan import VipTable

@@ -16,10 +16,10 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState, needs_tunnel, replicates
-from pyswarm.overlay.kernelthread import KernelThread
 from pyswarm.overlay.linux.links import find_underlay
 from pyswarm.overlay.linux.rtnetlink import RouteSocket
-from pyswarm.overlay.passloop import PassLoop
+from pyswarm.overlay.loops.kernelthread import KernelThread
+from pyswarm.overlay.loops.passloop import PassLoop
 from pyswarm.overlay.transport.encrypted import Encrypted
 from pyswarm.overlay.types.wireguard import DeviceStatus
 from pyswarm.overlay.wireguard.device import Device, why_unavailable

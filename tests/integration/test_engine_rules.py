@@ -14,8 +14,8 @@ from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import Finding
 from pyswarm.overlay.enginerules import service
 from pyswarm.overlay.enginerules.service import AskEngine, EngineRules, EngineView
-from pyswarm.overlay.kernelthread import KernelThread
 from pyswarm.overlay.linux.netns import entered
+from pyswarm.overlay.loops.kernelthread import KernelThread
 
 pytestmark = pytest.mark.integration_docker
 T = TypeVar("T")

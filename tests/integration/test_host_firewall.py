@@ -16,10 +16,10 @@ from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.daemon.doctor.diagnosis import HostProblem, diagnose
 from pyswarm.daemon.doctor.facts import DoctorFacts, ManagerFacts
 from pyswarm.overlay.enginerules.saved import make_readable
+from pyswarm.overlay.firewall import plan
+from pyswarm.overlay.firewall.host import change_firewalls, read_firewalls
+from pyswarm.overlay.firewall.service import HostFirewall
 from pyswarm.overlay.linux.netns import entered
-from pyswarm.overlay.mesh.firewall import plan
-from pyswarm.overlay.mesh.firewall.host import change_firewalls, read_firewalls
-from pyswarm.overlay.mesh.firewall.service import HostFirewall
 from pyswarm.overlay.types.network import RESOLVER_ADDR
 
 pytestmark = pytest.mark.integration_netns

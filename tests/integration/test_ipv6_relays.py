@@ -17,11 +17,11 @@ from support.overlay_net import run
 from pyswarm.agent.host.listening import read_sockets
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.overlay.etcd.model import OverlayState, PublishedPort, ServiceEntry
+from pyswarm.overlay.host.leftovers import remove_leftover_relays
 from pyswarm.overlay.ipv6 import process
 from pyswarm.overlay.ipv6.plan import RelayPort
 from pyswarm.overlay.ipv6.process import RELAY_TARGET
 from pyswarm.overlay.ipv6.service import Ipv6Relays
-from pyswarm.overlay.leftovers import remove_leftover_relays
 from pyswarm.overlay.types.mesh import Publication
 from pyswarm.overlay.types.proxy import RELAY_UID
 

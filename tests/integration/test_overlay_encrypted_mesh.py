@@ -23,7 +23,7 @@ from support.outside import PYTHON
 from support.overlay_net import Space
 
 from pyswarm.common.types import NodeReport
-from pyswarm.overlay.mesh import names
+from pyswarm.overlay.types import names
 
 pytestmark = [pytest.mark.integration_netns, pytest.mark.long]
 

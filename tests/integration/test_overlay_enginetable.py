@@ -8,8 +8,8 @@ from support.env import require_binary, require_root, wait_until
 from support.mesh_world import HOSTS, World, reached
 from support.overlay_net import OverlayHost, Space, run
 
+from pyswarm.overlay.firewall import enginetable
 from pyswarm.overlay.linux.netns import entered
-from pyswarm.overlay.mesh import enginetable
 
 pytestmark = pytest.mark.integration_netns
 #: The table of engine 29 with the egress bridge, a network of the cluster, and one of the user's whose containers

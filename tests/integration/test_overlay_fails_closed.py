@@ -20,7 +20,7 @@ from support.mesh_world import HOSTS, A, B, World
 from support.overlay_net import NETWORK, VNI, Space, mac_of, run
 from support.wire import readable, sent_frames, socket_in, without_replies
 
-from pyswarm.overlay.mesh import names
+from pyswarm.overlay.types import names
 from pyswarm.overlay.wireguard.device import Device
 from pyswarm.overlay.wireguard.uapi import UapiDevice
 

@@ -11,8 +11,8 @@ from support.mesh_net import ask_often
 from support.mesh_world import HOSTS, OFTEN, World
 from support.overlay_net import Space, run
 
+from pyswarm.overlay.firewall import iptables
 from pyswarm.overlay.linux.netns import entered
-from pyswarm.overlay.mesh import iptables
 
 pytestmark = pytest.mark.integration_netns
 OTHERS = ["-A FORWARD -i br1 -j ACCEPT", "-A FORWARD -o br1 -j DROP", "-A FORWARD -o br2 -j ACCEPT"]

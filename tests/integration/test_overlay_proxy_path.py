@@ -12,7 +12,7 @@ from support.mesh_world import CLIENT, HOSTS, B, World
 from support.outside import PYTHON
 from support.overlay_net import Space
 
-from pyswarm.overlay.mesh import names
+from pyswarm.overlay.types import names
 from pyswarm.overlay.types.proxy import PROXY_UID
 
 pytestmark = [pytest.mark.integration_netns, pytest.mark.long]

@@ -17,7 +17,7 @@ from support.overlay_net import OverlayHost, Space
 from support.wire import readable, sent_frames, socket_in
 
 from pyswarm.common.drbd.replication_network import replication_addr, replication_port
-from pyswarm.overlay.mesh.names import REPLICATION_DEVICE, REPLICATION_TABLE, mesh_mac
+from pyswarm.overlay.types.names import REPLICATION_DEVICE, REPLICATION_TABLE, mesh_mac
 from pyswarm.overlay.wireguard.device import Device
 
 pytestmark = [pytest.mark.integration_netns, pytest.mark.long]

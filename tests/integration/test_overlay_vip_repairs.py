@@ -8,10 +8,10 @@ from prometheus_client import CollectorRegistry
 from support.managers import eventually
 from support.vips import ADDRS, VIP, Container, bring, started, state
 
+from pyswarm.overlay.coordination.nftmonitor import NftMonitor
 from pyswarm.overlay.etcd.model import OverlayState
 from pyswarm.overlay.linux.netns import entered
 from pyswarm.overlay.linux.nft import Nft
-from pyswarm.overlay.nftmonitor import NftMonitor
 from pyswarm.overlay.vips.namespace import Namespace
 from pyswarm.overlay.vips.plan import TABLE, VipTable
 from pyswarm.overlay.vips.service import VipService

@@ -16,7 +16,7 @@ from support.etcd_lab import free_port
 from pyswarm.agent.host.listening import read_sockets
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.overlay.errors import OverlayError
-from pyswarm.overlay.leftovers import remove_leftover_proxy
+from pyswarm.overlay.host.leftovers import remove_leftover_proxy
 from pyswarm.overlay.linux.tcp_sockets import tcp_listeners
 from pyswarm.overlay.proxy.names import CONFIG_FILE, HTTP_BIND, HTTPS_BIND
 from pyswarm.overlay.proxy.process import HaproxyProcess

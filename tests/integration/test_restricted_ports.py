@@ -14,7 +14,7 @@ from support.mesh_world import CLIENT, HOSTS, NODES, PLACED, PORTS, World
 from pyswarm.overlay.ipv6.plan import RelayPort
 from pyswarm.overlay.ipv6.process import RelayProcesses
 from pyswarm.overlay.linux.netns import entered
-from pyswarm.overlay.mesh.names import ALLOW_TABLE, NFT_TABLE
+from pyswarm.overlay.types.names import ALLOW_TABLE, NFT_TABLE
 
 pytestmark = pytest.mark.integration_netns
 

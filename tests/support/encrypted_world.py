@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from pyswarm.overlay.linux.ping import checksum
-from pyswarm.overlay.mesh import names
+from pyswarm.overlay.types import names
 from pyswarm.overlay.wireguard.device import Device
 from support.env import wait_until
 from support.mesh_net import ask, mesh_state

@@ -4,12 +4,12 @@ import pytest
 from support.virtual_clock import VirtualClock
 
 from pyswarm.overlay import api, parts
+from pyswarm.overlay.coordination.nameupdates import NameUpdates
+from pyswarm.overlay.coordination.nftmonitor import NftMonitor
 from pyswarm.overlay.dns.service import NameService
 from pyswarm.overlay.enginerules.service import EngineRules
 from pyswarm.overlay.etcd.model import OverlayState, Synced
 from pyswarm.overlay.forwarding.service import Forwarding
-from pyswarm.overlay.nameupdates import NameUpdates
-from pyswarm.overlay.nftmonitor import NftMonitor
 from pyswarm.overlay.shaping.service import ShapingService
 from pyswarm.overlay.vips.service import VipService
 

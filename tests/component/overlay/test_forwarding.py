@@ -9,8 +9,6 @@ from support.agents import until
 from support.virtual_clock import VirtualClock
 
 from pyswarm.common.runtime.clock import SystemClock
-from pyswarm.overlay.applied import AppliedState
-from pyswarm.overlay.desired import DesiredState
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import (
     EndpointEntry,
@@ -24,13 +22,15 @@ from pyswarm.overlay.etcd.model import (
 from pyswarm.overlay.forwarding.monitor import Monitor, WatchedDevices
 from pyswarm.overlay.forwarding.reconcile import NetworkOutcome
 from pyswarm.overlay.forwarding.service import Forwarding
-from pyswarm.overlay.kernelthread import KernelThread
+from pyswarm.overlay.loops.kernelthread import KernelThread
 from pyswarm.overlay.mesh.flows import StaleFlows
 from pyswarm.overlay.mesh.reconcile import MeshOutcome
 from pyswarm.overlay.mesh.service import MeshService
-from pyswarm.overlay.metrics import OverlayMetrics
-from pyswarm.overlay.order import UpdateOrder
-from pyswarm.overlay.repairs import Repairs
+from pyswarm.overlay.reporting.metrics import OverlayMetrics
+from pyswarm.overlay.reporting.repairs import Repairs
+from pyswarm.overlay.state.applied import AppliedState
+from pyswarm.overlay.state.desired import DesiredState
+from pyswarm.overlay.state.order import UpdateOrder
 from pyswarm.overlay.types.network import LocalNetwork
 from pyswarm.overlay.types.proxy import ProxyRoute
 

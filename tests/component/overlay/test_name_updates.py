@@ -3,11 +3,11 @@
 from support.vips import state
 from support.virtual_clock import VirtualClock
 
-from pyswarm.overlay.applied import AppliedState
-from pyswarm.overlay.desired import DesiredState
+from pyswarm.overlay.coordination.nameupdates import NameUpdates
 from pyswarm.overlay.etcd.model import OverlayState
-from pyswarm.overlay.nameupdates import NameUpdates
-from pyswarm.overlay.order import UpdateOrder
+from pyswarm.overlay.state.applied import AppliedState
+from pyswarm.overlay.state.desired import DesiredState
+from pyswarm.overlay.state.order import UpdateOrder
 
 TASKS = tuple(f"10.9.0.{number}" for number in range(2, 7))
 

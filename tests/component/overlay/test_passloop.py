@@ -2,7 +2,7 @@
 
 import asyncio
 
-from pyswarm.overlay.passloop import PassLoop
+from pyswarm.overlay.loops.passloop import PassLoop
 
 
 class Passes:

@@ -6,7 +6,7 @@ from prometheus_client import CollectorRegistry
 
 from pyswarm.overlay.checks.pathcheck import PathCheck
 from pyswarm.overlay.etcd.model import EndpointEntry, NetworkEntry, NodeEntry, OverlayState
-from pyswarm.overlay.metrics import OverlayMetrics
+from pyswarm.overlay.reporting.metrics import OverlayMetrics
 from pyswarm.overlay.transport.choice import Transports
 from pyswarm.overlay.transport.vxlan import Vxlan
 from pyswarm.overlay.types.network import ArpRequest, LocalNetwork

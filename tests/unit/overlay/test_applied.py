@@ -1,7 +1,7 @@
 """A host confirms a state once both its names and its published ports have applied it."""
 
-from pyswarm.overlay.applied import AppliedState
 from pyswarm.overlay.etcd.model import Synced
+from pyswarm.overlay.state.applied import AppliedState
 
 
 def test_a_state_is_confirmed_once_both_names_and_ports_have_applied_it() -> None:

@@ -9,8 +9,8 @@ import pytest
 
 from pyswarm.overlay.enginerules import plan, rebuild
 from pyswarm.overlay.enginerules.plan import EngineContainer, EngineHost, EnginePort, Rules
+from pyswarm.overlay.firewall.iptables import restore_rules, saved_rules
 from pyswarm.overlay.linux.dockerd import engine_process, makes_rules
-from pyswarm.overlay.mesh.iptables import restore_rules, saved_rules
 
 #: The rules of engine 20.10, with some of the host's owner (for 192.0.2.0/24) among them.
 V20 = """

@@ -23,7 +23,7 @@ from pyswarm.overlay.forwarding.service import pass_findings
 from pyswarm.overlay.linux.ping import checksum, echo_request, read_reply
 from pyswarm.overlay.mesh.plan import probe_addrs
 from pyswarm.overlay.mesh.reconcile import MeshOutcome
-from pyswarm.overlay.netmap import network_map
+from pyswarm.overlay.state.netmap import network_map
 from pyswarm.overlay.types.findings import (
     MAX_LINES,
     listing_findings,

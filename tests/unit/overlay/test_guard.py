@@ -1,7 +1,7 @@
 """Whose frames a host accepts and forwards, and what keeps networks apart."""
 
+from pyswarm.overlay.firewall.iptables import leaving_masqueraded
 from pyswarm.overlay.mesh.guard import guard_table
-from pyswarm.overlay.mesh.iptables import leaving_masqueraded
 from pyswarm.overlay.mesh.masquerade import stand_in
 from pyswarm.overlay.transport.vxlan import Vxlan
 from pyswarm.overlay.types.network import Underlay

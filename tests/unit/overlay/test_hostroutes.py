@@ -3,8 +3,8 @@
 from ipaddress import IPv4Network
 
 from pyswarm.common.types import HostRoute
-from pyswarm.overlay.hostroutes import specific_routes
-from pyswarm.overlay.mesh.routing import PlainRoute
+from pyswarm.overlay.host.hostroutes import specific_routes
+from pyswarm.overlay.linux.routing import PlainRoute
 
 NAMES = {1: "eth0", 2: "docker0", 3: "pswb4097", 4: "pswin", 5: "tun0", 0: ""}
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from pyswarm.overlay.mesh.iptables import CHAIN, RULES, is_damaged, plan_entrance, plan_user_chain
+from pyswarm.overlay.firewall.iptables import CHAIN, RULES, is_damaged, plan_entrance, plan_user_chain
 
 FRAME = [f"-N {CHAIN}", f"-A {CHAIN} -j RETURN"]
 OURS = [f"-A {CHAIN} {rule}" for rule in RULES]

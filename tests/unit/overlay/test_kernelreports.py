@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
+from pyswarm.overlay.coordination.nftmonitor import NftMonitor
 from pyswarm.overlay.forwarding.monitor import Monitor
 from pyswarm.overlay.linux import rtnetlink
 from pyswarm.overlay.linux.notifications import KernelNotifications
-from pyswarm.overlay.nftmonitor import NftMonitor
 
 
 class FullSocket:

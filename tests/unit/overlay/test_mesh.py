@@ -9,9 +9,9 @@ from msgspec.structs import replace
 from support.mesh_plans import WEB, desired, endpoint, state
 
 from pyswarm.overlay.etcd.model import EndpointEntry, NetworkEntry, NodeEntry, PublishedPort, ServiceEntry
-from pyswarm.overlay.mesh import names
 from pyswarm.overlay.mesh.operations import only_tasks_differ
 from pyswarm.overlay.mesh.stale import is_stale, targets_of
+from pyswarm.overlay.types import names
 from pyswarm.overlay.types import nftables as tables
 from pyswarm.overlay.types.flows import Flow
 from pyswarm.overlay.types.mesh import Mesh, MeshBackend, MeshRoute, MeshRule, Publication

@@ -8,9 +8,9 @@ from support.mesh_plans import WEB, desired, endpoint, state
 
 from pyswarm.common.types import Finding
 from pyswarm.overlay.etcd.model import PublishedPort
-from pyswarm.overlay.mesh import names
 from pyswarm.overlay.mesh.operations import only_tasks_differ, plan_mesh, plan_tasks
 from pyswarm.overlay.transport.vxlan import Vxlan
+from pyswarm.overlay.types import names
 from pyswarm.overlay.types.findings import mesh_findings
 from pyswarm.overlay.types.mesh import (
     DelAddr,

@@ -11,15 +11,15 @@ from support.mesh_plans import UNDERLAY, desired, endpoint, state
 from pyswarm.common.types import Domain, DomainOptions, DomainTarget, NetworkTransport
 from pyswarm.overlay.etcd.codec import KeyLayout, Mirror
 from pyswarm.overlay.etcd.model import EndpointEntry, OverlayState, ServiceEntry
-from pyswarm.overlay.mesh import names
 from pyswarm.overlay.mesh.operations import only_tasks_differ
 from pyswarm.overlay.mesh.plan import MeshHost, desired_mesh
 from pyswarm.overlay.mesh.proxy import PROXY_RULES
 from pyswarm.overlay.mesh.stale import is_stale, scopes, targets_of
 from pyswarm.overlay.proxy.words import is_plain_route
-from pyswarm.overlay.readiness import lists_task, same_paths
+from pyswarm.overlay.state.readiness import lists_task, same_paths
 from pyswarm.overlay.transport.encrypted import Encrypted
 from pyswarm.overlay.transport.vxlan import Vxlan
+from pyswarm.overlay.types import names
 from pyswarm.overlay.types.flows import Flow
 from pyswarm.overlay.types.mesh import Mesh
 from pyswarm.overlay.types.proxy import ProxyRoute, ProxyServer

@@ -4,7 +4,7 @@ import msgspec
 import pytest
 
 from pyswarm.overlay.etcd.model import EndpointEntry, NetworkEntry, OverlayState
-from pyswarm.overlay.order import lacks_entries, split_away, with_away, with_still_named
+from pyswarm.overlay.state.order import lacks_entries, split_away, with_away, with_still_named
 
 NETWORKS = {"n": NetworkEntry("n", "app", 4097, "10.0.0.0/24", "10.0.0.1", 1450)}
 

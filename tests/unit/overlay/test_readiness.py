@@ -12,7 +12,7 @@ from pyswarm.overlay.etcd.model import (
     ServiceEntry,
     Synced,
 )
-from pyswarm.overlay.readiness import publishes, same_paths
+from pyswarm.overlay.state.readiness import publishes, same_paths
 
 KEY = ("n", "t")
 TASK = EndpointEntry("t", "n", "10.0.0.5", "02:42:0a:00:00:05", "h2", "s", "web", 1)

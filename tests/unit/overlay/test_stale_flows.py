@@ -5,9 +5,9 @@ from socket import IPPROTO_TCP, IPPROTO_UDP
 import pytest
 
 from pyswarm.overlay.errors import OverlayError
-from pyswarm.overlay.mesh import names
 from pyswarm.overlay.mesh.flows import StaleFlows
 from pyswarm.overlay.mesh.stale import MAX_ADDRS, FlowScope, FlowTargets, merged, scopes, targets_of
+from pyswarm.overlay.types import names
 from pyswarm.overlay.types.flows import Flow, FlowSearch
 from pyswarm.overlay.types.mesh import Mesh, MeshBackend, MeshRoute, Publication
 

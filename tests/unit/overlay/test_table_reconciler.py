@@ -3,8 +3,8 @@
 import pytest
 
 from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.linux import table_reconciler
 from pyswarm.overlay.linux.nft import Nft
-from pyswarm.overlay.mesh import table_reconciler
 
 
 def test_a_failed_listing_does_not_count_as_a_removed_table(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from pyswarm.overlay import datapath
+from pyswarm.overlay.host import datapath
 
 
 @pytest.mark.parametrize(

@@ -18,7 +18,7 @@ EXEMPT_FILES = {
     "cli/commands/compose/group.py": "the output of 'compose version'",
     "cli/main.py": "the path of a command, which has no values",
     "common/volumes/archive.py": "the header of an archive",
-    "overlay/mesh/firewall/plan.py": "rules for a firewall, with our own ports and devices",
+    "overlay/firewall/plan.py": "rules for a firewall, with our own ports and devices",
 }
 
 

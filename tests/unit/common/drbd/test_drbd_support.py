@@ -9,7 +9,7 @@ from pyswarm.common.drbd.replication_network import REPLICATION_SUBNET, replicat
 from pyswarm.common.drbd.support import DrbdSupport, drbd_support, why_no_synchronous_volumes, with_drbd_support
 from pyswarm.common.types import Node, NodeDescription
 from pyswarm.overlay.etcd.model import MAX_MESH_INDEX
-from pyswarm.overlay.mesh.names import ALL_ADDRS
+from pyswarm.overlay.types.names import ALL_ADDRS
 from pyswarm.overlay.types.wireguard import TUNNEL_SUBNET
 
 

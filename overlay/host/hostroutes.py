@@ -9,8 +9,8 @@ from pyswarm.common.network.host_addresses import PRIVATE_NETWORKS
 from pyswarm.common.types import HostRoute
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux import rtnetlink
-from pyswarm.overlay.mesh.names import DEVICES
-from pyswarm.overlay.mesh.routing import PlainRoute, unicast_routes
+from pyswarm.overlay.linux.routing import PlainRoute, unicast_routes
+from pyswarm.overlay.types.names import DEVICES
 from pyswarm.overlay.types.network import is_overlay_bridge
 
 #: The shortest prefix that counts as a specific destination. A wider route is a part of a default route, such as

@@ -14,8 +14,8 @@ from collections.abc import Iterator, Sequence
 from typing import Literal, NamedTuple
 
 from pyswarm.common.drbd.replication_network import REPLICATION_PORTS
-from pyswarm.overlay.mesh import names
-from pyswarm.overlay.mesh.firewall.rules import BaseChain, Hook, Packet, Rule, RuleAction, address, drops, may_drop
+from pyswarm.overlay.firewall.rules import BaseChain, Hook, Packet, Rule, RuleAction, address, drops, may_drop
+from pyswarm.overlay.types import names
 from pyswarm.overlay.types.network import EGRESS_DEVICE, RESOLVER_ADDR, RESOLVER_PORT, bridge_name
 from pyswarm.overlay.types.proxy import PROXY_UID
 

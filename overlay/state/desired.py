@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable
 
 from pyswarm.overlay.etcd.model import OverlayState
-from pyswarm.overlay.order import Endpoints, split_away
+from pyswarm.overlay.state.order import Endpoints, split_away
 
 
 class DesiredState:

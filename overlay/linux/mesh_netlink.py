@@ -10,11 +10,10 @@ from pyswarm.overlay.linux import rtnetlink
 from pyswarm.overlay.linux.linkchanges import LinkChanges
 from pyswarm.overlay.linux.links import find_underlay, index_of
 from pyswarm.overlay.linux.networks import Kernel
+from pyswarm.overlay.linux.policies import change_policies, our_policies
+from pyswarm.overlay.linux.routing import change_routing, our_routes, our_rules
 from pyswarm.overlay.linux.settings import read_setting, write_setting
 from pyswarm.overlay.linux.taps import change_link, tunnel_links
-from pyswarm.overlay.mesh.names import BLACKHOLE_PRIORITY, DEVICES, EGRESS_BRIDGES, FORWARDING
-from pyswarm.overlay.mesh.policies import change_policies, our_policies
-from pyswarm.overlay.mesh.routing import change_routing, our_routes, our_rules
 from pyswarm.overlay.types.mesh import (
     DelAddr,
     DelPolicy,
@@ -29,6 +28,7 @@ from pyswarm.overlay.types.mesh import (
     PutRule,
     SetSetting,
 )
+from pyswarm.overlay.types.names import BLACKHOLE_PRIORITY, DEVICES, EGRESS_BRIDGES, FORWARDING
 from pyswarm.overlay.types.network import (
     CreateVxlan,
     DeleteLink,

@@ -7,7 +7,7 @@ import msgspec
 
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Finding
-from pyswarm.overlay.metrics import OverlayMetrics
+from pyswarm.overlay.reporting.metrics import OverlayMetrics
 
 #: How long a repair is included in reports.
 MEMORY_S = 300.0

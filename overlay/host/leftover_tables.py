@@ -3,7 +3,7 @@
 import socket
 
 from pyswarm.overlay.linux.nft import Nft
-from pyswarm.overlay.mesh import names
+from pyswarm.overlay.types import names
 from pyswarm.overlay.types.network import is_vxlan_device
 
 _PREFIX = "pyswarm_"

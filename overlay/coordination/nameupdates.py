@@ -8,12 +8,12 @@ last.
 
 from collections.abc import Callable
 
-from pyswarm.overlay.applied import AppliedState
-from pyswarm.overlay.desired import DesiredState
 from pyswarm.overlay.dns.service import NameService
 from pyswarm.overlay.forwarding.service import Forwarding
-from pyswarm.overlay.order import UpdateOrder
-from pyswarm.overlay.passloop import PassLoop
+from pyswarm.overlay.loops.passloop import PassLoop
+from pyswarm.overlay.state.applied import AppliedState
+from pyswarm.overlay.state.desired import DesiredState
+from pyswarm.overlay.state.order import UpdateOrder
 from pyswarm.overlay.vips.service import VipService
 
 

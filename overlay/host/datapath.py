@@ -3,9 +3,9 @@ traffic to other hosts: kernel or userspace VXLAN, the MTU, and the other hosts'
 """
 
 from pyswarm.overlay.linux.linkchanges import netlink
+from pyswarm.overlay.linux.mesh_netlink import MeshNetlink
 from pyswarm.overlay.linux.networks import Kernel
 from pyswarm.overlay.linux.vxlan_support import kernel_has
-from pyswarm.overlay.mesh.netlink import MeshNetlink
 from pyswarm.overlay.transport.vxlan import Vxlan
 
 

@@ -24,7 +24,7 @@ import subprocess
 from collections.abc import Sequence
 
 from pyswarm.overlay.errors import OverlayError
-from pyswarm.overlay.mesh.names import DEVICE, ENCRYPTED_DEVICE, ENTRY_MARK, ORIGIN_MARK
+from pyswarm.overlay.types.names import DEVICE, ENCRYPTED_DEVICE, ENTRY_MARK, ORIGIN_MARK
 
 CHAIN = "DOCKER-USER"
 #: The chain that jumps to DOCKER-USER.

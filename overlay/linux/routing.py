@@ -15,8 +15,8 @@ from typing import NamedTuple
 
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux import rtnetlink
-from pyswarm.overlay.mesh.names import ROUTE_PROTOCOL
 from pyswarm.overlay.types.mesh import DelRoute, DelRule, MeshRoute, MeshRule, PutRoute, PutRule, RoutingOp
+from pyswarm.overlay.types.names import ROUTE_PROTOCOL
 
 RTM_NEWROUTE, RTM_DELROUTE, RTM_GETROUTE = 24, 25, 26
 RTM_NEWRULE, RTM_DELRULE, RTM_GETRULE = 32, 33, 34

@@ -17,13 +17,13 @@ from collections.abc import Callable
 from enum import Flag, auto
 
 from pyswarm.overlay.antispoof.plan import TABLE as ANTISPOOF_TABLE
+from pyswarm.overlay.firewall import enginetable
+from pyswarm.overlay.firewall.host import is_firewall_table
+from pyswarm.overlay.firewall.iptables import CHAIN, ENTRANCE
 from pyswarm.overlay.linux import nsid, rtnetlink
 from pyswarm.overlay.linux.notifications import KernelNotifications
-from pyswarm.overlay.mesh import enginetable
-from pyswarm.overlay.mesh.firewall.host import is_firewall_table
-from pyswarm.overlay.mesh.iptables import CHAIN, ENTRANCE
-from pyswarm.overlay.mesh.names import ALLOW_TABLE, GUARD_TABLE, MASQUERADE_TABLE, NFT_TABLE, REPLICATION_TABLE
 from pyswarm.overlay.reachability.plan import TABLE_PREFIX
+from pyswarm.overlay.types.names import ALLOW_TABLE, GUARD_TABLE, MASQUERADE_TABLE, NFT_TABLE, REPLICATION_TABLE
 from pyswarm.overlay.vips.plan import TABLE
 
 _SOL_NETLINK, _ADD_MEMBERSHIP, _GROUP_NFTABLES = 270, 1, 7

@@ -13,9 +13,9 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.firewall.iptables import keep_user_chain
 from pyswarm.overlay.linux.nft import Nft
-from pyswarm.overlay.mesh.iptables import keep_user_chain
-from pyswarm.overlay.mesh.names import DEVICE, ENCRYPTED_DEVICE, ENTRY_MARK, ORIGIN_MARK
+from pyswarm.overlay.types.names import DEVICE, ENCRYPTED_DEVICE, ENTRY_MARK, ORIGIN_MARK
 
 TABLE = "docker-bridges"
 FORWARD = "filter-FORWARD"

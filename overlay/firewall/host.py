@@ -14,13 +14,12 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.firewall import enginetable, from_iptables, from_nftables
+from pyswarm.overlay.firewall.iptables import is_unreadable, restore_rules, saved_rules
+from pyswarm.overlay.firewall.rules import BaseChain
 from pyswarm.overlay.linux.links import index_of
 from pyswarm.overlay.linux.nft import Nft
-from pyswarm.overlay.mesh import enginetable
-from pyswarm.overlay.mesh.firewall import from_iptables, from_nftables
-from pyswarm.overlay.mesh.firewall.rules import BaseChain
-from pyswarm.overlay.mesh.iptables import is_unreadable, restore_rules, saved_rules
-from pyswarm.overlay.mesh.names import REPLICATION_DEVICE
+from pyswarm.overlay.types.names import REPLICATION_DEVICE
 
 _TIMEOUT_S = 20.0
 #: The tables that are left alone: the engine's and firewalld's. The engine puts its bridges into a zone of

@@ -5,7 +5,7 @@ Pure.
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from pyswarm.overlay.mesh.firewall.rules import UNKNOWN, BaseChain, Field, Match, Rule, RuleAction, address, subnet
+from pyswarm.overlay.firewall.rules import UNKNOWN, BaseChain, Field, Match, Rule, RuleAction, address, subnet
 
 Json = Mapping[str, Any]
 

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Iterator, Mapping
 
-from pyswarm.overlay.mesh.firewall.rules import UNKNOWN, BaseChain, Field, Hook, Match, Rule, RuleAction, subnet
+from pyswarm.overlay.firewall.rules import UNKNOWN, BaseChain, Field, Hook, Match, Rule, RuleAction, subnet
 
 _HOOKS: Mapping[str, Hook] = {"INPUT": "input", "OUTPUT": "output", "FORWARD": "forward"}
 #: The action of each iptables target. NFQUEUE counts as accepting, as the program behind a queue may accept

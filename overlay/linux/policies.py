@@ -15,8 +15,8 @@ from collections.abc import Sequence
 
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux import rtnetlink
-from pyswarm.overlay.mesh.names import ENTRY_MARK, ORIGIN_MARK
 from pyswarm.overlay.types.mesh import BlockPolicy, DelPolicy, PutPolicy
+from pyswarm.overlay.types.names import ENTRY_MARK, ORIGIN_MARK
 
 _NEW_POLICY, _DEL_POLICY, _GET_POLICY, _UPDATE_POLICY = 0x13, 0x14, 0x15, 0x19
 _XFRMA_MARK = 21

@@ -8,10 +8,10 @@ from functools import partial
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Finding
-from pyswarm.overlay.kernelthread import KernelThread
-from pyswarm.overlay.mesh.firewall import plan
-from pyswarm.overlay.mesh.firewall.host import change_firewalls, has_replication_device, outer_interfaces
-from pyswarm.overlay.passloop import PassLoop
+from pyswarm.overlay.firewall import plan
+from pyswarm.overlay.firewall.host import change_firewalls, has_replication_device, outer_interfaces
+from pyswarm.overlay.loops.kernelthread import KernelThread
+from pyswarm.overlay.loops.passloop import PassLoop
 from pyswarm.overlay.types.findings import FAILED
 
 log = get_logger("overlay")

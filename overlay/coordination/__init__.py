@@ -1,0 +1,1 @@
+"""The loops that drive several parts of the overlay."""

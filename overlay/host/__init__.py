@@ -1,0 +1,1 @@
+"""Inspects, prepares and cleans up this host, also while no overlay runs."""

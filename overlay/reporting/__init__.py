@@ -1,0 +1,1 @@
+"""The overlay's metrics, and its record of repairs."""
