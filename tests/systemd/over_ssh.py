@@ -81,6 +81,11 @@ class Story:
         nodes = self.laptop.sh(f"pyswarm node inspect -f '{form}' $(pyswarm node ls -q)")
         assert nodes.splitlines() == [f"ready {server.address} reachable" for server in self.servers], nodes
         assert "Encrypted: true" in self.laptop.sh("pyswarm info")
+        for server in self.servers:
+            version, live_restore = server.sh(
+                "docker info -f '{{.ServerVersion}} {{.LiveRestoreEnabled}}'"
+            ).split()
+            assert (live_restore == "true") == (int(version.partition(".")[0]) >= 26), (version, live_restore)
         self.check_metrics()
 
     def interrupt(self, command: str, text: str) -> None:
