@@ -24,7 +24,7 @@ from pyswarm.overlay.dns.handler import OpenQueries, QueryHandler
 from pyswarm.overlay.dns.held_redirects import HeldRedirects
 from pyswarm.overlay.dns.metrics import DnsMetrics
 from pyswarm.overlay.dns.resolver import Resolver
-from pyswarm.overlay.dns.upstream import Upstream
+from pyswarm.overlay.dns.upstream import NewSocket, Upstream
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux.dnsredirect import (
     ENGINE_RESOLVER,
@@ -101,6 +101,7 @@ class ContainerListeners:
         on_failure: Callable[[str, BaseException], None] | None = None,
     ) -> None:
         self._resolver = resolver
+        resolver.sockets_in = self._sockets_in
         self._metrics = metrics
         self._clock = clock
         self._holder = None if holder_path is None else HeldRedirects(holder_path)
@@ -262,6 +263,17 @@ class ContainerListeners:
             return await self._query_thread.run(partial(redirect.socket_to_engine, kind))
 
         return Upstream(lambda: [ENGINE_RESOLVER], try_s=_ENGINE_TIMEOUT_S, new_socket=new_socket)
+
+    def _sockets_in(self, client_id: str) -> NewSocket | None:
+        """Returns what creates sockets in a container's network namespace, or None if the resolver does not listen
+        there. A container that has restarted may still have a listener in its earlier namespace.
+        """
+        redirects = [found.redirect for found in list(self._listeners.values()) if found.client_id == client_id]
+
+        async def new_socket(_family: socket.AddressFamily, kind: socket.SocketKind) -> socket.socket:
+            return await self._query_thread.run(partial(redirects[-1].socket_to_network, kind))
+
+        return new_socket if redirects else None
 
     async def _close(self, inodes: Iterable[int]) -> None:
         for inode in inodes:

@@ -5,7 +5,10 @@ A query for another name that arrives in a container's namespace is normally for
 there, which knows the engine's own networks. The engine forwards what it does not know to this resolver's address
 on the host. From there the query goes to the container's own name servers or, if it has none, to the host's. A
 name that looks like a service's is not sent to those servers for a client on an encrypted network
-(`Resolver._would_leak`).
+(`Resolver._would_leak`), unless the server is on such a network too.
+
+A name server on one of the container's overlay networks is asked from the container's namespace. All hosts have
+the same address on such a network, so a response to the host would not leave the server's own host.
 """
 
 import asyncio
@@ -19,8 +22,8 @@ from pyswarm.overlay.dns import messages
 from pyswarm.overlay.dns.answers import NXDOMAIN, Answer, ClusterNames, may_be_ours, rotated
 from pyswarm.overlay.dns.messages import DnsQuery
 from pyswarm.overlay.dns.metrics import DnsMetrics
-from pyswarm.overlay.dns.upstream import Upstream
-from pyswarm.overlay.etcd.model import OverlayState
+from pyswarm.overlay.dns.upstream import NewSocket, Upstream
+from pyswarm.overlay.etcd.model import NetworkEntry, OverlayState
 
 #: How long a query is held at most once the cluster's state is known. A container's first query may come before
 #: the agent has its address from the engine, and before its virtual IPs work.
@@ -76,6 +79,8 @@ class Resolver:
         self._loading: set[str] = set()
         self._changed = asyncio.Event()
         self._turns = itertools.count()
+        #: Given a client's ID, returns what creates sockets in the client's network namespace, if that is known.
+        self.sockets_in: Callable[[str], NewSocket | None] = lambda _client_id: None
 
     def update(self, state: OverlayState) -> None:
         """Sets the cluster state from which queries are answered, and wakes the queries that wait. The index of
@@ -198,23 +203,46 @@ class Resolver:
 
     async def _forward(self, query: DnsQuery, source: str, *, tcp: bool) -> bytes:
         client = self._client(source)
+        servers = client.upstreams if client else ()
+        networks = self._networks_of_servers(client) if client else {}
         if client is not None and self._would_leak(query, client):
-            return self._write(query, Answer(rcode=NXDOMAIN))
+            servers = tuple(addr for addr in networks if networks[addr].transport is NetworkTransport.ENCRYPTED)
+            if not servers:
+                return self._write(query, Answer(rcode=NXDOMAIN))
+        sockets_for = {}
+        if networks and (new_socket := self.sockets_in(self._client_ids.get(source, source))):
+            sockets_for = dict.fromkeys(networks, new_socket)
         self._metrics.forwarded.inc()
-        packet = await self._upstream.ask(query, tcp=tcp, servers=client.upstreams if client else ())
+        packet = await self._upstream.ask(query, tcp=tcp, servers=servers, sockets_for=sockets_for)
         if packet is None:
             self._metrics.unanswered.inc()
             return messages.failure(query)
         return packet
+
+    def _networks_of_servers(self, client: _Client) -> dict[str, NetworkEntry]:
+        """Returns those of a client's name servers that are on the client's overlay networks, in their order and
+        each with its network.
+        """
+        found = {}
+        for server in client.upstreams:
+            for network in self._known_networks(client):
+                is_in_subnet = ipaddress.ip_address(server) in ipaddress.ip_network(network.subnet)
+                if is_in_subnet and server != network.gateway:  # The gateway is the host itself.
+                    found[server] = network
+        return found
+
+    def _known_networks(self, client: _Client) -> list[NetworkEntry]:
+        known = self._state.networks if self._state is not None else {}
+        return [known[network_id] for network_id in client.networks if network_id in known]
 
     def _would_leak(self, query: DnsQuery, client: _Client) -> bool:
         """Returns whether forwarding the query would reveal a service's name in clear text: the client is on an
         encrypted network, and the name looks like that of a service which does not exist, or not yet. Queries
         about a zone, such as for NS or SOA records, do not count.
         """
-        if self._state is None or query.qtype in _ZONE_TYPES:
+        if query.qtype in _ZONE_TYPES:
             return False
-        networks = [network for network_id in client.networks if (network := self._state.networks.get(network_id))]
+        networks = self._known_networks(client)
         if not any(network.transport is NetworkTransport.ENCRYPTED for network in networks):
             return False
         # A network may be named like a top-level domain, but none of those has an underscore, as a stack's has.

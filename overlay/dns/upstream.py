@@ -6,7 +6,7 @@ import os
 import secrets
 import socket
 import struct
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 
 from pyswarm.overlay.dns import messages
@@ -82,18 +82,27 @@ class Upstream:
         self.try_s = try_s
         self.port = port
 
-    async def ask(self, query: DnsQuery, *, tcp: bool, servers: Sequence[str] = ()) -> bytes | None:
+    async def ask(
+        self,
+        query: DnsQuery,
+        *,
+        tcp: bool,
+        servers: Sequence[str] = (),
+        sockets_for: Mapping[str, NewSocket] | None = None,
+    ) -> bytes | None:
         """Forwards a query to the name servers in turn, and returns the first response that is not SERVFAIL,
         NOTIMP or REFUSED, or else the last response. Returns None if no server responds. If ``servers`` are given,
-        the first three of them are asked instead of the default servers.
+        the first three of them are asked instead of the default servers. ``sockets_for`` replaces ``new_socket``
+        for the servers whose addresses it has.
         """
         last = None
         for server in [(addr, self.port) for addr in servers[:MAX_SERVERS]] or self._servers():
             query_id = secrets.token_bytes(2)
             request = query_id + query.packet[2:]
+            new_socket = (sockets_for or {}).get(server[0], self._new_socket)
             try:
                 async with asyncio.timeout(self.try_s):
-                    packet = await self._exchange(server, request, query, tcp=tcp)
+                    packet = await _exchange(new_socket, server, request, query, tcp=tcp)
             except OSError:
                 continue
             last = query.packet[:2] + packet[2:]
@@ -101,21 +110,22 @@ class Upstream:
                 break
         return last
 
-    async def _exchange(self, server: Server, request: bytes, query: DnsQuery, *, tcp: bool) -> bytes:
-        loop = asyncio.get_running_loop()
-        family = socket.AF_INET6 if ":" in server[0] else socket.AF_INET
-        # A socket for each query: its random port makes answers hard to forge.
-        with await self._new_socket(family, socket.SOCK_STREAM if tcp else socket.SOCK_DGRAM) as sock:
-            sock.setblocking(False)
-            await loop.sock_connect(sock, server)
-            await loop.sock_sendall(sock, struct.pack("!H", len(request)) + request if tcp else request)
-            while True:
-                packet = await (_receive_tcp(sock) if tcp else loop.sock_recv(sock, messages.MAX_TCP_BYTES))
-                if messages.answers(packet, request[:2], query):
-                    return packet
-                if tcp:
-                    raise OSError("the server's reply does not match the query")
-                await asyncio.sleep(0)  # a flood of other packets must not keep the timeout from ending this
+
+async def _exchange(new_socket: NewSocket, server: Server, request: bytes, query: DnsQuery, *, tcp: bool) -> bytes:
+    loop = asyncio.get_running_loop()
+    family = socket.AF_INET6 if ":" in server[0] else socket.AF_INET
+    # A socket for each query: its random port makes answers hard to forge.
+    with await new_socket(family, socket.SOCK_STREAM if tcp else socket.SOCK_DGRAM) as sock:
+        sock.setblocking(False)
+        await loop.sock_connect(sock, server)
+        await loop.sock_sendall(sock, struct.pack("!H", len(request)) + request if tcp else request)
+        while True:
+            packet = await (_receive_tcp(sock) if tcp else loop.sock_recv(sock, messages.MAX_TCP_BYTES))
+            if messages.answers(packet, request[:2], query):
+                return packet
+            if tcp:
+                raise OSError("the server's reply does not match the query")
+            await asyncio.sleep(0)  # a flood of other packets must not keep the timeout from ending this
 
 
 async def _receive_tcp(sock: socket.socket) -> bytes:

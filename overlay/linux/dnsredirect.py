@@ -101,6 +101,11 @@ class DnsRedirect(NamedTuple):
         with self._entered():
             return with_high_descriptor(_bound_socket(kind))
 
+    def socket_to_network(self, kind: socket.SocketKind) -> socket.socket:
+        """Returns a new socket that reaches the container's networks as the container does. Raises OSError."""
+        with self._entered():
+            return with_high_descriptor(socket.socket(socket.AF_INET, kind))
+
     def forget_earlier_flows(self, *, to_engine: bool) -> None:
         """Deletes the conntrack entries of the container's earlier UDP queries, so that clients that keep one
         socket, as nginx does, are redirected too.

@@ -17,11 +17,13 @@ from support.managers import eventually
 from support.vips import ADDRS, Container, state
 
 from pyswarm.common.runtime.clock import SystemClock
-from pyswarm.overlay.dns import containers
+from pyswarm.common.types import NetworkTransport
+from pyswarm.overlay.dns import containers, messages
 from pyswarm.overlay.dns.containers import ContainerListeners
 from pyswarm.overlay.dns.metrics import DnsMetrics
 from pyswarm.overlay.dns.resolver import Resolver
 from pyswarm.overlay.dns.upstream import Upstream
+from pyswarm.overlay.etcd.model import NetworkEntry, OverlayState
 from pyswarm.overlay.linux.dnsredirect import ENGINE_RESOLVER, TABLE, DnsRedirect
 from pyswarm.overlay.linux.netns import entered
 
@@ -100,6 +102,35 @@ async def test_the_resolver_answers_first_until_the_container_leaves(container: 
         listeners.forget_client("t1")
         await redirected(container, False)
         assert await lookup(container, "web.1") == [EGRESS_ADDR]
+
+
+@pytest.mark.parametrize("tcp", [False, True])
+@pytest.mark.parametrize("transport", [NetworkTransport.VXLAN, NetworkTransport.ENCRYPTED])
+async def test_a_name_server_on_an_overlay_network_is_asked_from_the_container(
+    container: Container, transport: NetworkTransport, tcp: bool
+) -> None:
+    # The server's address is a loopback address, so that only a socket in the container can reach the server.
+    network = NetworkEntry("app", "app", 4097, "127.0.0.0/24", "127.0.0.1", 1370, transport=transport)
+    with entered(container.netns):
+        server = DNSServer(EngineResolver(), "127.0.0.9", tcp=tcp, logger=DNSLogger(logf=lambda _line: None))
+    server.start_thread()
+    resolver = Resolver(Upstream(tuple), DnsMetrics(None), own_addr="127.53.53.53")
+    resolver.update(OverlayState(networks={"app": network}))
+    listeners = ContainerListeners(resolver, DnsMetrics(None), SystemClock())
+    await listeners.start()
+    try:
+        resolver.set_client("t1", ADDRS, ["app"], ["127.0.0.8", "127.0.0.9"], EGRESS_ADDR)
+        listeners.set_client("t1", ADDRS, container.pid)
+        await redirected(container)
+        assert await lookup(container, "local") == [LOCAL_ADDR]
+        query = messages.read(bytes(DNSRecord.question("local").pack()), tcp=tcp)
+        assert isinstance(query, messages.DnsQuery)
+        response = await resolver.answer(query, EGRESS_ADDR, tcp=tcp)
+        assert list(messages.addresses_in(response)) == [LOCAL_ADDR]
+    finally:
+        await listeners.stop()
+        server.stop()
+        server.server.server_close()
 
 
 async def test_the_engine_answers_once_the_daemon_is_gone(container: Container) -> None:
