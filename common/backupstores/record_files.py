@@ -30,7 +30,8 @@ def record_name(recovery_key: str, backup: Backup) -> str:
     """
     facts = (backup.repository.node_id, backup.state.value, backup.is_repository_damaged, backup.is_removed)
     redated = () if backup.redated_at is None else (backup.redated_at,)
-    return derive(recovery_key, f"record {backup.id} {msgspec.json.encode((*facts, *redated)).decode()}")
+    held = () if backup.mismatch is None else (backup.mismatch.paths,)
+    return derive(recovery_key, f"record {backup.id} {msgspec.json.encode((*facts, *redated, *held)).decode()}")
 
 
 def encode_record(recovery_key: str, backup: Backup) -> bytes:

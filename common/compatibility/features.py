@@ -162,3 +162,5 @@ FOREIGN_IMAGES: Final = 8
 #: Nodes run a container that keeps prunes away from volumes. An earlier release takes it for a user's container,
 #: so it waits until the managers can no longer go back.
 VOLUME_KEEPER: Final = 8
+#: Nodes compare live files with their newest backup, and the swarm keeps a backup that differs.
+COMPARED_BACKUPS: Final = 8

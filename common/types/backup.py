@@ -17,6 +17,9 @@ _Bytes = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
 _SnapshotId = Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{64}\Z")]
 #: How many of the snapshots that it has saved in a repository a node remembers.
 MAX_SAVED_SNAPSHOTS = 20
+#: How many of the files that differ from a backup are named, and how long each of their paths may be.
+MAX_DIFFERING_PATHS, MAX_PATH_CHARS = 5, 300
+_Path = Annotated[str, msgspec.Meta(max_length=MAX_PATH_CHARS)]
 
 
 class BackupSpec(Object, frozen=True):
@@ -56,6 +59,17 @@ class BackupState(enum.Enum):
     DAMAGED = "damaged"
     #: The store no longer has the backup.
     MISSING = "missing"
+
+
+class Mismatch(Object, frozen=True):
+    """The files whose content differed from a backup, although their times showed no change since that backup."""
+
+    #: The first few paths, from the top of the volume.
+    paths: tuple[str, ...] = ()
+    #: How many such files are known.
+    count: int = 0
+    #: When such a file was last found.
+    found_at: datetime = EPOCH
 
 
 class Backup(Object, frozen=True):
@@ -126,6 +140,13 @@ class Backup(Object, frozen=True):
     is_large: Annotated[bool, Since(7)] = False
     #: The rate at which much of the volume's data was last backed up or restored; 0 if it was never measured.
     bytes_per_s: Annotated[int, Since(7)] = 0
+    #: What a comparison with the live files has found. All copies of the backup have it.
+    mismatch: Annotated[Mismatch | None, Since(8)] = None
+
+    @property
+    def is_held(self) -> bool:
+        """Whether only a user may remove the backup, because it may have the last intact version of a file."""
+        return self.mismatch is not None
 
     @property
     def expires_with_volume(self) -> bool:
@@ -271,6 +292,35 @@ class CheckOrder(Object, frozen=True):
     snapshot: Snapshot | None = None
     part: int = 1
     parts: int = 1
+
+
+class CompareOrder(Object, frozen=True):
+    """The order for a node to divide the data of a volume into ``parts``, and to compare the part with the number
+    ``part``, counted from 0, with a backup.
+    """
+
+    volume: str
+    grant: RepositoryGrant
+    snapshot_id: _SnapshotId
+    #: When the backup began by the leader's clock, and how long ago that is. The node's clock may differ.
+    started_at: datetime
+    age_s: float = 0.0
+    part: int = 0
+    parts: int = 1
+    #: If the volume is a path of the host: its ``Volume.mount_point``.
+    mount_point: str = ""
+
+
+class CompareResult(Object, frozen=True):
+    """A node's result of comparing a volume's live files with a backup."""
+
+    #: The first few files that differ although they seem unchanged, and the number of all such files.
+    paths: Annotated[tuple[_Path, ...], msgspec.Meta(max_length=MAX_DIFFERING_PATHS)] = ()
+    count: _Bytes = 0
+    #: Whether any file was visibly written, added or removed since the backup.
+    has_changed: bool = False
+    #: Why a live file could not be read. The other files were compared.
+    error: str = ""
 
 
 class RestoreOrder(Object, frozen=True):

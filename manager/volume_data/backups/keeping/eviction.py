@@ -51,7 +51,7 @@ def evicted_backups(view: View, now: datetime) -> list[Backup]:
     prunings = latest_operations(view, records.PRUNE)
 
     def is_spare(backup: Backup) -> bool:
-        return backup.is_default and backup.original_id not in needed
+        return backup.is_default and not backup.is_held and backup.original_id not in needed
 
     evicted: list[Backup] = []
     for node_id in full_node_ids:

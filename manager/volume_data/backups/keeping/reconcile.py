@@ -96,7 +96,9 @@ def _merged(backup: Backup, record: Backup, now: datetime) -> Backup:
     was ahead. So an old record that somebody puts back cannot change the state. A removal in either of the two
     counts.
     """
-    backup = replace(backup, redated_at=backup.redated_at or record.redated_at)
+    backup = replace(
+        backup, redated_at=backup.redated_at or record.redated_at, mismatch=backup.mismatch or record.mismatch
+    )
     if recency(record) <= recency(backup) or (record.checked_at or EPOCH) > now + timedelta(seconds=MAX_SKEW_S):
         return replace(backup, is_removed=backup.is_removed or record.is_removed)
     return replace(
