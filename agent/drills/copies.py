@@ -1,14 +1,17 @@
 """Starts the containers of a drill, waits until they are healthy, and runs their checks.
 
 1. A copy starts once those that it depends on are healthy or, without a health check, listen on their ports.
+   If one of them fails, the copy is tried all the same.
 2. A copy without a health check is healthy once it has run for a while and listens on its ports.
 3. A copy that has failed is started again if others have become healthy meanwhile. Many programs exit while their
    database is not up, and rely on being restarted.
-4. All copies must still be healthy before the checks.
+4. A starting copy that the engine calls unhealthy may only be slow, as a database that replays its log is. It
+   fails early only if no copy has become healthy for the whole timeout.
+5. The check of each copy that is still healthy runs, whatever became of the other copies.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager, suppress
 from typing import Any
 
@@ -28,10 +31,11 @@ from pyswarm.common.values.sizes import human_bytes
 
 _POLL_S = 0.5
 _LOG_LINES, _LOG_CHARS = 20, 4000
+_MAX_NAMED = 3
 
 
 class Copies:
-    """The created containers of one drill. ``names`` has each container's name by that of its service, and
+    """The containers of one drill. ``names`` has each container's name by that of its service, and
     ``show_wait`` is called with what the drill waits for.
     """
 
@@ -49,48 +53,45 @@ class Copies:
         self._names = names
         self._show_wait = show_wait
         self.reports = {service.name: CopyReport(name=service.name) for service in order.services}
-        #: The copies for which their dependants need not wait any more.
-        self._usable: set[str] = set()
-        #: The copies that have failed in this round of starts, and their dependants.
-        self._given_up: set[str] = set()
+        #: The copies for which their dependants still have to wait.
+        self._awaited: set[str] = set()
         #: The memory limit of each copy.
         self._limits: Mapping[str, int] = {}
-        #: The copies that have run out of memory because the host had less for them than their service allows.
-        self._out_of_memory: set[str] = set()
+        #: The cause of each copy's last failure.
+        self._causes: dict[str, DrillCause] = {}
+        #: When a copy last became healthy, or else when the first copy started.
+        self._progress_s = 0.0
 
-    async def start(self, limits: Mapping[str, int]) -> None:
-        """Starts all copies, whose memory ``limits`` are by service, and returns when they are healthy. Raises
-        DrillFailed.
+    async def start(self, created: Sequence[DrillService], limits: Mapping[str, int]) -> None:
+        """Starts the ``created`` copies, whose memory ``limits`` are by service, and returns when each is healthy
+        or has failed.
         """
-        self._limits = limits
-        waiting = list(self._order.services)
+        self._limits, self._progress_s = limits, self._clock.monotonic()
+        waiting = list(created)
         while waiting:
+            self._awaited = {service.name for service in waiting}
             await _all(self._start(service) for service in waiting)
-            before, waiting = (
-                waiting,
-                [service for service in waiting if not self._is(service, DrillCopyState.HEALTHY)],
-            )
-            if waiting == before:
+            failed = [service for service in waiting if self._is(service, DrillCopyState.FAILED)]
+            if failed == waiting:
                 break
-            self._given_up.clear()
-            self._out_of_memory.clear()
+            waiting = failed
             for service in waiting:
                 await self._engine.stop(self._names[service.name], 0)
                 self._update(service, state=DrillCopyState.WAITING, error="", log="")
-        for service in self._order.services:
+        for service in created:
             if self._is(service, DrillCopyState.HEALTHY):
-                async with self._noting_failure(service):
-                    await self._inspect(service)
-        self._raise_first_failure(DrillCause.START)
+                async with self._noting_failure(service, DrillCause.START):
+                    if (await self._inspect(service)).health == "unhealthy":
+                        raise FailedPrecondition("it is unhealthy")
 
     async def check(self) -> None:
-        """Runs the checks of all copies. Raises DrillFailed unless all of them pass."""
+        """Runs the checks of the healthy copies."""
         timeout_s = self._order.timeout_s
         for service in self._order.services:
-            if not service.check:
+            if not service.check or not self._is(service, DrillCopyState.HEALTHY):
                 continue
             self._show_wait(f"the check of {service.name}")
-            async with self._noting_failure(service):
+            async with self._noting_failure(service, DrillCause.CHECK):
                 result = await self._engine.drills.run_command(self._names[service.name], service.check, timeout_s)
                 if result is None:
                     raise FailedPrecondition(f"its check has not ended after {timeout_s:g} s")
@@ -98,20 +99,31 @@ class Copies:
                     self._update(service, log=_end_of(result.output))
                     raise FailedPrecondition(f"its check exited with {result.exit_code}")
                 self._update(service, state=DrillCopyState.CHECKED)
-        self._raise_first_failure(DrillCause.CHECK)
+
+    def note_failure(self, service: DrillService, cause: DrillCause, error: str, log: str = "") -> None:
+        """Reports a copy as failed."""
+        self._awaited.discard(service.name)
+        self._causes[service.name] = cause
+        self._update(service, state=DrillCopyState.FAILED, error=error, log=log)
+
+    def failure(self) -> DrillFailed | None:
+        """Returns the error that names the failed copies, or None if only optional copies have failed. Its cause
+        is that of the first copy in the order, from which the other failures may follow.
+        """
+        required = (self.reports[service.name] for service in self._order.services if not service.is_optional)
+        if not (failed := [report for report in required if report.state is DrillCopyState.FAILED]):
+            return None
+        checks_first = sorted(failed, key=lambda report: not report.has_failed_check)
+        errors = [f"{report.name}: {report.error}" for report in checks_first]
+        return DrillFailed(self._causes[failed[0].name], abridged(errors, _MAX_NAMED))
 
     async def _start(self, service: DrillService) -> None:
-        """Starts a copy and waits until it is healthy or has failed. The copy stays waiting if one that it depends
-        on fails.
-        """
-        while missing := (self._names.keys() & service.depends_on) - self._usable:
-            if missing & self._given_up:
-                self._given_up.add(service.name)
-                return
+        """Starts a copy after those that it depends on, and waits until it is healthy or has failed."""
+        while not self._awaited.isdisjoint(service.depends_on):
             await self._clock.sleep(_POLL_S)
         name, started_s = self._names[service.name], self._clock.monotonic()
         self._update(service, state=DrillCopyState.STARTING)
-        async with self._noting_failure(service):
+        async with self._noting_failure(service, DrillCause.START):
             await uninterrupted(self._engine.start(name))
             container = await self._inspect(service)
             self._update(service, has_health_check=container.health_check is not None)
@@ -123,14 +135,19 @@ class Copies:
                 await until_first_ends(*waits)
             finally:
                 early.close()
-            self._usable.add(service.name)
-            self._update(
-                service, state=DrillCopyState.HEALTHY, healthy_after_s=self._clock.monotonic() - started_s
-            )
+            # After an early check has passed, the engine keeps its verdict until its own next check.
+            if (await self._inspect(service)).health == "unhealthy":
+                await self._until_healthy(service, started_s)
+            self._awaited.discard(service.name)
+            self._progress_s = self._clock.monotonic()
+            self._update(service, state=DrillCopyState.HEALTHY, healthy_after_s=self._progress_s - started_s)
 
     async def _until_healthy(self, service: DrillService, started_s: float) -> None:
         while (container := await self._inspect(service)).health != "healthy":
             running_s, problem = self._clock.monotonic() - started_s, "it is not healthy"
+            timeout_s = self._order.timeout_s
+            if container.health == "unhealthy" and self._clock.monotonic() - self._progress_s >= timeout_s:
+                raise FailedPrecondition("it is unhealthy")
             if container.health_check is None:
                 listening = await asyncio.to_thread(reachable_ports, container.pid, ["tcp"])
                 if closed := [port for port in service.ports if ("tcp", port) not in listening]:
@@ -138,13 +155,15 @@ class Copies:
                 elif running_s >= self._order.settle_s:
                     return
                 else:
-                    self._usable.add(service.name)
-            if running_s >= self._order.timeout_s:
-                raise FailedPrecondition(f"{problem} after {self._order.timeout_s:g} s")
+                    self._awaited.discard(service.name)
+            else:
+                timeout_s += container.health_check.start_period_s
+            if running_s >= timeout_s:
+                raise FailedPrecondition(f"{problem} after {timeout_s:g} s")
             await self._clock.sleep(_POLL_S)
 
     async def _inspect(self, service: DrillService) -> ContainerInfo:
-        """Returns the state of a copy. Raises FailedPrecondition if the copy has ended or is unhealthy."""
+        """Returns the state of a copy. Raises FailedPrecondition if the copy has ended."""
         container = await self._engine.inspect(self._names[service.name])
         if not container.running:
             if container.oom_killed and self._has_own_limit(service):
@@ -153,26 +172,27 @@ class Copies:
             if container.oom_killed:
                 raise FailedPrecondition("it was killed for lack of memory")
             raise FailedPrecondition(f"it exited with {container.exit_code}")
-        if container.health == "unhealthy":
-            raise FailedPrecondition("it is unhealthy")
         return container
 
     @asynccontextmanager
-    async def _noting_failure(self, service: DrillService) -> AsyncIterator[None]:
-        """Reports an error of the block as the failure of a copy, with the end of the copy's log."""
+    async def _noting_failure(self, service: DrillService, cause: DrillCause) -> AsyncIterator[None]:
+        """Reports an error of the block as the failure of a copy, with the end of its output."""
         try:
             yield
         except PyswarmError as exc:
             if exc.retryable:
                 raise
-            self._usable.discard(service.name)
-            self._given_up.add(service.name)
+            if cause is DrillCause.START:
+                self._update(service, healthy_after_s=None)
+            log = self.reports[service.name].log or await self._log_of(service)
             with suppress(NoSuchContainer):
                 container = await self._engine.inspect(self._names[service.name])
+                if cause is DrillCause.START and container.running and container.complaint:
+                    log = _end_of(f"{log}\nHealth check: {container.complaint}".lstrip().encode())
+                # The host's lack of memory says nothing about the backups.
                 if container.oom_killed and not self._has_own_limit(service):
-                    self._out_of_memory.add(service.name)
-            log = self.reports[service.name].log or await self._log_of(service)
-            self._update(service, state=DrillCopyState.FAILED, error=str(exc), log=log)
+                    cause = DrillCause.NO_ROOM
+            self.note_failure(service, cause, str(exc), log)
 
     async def _log_of(self, service: DrillService) -> str:
         query = LogQuery(tail=_LOG_LINES, tty=service.task.spec.container_spec.tty)
@@ -183,14 +203,6 @@ class Copies:
                     text += b"".join(line.text for line in lines(frames))
         return _end_of(text)
 
-    def _raise_first_failure(self, cause: DrillCause) -> None:
-        """Raises DrillFailed if a copy has failed. The host's lack of memory says nothing about the backups."""
-        for report in self.reports.values():
-            if report.state is DrillCopyState.FAILED:
-                if report.name in self._out_of_memory:
-                    cause = DrillCause.NO_ROOM
-                raise DrillFailed(cause, f"{report.name}: {report.error}")
-
     def _has_own_limit(self, service: DrillService) -> bool:
         return self._limits[service.name] == service.task.spec.resources.limits.memory_bytes
 
@@ -200,7 +212,7 @@ class Copies:
     def _update(self, service: DrillService, **fields: object) -> None:
         self.reports[service.name] = replace(self.reports[service.name], **fields)
         if starting := [name for name, report in self.reports.items() if report.state is DrillCopyState.STARTING]:
-            self._show_wait(f"{abridged(starting, 3)} to become healthy")
+            self._show_wait(f"{abridged(starting, _MAX_NAMED)} to become healthy")
 
 
 async def _all(parts: Iterable[Coroutine[Any, Any, None]]) -> None:

@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 
 from pyswarm.agent.drills.containers import engine_name, new_volume
-from pyswarm.agent.drills.failure import failing_as
+from pyswarm.agent.drills.failure import DrillFailed, failing_as
 from pyswarm.agent.volumes.backups.copies import remove_tree
 from pyswarm.agent.volumes.backups.repository import VolumeRepository
 from pyswarm.agent.volumes.stores import Repositories
@@ -19,7 +19,7 @@ from pyswarm.common.runtime.asyncio_tasks import uninterrupted
 from pyswarm.common.system.mount_table import read_mounts
 from pyswarm.common.system.programs import output_of, require_program
 from pyswarm.common.system.tmpfs import unmount
-from pyswarm.common.text import excerpt
+from pyswarm.common.text import abridged, excerpt
 from pyswarm.common.types.backup import ReadOrder
 from pyswarm.common.types.container import Mount
 from pyswarm.common.types.drill_order import DrillCause, DrillData, DrillMount
@@ -34,11 +34,11 @@ class CopiedData:
         self._directory = directory
         #: The restored directory or file of each volume or path that has a backup, by its name.
         self._restored: dict[str, Path] = {}
-        #: The name of the volume or path whose restore has begun, but not succeeded.
-        self.unfinished = ""
+        #: Why each failed restore has failed, by the name of the volume or path.
+        self.errors: dict[str, str] = {}
 
     async def restore(self, repositories: Repositories, progress: Callable[[int, int], None]) -> None:
-        """Restores all backups, and reports the restored and the total bytes. Raises DrillFailed."""
+        """Restores all backups, and reports the restored and the total bytes. A failure goes into ``errors``."""
         backups = [(copied, copied.backup) for copied in self._data if copied.backup is not None]
         total_bytes, done_bytes = sum(order.backup.snapshot.size_bytes for _, order in backups), 0
 
@@ -47,15 +47,24 @@ class CopiedData:
             progress(done_bytes + min(written_bytes, size_bytes), total_bytes)
 
         for copied, order in backups:
-            self.unfinished, size_bytes = copied.name, order.backup.snapshot.size_bytes
-            with failing_as(DrillCause.RESTORE, f"the backup of {copied.name} cannot be restored"):
-                target = self._directory / new_id()
-                target.mkdir()
-                await self._read(repositories, order, target, partial(on_progress, size_bytes))
-                self._restored[copied.name] = _checked(target, order, is_file=copied.is_file)
-            self.unfinished = ""
+            size_bytes = order.backup.snapshot.size_bytes
+            try:
+                with failing_as(DrillCause.RESTORE, f"the backup of {copied.name} cannot be restored"):
+                    target = self._directory / new_id()
+                    target.mkdir()
+                    await self._read(repositories, order, target, partial(on_progress, size_bytes))
+                    self._restored[copied.name] = _checked(target, order, is_file=copied.is_file)
+            except DrillFailed as exc:
+                self.errors[copied.name] = str(exc)
             done_bytes += size_bytes
             progress(done_bytes, total_bytes)
+
+    def require_restored(self) -> None:
+        """Raises DrillFailed if a backup could not be restored."""
+        if self.errors:
+            first, *others = self.errors
+            more = f"; nor can that of {abridged(others, 3)}" if others else ""
+            raise DrillFailed(DrillCause.RESTORE, self.errors[first] + more)
 
     async def _read(
         self, repositories: Repositories, order: ReadOrder, target: Path, progress: Callable[[int, int], None]

@@ -3,7 +3,7 @@
 import asyncio
 import os
 import shutil
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -33,7 +33,7 @@ from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, uninterrupted, 
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import NodeDescription
-from pyswarm.common.types.drill_order import DrillCause, DrillLevel, DrillOrder, DrillReport
+from pyswarm.common.types.drill_order import DrillCause, DrillLevel, DrillOrder, DrillReport, DrillService
 from pyswarm.proto.jobs import RUN_DRILL
 
 log = get_logger("drills")
@@ -43,7 +43,7 @@ _REMOVAL_RETRY_S = 5.0
 
 
 class _Drill:
-    """The parts of one running drill, and the level that it has reached."""
+    """The parts of one running drill, and the level that it has reached without a failure."""
 
     def __init__(self, job: Job[DrillOrder], engine: DockerEngine, clock: Clock, directory: Path) -> None:
         def show_wait(waits_for: str) -> None:
@@ -120,8 +120,11 @@ class Drills:
                 self._require_disk(self._directory, room.restored_bytes(job.request.data))
                 await self._with_disks_watched(self._carry_out(job, drill))
             except DrillFailed as exc:
-                failed_data = drill.data.unfinished if exc.cause is DrillCause.RESTORE else ""
-                return replace(drill.report(), cause=exc.cause, error=str(exc), failed_data=failed_data)
+                report = replace(drill.report(), cause=exc.cause, error=str(exc))
+                if exc.cause is DrillCause.RESTORE:
+                    unrestored = tuple(drill.data.errors)
+                    report = replace(report, failed_data=unrestored[0], unrestored=unrestored)
+                return report
             finally:
                 job.waits_for = "the removal of the copy"
                 await uninterrupted(self._remove_all())
@@ -136,44 +139,66 @@ class Drills:
             network = await uninterrupted(make_sealed_bridge(self._engine, job.operation_id))
         job.waits_for = ""
         await drill.data.restore(self._repositories, job.progress)
+        if drill.data.errors:
+            # The other data is still tested, but the failed restore is the drill's cause.
+            with suppress(DrillFailed):
+                await self._start_copies(job, drill, network)
+                await drill.copies.check()
+            drill.data.require_restored()
         drill.level = DrillLevel.RESTORED
         if not services:
             return
-        # The restore may have taken hours, so the memory is measured again.
-        limits = room.memory_limits(services, KernelCounters().available_bytes())
-        await self._create_containers(job, drill, network, limits)
-        await drill.copies.start(limits)
-        drill.level = DrillLevel.STARTED
+        await self._start_copies(job, drill, network)
+        if drill.copies.failure() is None:
+            drill.level = DrillLevel.STARTED
+        await drill.copies.check()
+        if (failure := drill.copies.failure()) is not None:
+            raise failure
         if any(service.check for service in services):
-            await drill.copies.check()
             drill.level = DrillLevel.CHECKED
 
-    async def _create_containers(
-        self, job: Job[DrillOrder], drill: _Drill, network: str, limits: Mapping[str, int]
-    ) -> None:
-        order, node = job.request, self._describe()
+    async def _start_copies(self, job: Job[DrillOrder], drill: _Drill, network: str) -> None:
+        """Starts the copies whose data was restored, and returns when each is healthy or has failed."""
+        order = job.request
+        # The restore may have taken hours, so the memory is measured again.
+        limits = room.memory_limits(order.services, KernelCounters().available_bytes())
         for secret in order.secrets:
             self._files.know(secret)
         for known in order.configs:
             self._files.know(known)
+        created = []
         for service in order.services:
-            job.waits_for, name = f"the image of {service.name}", drill.names[service.name]
-            with failing_as(DrillCause.IMAGE, service.name):
-                image = await exact_image(self._engine, self._images, service.task)
-            with failing_as(DrillCause.START, service.name):
-                task = expanded(replace(allowed_part(service.task), id=new_id()), node)
-                config = copy_config(
-                    task,
-                    image,
-                    name=name,
-                    data=[await drill.data.mount_for(mount) for mount in service.mounts],
-                    files=await uninterrupted(self._files.place(task, node)),
-                    directory=str(self._directory),
-                    memory_bytes=limits[service.name],
-                )
-                config = with_cpus_at_most(config, node.resources.nano_cpus)
-                aliases = sorted({service.name, f"tasks.{service.name}", *service.aliases})
-                await uninterrupted(self._engine.drills.create_container(name, sealed(config, network, aliases)))
+            if any(mount.data in drill.data.errors for mount in service.mounts):
+                continue
+            job.waits_for = f"the image of {service.name}"
+            try:
+                await self._create_container(drill, service, network, limits[service.name])
+            except DrillFailed as exc:
+                drill.copies.note_failure(service, exc.cause, str(exc))
+            else:
+                created.append(service)
+        await drill.copies.start(created, limits)
+
+    async def _create_container(
+        self, drill: _Drill, service: DrillService, network: str, memory_bytes: int
+    ) -> None:
+        name, node = drill.names[service.name], self._describe()
+        with failing_as(DrillCause.IMAGE):
+            image = await exact_image(self._engine, self._images, service.task)
+        with failing_as(DrillCause.START):
+            task = expanded(replace(allowed_part(service.task), id=new_id()), node)
+            config = copy_config(
+                task,
+                image,
+                name=name,
+                data=[await drill.data.mount_for(mount) for mount in service.mounts],
+                files=await uninterrupted(self._files.place(task, node)),
+                directory=str(self._directory),
+                memory_bytes=memory_bytes,
+            )
+            config = with_cpus_at_most(config, node.resources.nano_cpus)
+            aliases = sorted({service.name, f"tasks.{service.name}", *service.aliases})
+            await uninterrupted(self._engine.drills.create_container(name, sealed(config, network, aliases)))
 
     async def _with_disks_watched(self, work: Coroutine[Any, Any, None]) -> None:
         """Runs ``work``. Raises DrillFailed as soon as the disk of the restored data or a disk of the engine is

@@ -164,3 +164,5 @@ FOREIGN_IMAGES: Final = 8
 VOLUME_KEEPER: Final = 8
 #: Nodes compare live files with their newest backup, and the swarm keeps a backup that differs.
 COMPARED_BACKUPS: Final = 8
+#: The result of a drill says how many volumes and checks it has not tested.
+DRILL_COUNTS: Final = 8

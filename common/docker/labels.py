@@ -57,6 +57,8 @@ SCHEDULE_LABELS = (SCHEDULE_LABEL, SCHEDULE_TIMEZONE_LABEL)
 DRILL_CHECK_LABEL = "pyswarm.drill.check"
 #: On a service or its containers: the interval of its project's drills, or 0 for none.
 DRILL_EVERY_LABEL = "pyswarm.drill.every"
+#: On a service or its containers: with the value ``true``, drills restore its data, but start no copy of it.
+DRILL_SKIP_LABEL = "pyswarm.drill.skip"
 #: On a task's container. It tells pyswarm's containers from those of Docker Swarm, which have the following labels
 #: too.
 OURS_LABEL = "com.pyswarm.task"

@@ -1,8 +1,8 @@
-"""Reads the labels that give a service a check for restore drills, and its project a schedule of drills. Pure."""
+"""Reads the labels for restore drills: a service's check, its exclusion, and its project's schedule. Pure."""
 
 import msgspec
 
-from pyswarm.common.docker.labels import DRILL_CHECK_LABEL, DRILL_EVERY_LABEL
+from pyswarm.common.docker.labels import DRILL_CHECK_LABEL, DRILL_EVERY_LABEL, DRILL_SKIP_LABEL
 from pyswarm.common.domains.labels import labels_of
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import excerpt
@@ -19,6 +19,11 @@ def check_command(spec: ServiceSpec) -> tuple[str, ...]:
         return msgspec.json.decode(text, type=tuple[str, ...])
     except msgspec.DecodeError:
         return ("/bin/sh", "-c", text) if text else ()
+
+
+def is_skipped(spec: ServiceSpec) -> bool:
+    """Returns whether the service's label leaves it out of drills."""
+    return labels_of(spec).get(DRILL_SKIP_LABEL) == "true"
 
 
 def drill_interval_s(spec: ServiceSpec) -> int | None:

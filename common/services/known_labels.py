@@ -20,6 +20,7 @@ from pyswarm.common.docker.labels import (
     DOMAIN_LABELS,
     DRILL_CHECK_LABEL,
     DRILL_EVERY_LABEL,
+    DRILL_SKIP_LABEL,
     IMAGE_VOLUMES_LABEL,
     PORTS_ALLOW_LABEL,
     PROTECTION_LABELS,
@@ -41,6 +42,7 @@ _OF_CONTAINERS = (
     KEEP_LABEL,
     DRILL_CHECK_LABEL,
     DRILL_EVERY_LABEL,
+    DRILL_SKIP_LABEL,
 )
 #: The labels that have an effect, by the kind of object. Labels that pyswarm sets itself, and the
 #: ``pyswarm.path.*`` labels of Compose files, are not listed.

@@ -37,6 +37,12 @@ class DrillPlan(Object, frozen=True):
     notes: tuple[str, ...] = ()
     #: Empty unless the drill has begun.
     operation_id: str = ""
+    #: How many volumes and paths with data the project has; 0 if the swarm could not store that yet.
+    volume_count: Annotated[int, Since(8)] = 0
+    #: The services whose check is left out by their label, their data's size, a permission or the seal.
+    untested: Annotated[tuple[str, ...], Since(8)] = ()
+    #: The services whose check is left out for any other reason, which fails the drill.
+    blocked: Annotated[tuple[str, ...], Since(8)] = ()
 
 
 class DrillResult(Object, frozen=True):
@@ -52,6 +58,11 @@ class DrillResult(Object, frozen=True):
         if not self.report.error:
             return "passed"
         return "not run" if self.report.cause in (None, DrillCause.NO_ROOM, DrillCause.NOT_SEALED) else "failed"
+
+    @property
+    def is_partial(self) -> bool:
+        """Whether the drill has left out a volume or a check."""
+        return len(self.plan.backups) < self.plan.volume_count or bool(self.plan.untested)
 
 
 class ProjectDrills(Object, frozen=True):

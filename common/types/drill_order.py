@@ -1,9 +1,10 @@
 """The leader's order for a node to carry out a restore drill, and the node's report. Only the report is stored."""
 
 import enum
+from typing import Annotated
 
 from pyswarm.common.types.backup import ReadOrder
-from pyswarm.common.types.base import Object
+from pyswarm.common.types.base import Object, Since
 from pyswarm.common.types.files import Config, Secret
 from pyswarm.common.types.task import Task
 
@@ -14,7 +15,7 @@ class DrillLevel(enum.Enum):
     NONE = "none"
     #: All files came back, and no volume is unexpectedly empty.
     RESTORED = "restored"
-    #: Every service became healthy.
+    #: Every copy became healthy, except for optional copies.
     STARTED = "started"
     #: There is at least one check, and all checks have passed.
     CHECKED = "checked"
@@ -68,7 +69,7 @@ class DrillService(Object, frozen=True):
     mounts: tuple[DrillMount, ...] = ()
     #: The names by which the other copies reach it, besides the service's name.
     aliases: tuple[str, ...] = ()
-    #: The names of the services that must be healthy before it starts. They come earlier in the order.
+    #: The names of the services for which it waits before it starts. They come earlier in the order.
     depends_on: tuple[str, ...] = ()
     #: The TCP ports on which it has to listen if it has no health check.
     ports: tuple[int, ...] = ()
@@ -76,6 +77,8 @@ class DrillService(Object, frozen=True):
     check: tuple[str, ...] = ()
     #: The memory that its live task uses; 0 if that is not known.
     memory_bytes: int = 0
+    #: Whether the drill may pass although this copy fails.
+    is_optional: bool = False
 
     @property
     def name(self) -> str:
@@ -114,12 +117,17 @@ class CopyReport(Object, frozen=True):
     name: str
     state: DrillCopyState = DrillCopyState.WAITING
     has_health_check: bool = False
-    #: The time from its start until it was healthy; None if it never was.
+    #: The time from its start until it was healthy; None if it never was, or was no longer when the checks began.
     healthy_after_s: float | None = None
     #: Why it has failed, in the agent's words, such as ``its check exited with 1``.
     error: str = ""
-    #: The end of the output of its failed check, or else of its log. It may hold secrets.
+    #: The end of the output of its failed check, or else of its log and health check. It may hold secrets.
     log: str = ""
+
+    @property
+    def has_failed_check(self) -> bool:
+        """Whether the copy was healthy, and its check has then failed."""
+        return self.state is DrillCopyState.FAILED and self.healthy_after_s is not None
 
 
 class DrillReport(Object, frozen=True):
@@ -131,5 +139,7 @@ class DrillReport(Object, frozen=True):
     #: The cause in one line, which has no output of a container.
     error: str = ""
     services: tuple[CopyReport, ...] = ()
-    #: The name of the ``DrillData`` whose restore has failed.
+    #: The name of the first ``DrillData`` whose restore has failed.
     failed_data: str = ""
+    #: The names of all ``DrillData`` whose restore has failed. Release 0.7 stops at the first, and lists none.
+    unrestored: Annotated[tuple[str, ...], Since(8)] = ()

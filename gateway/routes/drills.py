@@ -6,6 +6,7 @@ import msgspec
 from aiohttp import web
 
 from pyswarm.common.compatibility.formats import encode_spec
+from pyswarm.common.services.drill_summary import drill_summary
 from pyswarm.common.types.drill import DrillPlan, DrillRequest, ProjectDrills
 from pyswarm.gateway.backend import BACKEND, Route, flag, json_response
 from pyswarm.proto.control import calls
@@ -37,6 +38,8 @@ def _last_drill_json(drills: ProjectDrills) -> dict[str, Any]:
         "Project": drills.id,
         "At": msgspec.to_builtins(last.at),
         "Outcome": last.outcome,
+        "Partial": last.is_partial,
+        "Summary": drill_summary(last),
         "Level": last.report.level.value,
         "Error": last.report.error,
         "Plan": msgspec.to_builtins(last.plan),

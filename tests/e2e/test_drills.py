@@ -206,7 +206,7 @@ def test_the_live_project_sees_nothing_of_its_drill_and_an_emptied_database_fail
         assert "Restoring these backups on h2" in output
         for service in ("trial_db", "trial_web"):
             assert re.search(rf"{service} +healthy after \d+ s; its check passed", output)
-        assert "passed at the level 'checked'" in output
+        assert "The drill passed. Restored 2 of 2 volumes, started 2 of 2 services, 2 checks passed." in output
         assert (len(senders), live_data(), swarm.started_at("h1")) == (2, data, starts)
         answers = pyswarm(swarm, "service", "logs", "--raw", f"--since={since}", "neighbour")
         assert set(answers.splitlines()) == {live_answer}
@@ -217,7 +217,7 @@ def test_the_live_project_sees_nothing_of_its_drill_and_an_emptied_database_fail
         output = trial.drill(1)
         assert re.search(r"trial_db +healthy after \d+ s; failed: its check exited with 1", output)
         assert "  0 orders\n" in output
-        assert "the drill failed after the level 'started'" in output
+        assert "1 check passed, 1 check failed." in output
         assert (trial.warnings(), len(senders)) == ([], 2)
     pyswarm(swarm, "service", "rm", "neighbour")
     trial.compose("down")
@@ -256,7 +256,7 @@ def test_a_missing_image_fails_the_drill(swarm: Cluster, tmp_path: Path) -> None
     wait_until(lambda: lab.sh("h1", "sh", "-c", is_saved, check=False).returncode, 180, "no saved copy", 1.0)
     for host in swarm.hosts:
         lab.docker(host, "image", "rm", "--force", image)
-    assert f"failed after the level 'restored': imageless_app: No such image: {image}" in notes.drill(1)
+    assert f"the drill failed: imageless_app: No such image: {image}" in notes.drill(1)
     notes.compose("down")
 
 

@@ -36,9 +36,9 @@ _SECRET = Secret(id="s1", spec=SecretSpec(name="password", data=b"hunter2"))
 _WITH_SECRET = {"secrets": (SecretReference(FileTarget(name="password"), "s1", "password"),)}
 
 
-def _healthy_if(command: str, interval_s: float = 0.1) -> dict[str, HealthConfig]:
+def _healthy_if(command: str, interval_s: float = 0.1, retries: int = 30) -> dict[str, HealthConfig]:
     interval_ns = int(interval_s * SECOND_NS)
-    return {"healthcheck": HealthConfig(test=("CMD-SHELL", command), interval_ns=interval_ns, retries=30)}
+    return {"healthcheck": HealthConfig(test=("CMD-SHELL", command), interval_ns=interval_ns, retries=retries)}
 
 
 async def test_copies_start_from_the_backup_and_leave_the_live_data_alone(
@@ -73,7 +73,13 @@ async def test_copies_start_from_the_backup_and_leave_the_live_data_alone(
         ("sleep 600", {}, "started", None, "", ""),
         ("echo no table; exit 3", {}, "restored", "start", "db: it exited with 3", "no table"),
         ("sleep 600", {"ports": (80,)}, "restored", "start", "db: it does not listen on port 80 after 8 s", ""),
-        ("sleep 600", {"spec": _healthy_if("false", 0.01)}, "restored", "start", "db: it is unhealthy", ""),
+        (
+            "sleep 600",
+            {"spec": _healthy_if("echo no table; false", 0.01, 1)},
+            *("restored", "start", "db: it is unhealthy", "Health check: no table"),
+        ),
+        ("sleep 3; touch /up; sleep 600", {"spec": _healthy_if("ls /up", 0.2, 1)}, "started", None, "", ""),
+        ("exit 3", {"is_optional": True}, "started", None, "", ""),
         ("sleep 600", {"spec": _healthy_if("true", 600)}, "started", None, "", ""),
         (
             "echo up; sleep 600",
@@ -115,19 +121,35 @@ async def test_a_drill_claims_only_what_it_has_seen(
 
 
 @pytest.mark.long
-async def test_a_copy_that_lacked_another_is_started_again_and_the_dependants_of_a_failure_never_start(
+async def test_a_copy_that_lacked_another_is_started_again_and_the_dependants_of_a_failure_are_checked(
     dockerd: Dockerd, tmp_path: Path
 ) -> None:
     services = (
         a_copy("web", "wget -qO- db/hosts && sleep 600"),
         a_copy("db", "sleep 3; exec httpd -f -h /etc", ports=(80,)),
         a_copy("broken", "exit 1", ports=(80,)),
-        a_copy("worker", "sleep 600", depends_on=("broken",)),
+        a_copy("worker", "sleep 600", depends_on=("broken",), check=("true",)),
     )
     async with drill_host(dockerd, tmp_path) as host:
         report = await host.drill(DrillOrder(services=services, settle_s=8))
-    assert [copy.state.value for copy in report.services] == ["healthy", "healthy", "failed", "waiting"], report
+    assert [copy.state.value for copy in report.services] == ["healthy", "healthy", "failed", "checked"], report
     assert report.error == "broken: it exited with 1"
+
+
+@pytest.mark.long
+async def test_a_failed_restore_and_a_missing_build_stop_no_other_check(dockerd: Dockerd, tmp_path: Path) -> None:
+    rebuilt = a_copy("mail", "sleep 600")
+    services = (
+        replace(rebuilt, task=replace(rebuilt.task, image_key="0" * 64)),
+        a_copy("web", "sleep 600", mounts=(DrillMount("files", "/files"),), check=("true",)),
+        a_copy("db", _SERVER, mounts=_DATA, depends_on=("mail", "web"), check=("grep", "3", "/data/orders")),
+    )
+    async with drill_host(dockerd, tmp_path) as host:
+        unfit = replace(await host.back_up("files", {"a": "1", "b": "2"}), is_file=True)
+        order = DrillOrder((unfit, await host.back_up("db", {"orders": "3"})), services, settle_s=0)
+        report = await host.drill(order)
+    assert (report.level, report.cause, report.unrestored) == (DrillLevel.NONE, DrillCause.RESTORE, ("files",))
+    assert [copy.state.value for copy in report.services] == ["failed", "waiting", "checked"]
 
 
 @pytest.mark.long

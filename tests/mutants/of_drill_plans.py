@@ -22,6 +22,22 @@ MUTANTS: tuple[Mutant, ...] = (
         _DRILLS,
     ),
     safeguard(
+        "drill-passes-without-its-check",
+        "a check that could not run fails the drill, unless it is excused",
+        "judged",
+        "if plan.blocked and not report.error:",
+        "if False:",
+        _DRILLS,
+    ),
+    safeguard(
+        "drill-reads-forbidden-paths",
+        "a drill restores only the backups that its user may read",
+        "DrillControl._plan",
+        "require_writable(caller, volume)",
+        "pass",
+        _DRILLS,
+    ),
+    safeguard(
         "drill-outlasts-a-restore",
         "a failover or a restore interrupts a drill",
         "interrupt_drills",

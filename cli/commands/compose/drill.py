@@ -15,13 +15,9 @@ from pyswarm.cli.shared.errors import CliError, RemoteExit
 from pyswarm.cli.shared.output import emit, emit_lines, note, table, warn
 from pyswarm.cli.shared.units import ago
 from pyswarm.cli.tasks.progress.operation import show_until_ended, wait_ended
+from pyswarm.common.docker.labels import DRILL_SKIP_LABEL
 
 _INTERRUPTED_EXIT_CODE = 130
-_LEVELS = {
-    "restored": "the backups were restored",
-    "started": "the copy started, but no check has looked at its data (label pyswarm.drill.check)",
-    "checked": "the copy started, and its checks passed",
-}
 
 
 @command("drill", "pyswarm compose drill\npyswarm compose -p shop drill --dry-run")
@@ -32,7 +28,8 @@ def drill(client: Client, includes_large: bool, dry_run: bool) -> None:
     """Test the project's newest backups by starting a copy of its services from them.
 
     The copy runs on one host, reaches nothing but itself, and is removed afterwards. A command in a service's
-    label pyswarm.drill.check runs in its copy, and must exit with 0. Ctrl-C cancels the drill.
+    label pyswarm.drill.check runs in its copy, and must exit with 0. A service with the label
+    pyswarm.drill.skip=true is not started. Ctrl-C cancels the drill.
     """
     project = project_name()
     outlast_elections(client)
@@ -41,7 +38,7 @@ def drill(client: Client, includes_large: bool, dry_run: bool) -> None:
     if dry_run:
         _show_backups(plan, "Would restore")
         checked = dict.fromkeys(plan.get("Checked", ()), "would start, and run its check")
-        _show_services(plan, dict.fromkeys(plan["Services"], "would start") | checked)
+        _show_services(plan, dict.fromkeys(plan.get("Services", ()), "would start") | checked)
         return
     try:
         _show_backups(plan, "Restoring")
@@ -64,8 +61,11 @@ def _show_backups(plan: Any, verb: str) -> None:
 
 def _show_services(plan: Any, texts: dict[str, str]) -> None:
     """Prints a line for each service: its text in ``texts``, or why it is left out."""
-    left_out = [[left["Name"], f"left out: {left['Reason']}"] for left in plan.get("LeftOut", ())]
-    if rows := [*map(list, texts.items()), *left_out]:
+    rows = [[name, text] for name, text in texts.items()]
+    for left in plan.get("LeftOut", ()):
+        effect = "; the drill fails without its check" if left["Name"] in plan.get("Blocked", ()) else ""
+        rows.append([left["Name"], f"left out: {left['Reason']}{effect}"])
+    if rows:
         emit(table(rows))
 
 
@@ -88,15 +88,15 @@ def _show_result(result: Any) -> None:
             emit_lines(
                 [f"The last output of {copy['Name']}:", *(f"  {line}" for line in copy["Log"].splitlines())]
             )
-    level = result["Level"]
+    # A swarm with a manager of release 0.7 does not count.
+    summary = result.get("Summary") or f"It reached the level '{result['Level']}'"
     if result["Outcome"] == "passed":
-        meaning = _LEVELS[level]
-        if level == "started" and plan.get("Checked"):
-            meaning = "the copy started, but a service with a check was left out"
-        emit(f"The drill passed at the level '{level}': {meaning}. The copy is removed.")
-    else:
-        reached = f" after the level '{level}'" if level in _LEVELS else ""
-        raise CliError(f"the drill failed{reached}: {result['Error']}")
+        emit(f"The drill passed{' in part' if result.get('Partial') else ''}. {summary}.")
+        return
+    unstarted = (copy for copy in result["Services"] if copy.get("Error") and "HealthyAfter" not in copy)
+    if result.get("Summary") and any(copy["Name"] not in plan.get("Checked", ()) for copy in unstarted):
+        emit(f"To leave out a service that needs the internet, deploy it with the label {DRILL_SKIP_LABEL}=true.")
+    raise CliError(f"the drill failed: {result['Error'].rstrip('.')}. {summary}.")
 
 
 def _seen_of(copy: Any) -> str:

@@ -60,7 +60,8 @@ def _last_drills(client: Client) -> dict[str, str]:
         return {}
     texts = {}
     for last in drills:
-        result = last["Level"] if last["Outcome"] == "passed" else last["Outcome"]
+        level = f"{last['Level']} in part" if last.get("Partial") else last["Level"]
+        result = level if last["Outcome"] == "passed" else last["Outcome"]
         if left_out := last["Plan"].get("LeftOut"):
             result += f" ({len(left_out)} left out)"
         texts[last["Project"]] = f"{result}, {parse_time(last['At']).astimezone():%Y-%m-%d %H:%M}"

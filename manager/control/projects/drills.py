@@ -3,6 +3,7 @@
 from msgspec.structs import replace
 
 from pyswarm.common.compatibility import features
+from pyswarm.common.errors import PermissionDenied
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types.drill import DrillPlan, DrillRequest
 from pyswarm.manager.access.users import callers_view, require_caller
@@ -57,15 +58,16 @@ class DrillControl:
         return list_reply(sorted(callers_view(self._store.view).drills.values(), key=lambda drills: drills.id))
 
     def _plan(self, view: View, request: pb.ProjectDataRequest) -> PlannedDrill:
-        """Returns the plan for the caller's drill. Raises PermissionDenied if the caller could not restore the
-        project.
-        """
+        """Returns the plan for the caller's drill. Raises PermissionDenied if the project is not the caller's."""
         project, wanted = request.name, decoded(request.options, DrillRequest)
         require_project(view, project)
         caller = require_caller(view, ORIGIN.get())
-        withheld_ids = {volume.id for volume in shared_with_others(view, caller, project)}
-        drill = plan_drill(view, project, wanted, self._usage.ledger.current, withheld_ids)
+        withheld = {
+            volume.id: "has data of other stacks too" for volume in shared_with_others(view, caller, project)
+        }
         for volume in data.volumes_of(view, project):
-            if data.shown(view, volume) in drill.shown.backups:
+            try:
                 require_writable(caller, volume)
-        return drill
+            except PermissionDenied:
+                withheld.setdefault(volume.id, "needs the permission 'bind'")
+        return plan_drill(view, project, wanted, self._usage.ledger.current, withheld)

@@ -11,9 +11,9 @@ import msgspec
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker import templates
 from pyswarm.common.docker.encrypted_option import ENCRYPTED_OPTION
-from pyswarm.common.docker.labels import DNS_LABEL, PUBLIC_ADDR_LABEL
+from pyswarm.common.docker.labels import DNS_LABEL, DRILL_SKIP_LABEL, PUBLIC_ADDR_LABEL
 from pyswarm.common.docker.object_names import check_alias, check_network_name
-from pyswarm.common.domains.labels import PROXY_LABEL
+from pyswarm.common.domains.labels import PROXY_LABEL, labels_of
 from pyswarm.common.errors import InvalidArgument, PermissionDenied
 from pyswarm.common.nodes.public_addrs import check_public_addr_label
 from pyswarm.common.security.https_settings import check_https
@@ -77,6 +77,7 @@ def check_service(spec: ServiceSpec, present: ServiceSpec | None = None) -> None
     check_service_name(spec.name)
     check_labels(spec.labels)
     check_switch_label(spec.labels, PREFER_LOCAL_LABEL)
+    check_switch_label(labels_of(spec), DRILL_SKIP_LABEL)
     drill_interval_s(spec)
     check_mode(spec)
     check_domains(spec)

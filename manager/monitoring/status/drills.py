@@ -7,6 +7,7 @@ the level that is expected of the project. A copy's output goes only into ``log`
 from collections.abc import Iterator
 
 from pyswarm.common.command_lines import command_line, option
+from pyswarm.common.docker.labels import DRILL_EVERY_LABEL, DRILL_SKIP_LABEL
 from pyswarm.common.types.drill import DrillResult, ProjectDrills
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.consensus.state import View
@@ -20,7 +21,7 @@ _LOG_LINES = 5
 
 
 def drill_problems(view: View) -> Iterator[Problem]:
-    """Yields a warning for each project whose backups could not be restored in a drill, or whose drills no longer
+    """Yields a warning for each project whose backups could not be restored in a drill, or whose drills do not
     reach the expected level.
     """
     for drills in view.drills.values():
@@ -50,18 +51,32 @@ def _shortfall_problem(view: View, drills: ProjectDrills, expected: str) -> Prob
     project, last = drills.id, drills.last
     left_out = "; ".join(f"{left.name} was left out, as {left.reason}" for left in last.plan.left_out)
     why = last.report.error or left_out or "it ran no check"
-    log = "".join(copy.log for copy in last.report.services)
+    checks_first = sorted(last.report.services, key=lambda copy: not copy.has_failed_check)
+    log = next((copy.log for copy in checks_first if copy.log), "")
+    commands = [_drill_command(view, project)]
+    volumes = data.volumes_of(view, project)
+    if len(choice.latest_backups(view, volumes)) < len(volumes):
+        commands.insert(0, command_line("pyswarm compose", option("-p", project), "backup"))
+    if last.outcome == "not run":
+        shortfall = "cannot run"
+        advice = f"The label {DRILL_EVERY_LABEL}=0 ends the project's scheduled drills."
+    else:
+        shortfall = f"do not reach the level '{expected}'"
+        advice = (
+            "If the backups lack data, make new backups first. "
+            f"The label {DRILL_SKIP_LABEL}=true leaves a service out."
+        )
     return Problem(
         id=f"backup/drill/{project}/level",
         severity=Severity.WARNING,
         kind="backup",
         name=project,
-        title=f"The drills of project {project} do not reach the level '{expected}'",
+        title=f"The drills of project {project} {shortfall}",
         since=last.at,
         cause=f"That was so {drills.shortfalls} times in a row. The last drill: {why.rstrip('.')}.",
         log=tuple(log.splitlines()[-_LOG_LINES:]),
-        remedy="Remove the cause, and drill again. If the backups lack data, make new backups first.",
-        commands=(_drill_command(view, project),),
+        remedy=f"Remove the cause, and drill again. {advice}",
+        commands=tuple(commands),
     )
 
 

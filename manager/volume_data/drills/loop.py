@@ -59,7 +59,7 @@ class DrillLoop(StoreLoop):
         if not project or operation.obstacle(tx.view, is_scheduled=True) is not None:
             return
         try:
-            drill = plan_drill(tx.view, project, DrillRequest(), self._usage())
+            drill = plan_drill(tx.view, project, DrillRequest(), self._usage(), withheld={})
         except (FailedPrecondition, NotFound) as exc:
             results.record(tx, project, DrillResult(at=tx.now, report=DrillReport(error=str(exc))))
         else:

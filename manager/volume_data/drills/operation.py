@@ -138,8 +138,7 @@ def _files(view: View, drill: PlannedDrill) -> list[Secret | Config]:
 def _ended(tx: Transaction, op: Operation, data: _Data, report: DrillReport) -> Operation:
     """Stores the drill's result, and returns the operation as completed or failed."""
     drill = data.drill
-    level = results.proved_level(tx.view, drill.project, drill.shown, report.level)
-    report = replace(results.bounded(report, drill.shown), level=level)
+    report = results.judged(tx.view, drill, results.bounded(report, drill.shown))
     plan = replace(drill.shown, operation_id=op.id)
     results.record(tx, drill.project, DrillResult(at=tx.now, plan=plan, report=report))
     if not report.error:

@@ -43,6 +43,11 @@ class PastService(NamedTuple):
     #: Whether it is a job, or had done its work and exited, as a service that migrates a database does.
     is_job: bool = False
 
+    @property
+    def latest_spec(self) -> ServiceSpec:
+        """The service's present spec, or the past spec if the service is gone."""
+        return self.present.spec if self.present is not None else self.spec
+
 
 def present_services(view: View, project: str) -> list[Service]:
     """Returns the project's services, without those of ``compose run``."""
@@ -56,7 +61,7 @@ def deployment_at(view: View, project: str, moment: datetime) -> Deployment | No
 
 
 def services_at(view: View, project: str, moment: datetime) -> Iterator[PastService]:
-    """Yields the project's services as they ran at the moment."""
+    """Yields the project's services as they ran at the moment, and then those that it has only today."""
     deployment = deployment_at(view, project, moment)
     present = {service.spec.name: service for service in present_services(view, project)}
     specs = deployment.spec.services if deployment else tuple(service.spec for service in present.values())
@@ -71,6 +76,10 @@ def services_at(view: View, project: str, moment: datetime) -> Iterator[PastServ
         elif ran is None and deployment is None:
             past = past._replace(notes=(f"{spec.name} has its present spec: that of the backups' time is gone",))
         yield _with_files(view, project, past, deployment, moment)
+    for name in sorted(present.keys() - {spec.name for spec in specs}):
+        spec, obstacle = present[name].spec, "it was not deployed when the backups were made"
+        task = _stand_in(spec, None, present[name])
+        yield PastService(spec, task, present[name], obstacle=obstacle, is_job=spec.mode.is_job)
 
 
 def file_version(view: View, project: str, kind: FileKind, version_id: str) -> Secret | Config | None:

@@ -1,12 +1,14 @@
 """Plans the drill of a project: which backups are restored, which services get a copy, and on which host. Pure.
 
-- Each volume gets the backup that ``compose restore`` would take.
-- Jobs do not run, and count as complete. A service that depends on a job waits for the job's dependencies.
-- A service is left out together with the services that depend on it.
-- A drill is refused if no service with data remains, because it would prove nothing.
+- Each volume gets the backup that ``compose restore`` would take, whether or not a copy mounts it.
+- Jobs do not run. A service that depends on a job, or on a service that is left out, waits for the dependencies
+  of that service instead.
+- A copy that lacks a dependency is *optional* if it has neither data nor a check. It is likely to fail, which
+  says nothing about the backups.
+- A drill is refused if it can restore no backup, because it would prove nothing.
 """
 
-from collections.abc import Collection, Container, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from datetime import datetime
 from graphlib import CycleError, TopologicalSorter
 from typing import NamedTuple
@@ -26,7 +28,7 @@ from pyswarm.common.values.sizes import human_size
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.volume_data.backups import large
 from pyswarm.manager.volume_data.drills import hosts
-from pyswarm.manager.volume_data.drills.copies import LeftOut, ProjectBackups, ServiceCopy, copy_of
+from pyswarm.manager.volume_data.drills.copies import Omission, ProjectBackups, ServiceCopy, check_of, copy_of
 from pyswarm.manager.volume_data.drills.past import PastService, deployment_at, present_services, services_at
 from pyswarm.manager.volume_data.projects import choice, data
 
@@ -52,48 +54,50 @@ class PlannedDrill(NamedTuple):
 
 
 def plan_drill(
-    view: View, project: str, request: DrillRequest, usage: Usage, withheld_ids: Container[str] = ()
+    view: View, project: str, request: DrillRequest, usage: Usage, withheld: Mapping[str, str]
 ) -> PlannedDrill:
-    """Returns the plan for a drill of the project. The volumes in ``withheld_ids`` are not restored, as the caller
-    may not touch them. Raises NotFound if the project has no services, and FailedPrecondition if the drill would
-    prove nothing or no node can run it.
+    """Returns the plan for a drill of the project. ``withheld`` says by ID why the caller may not read a volume,
+    in words that follow its name. Raises NotFound if the project has no services, and FailedPrecondition if the
+    drill would prove nothing or no node can run it.
     """
     if not present_services(view, project):
         raise NotFound(f"project {excerpt(project)} has no services: 'pyswarm compose ls' lists the projects")
-    available = _project_backups(view, project, request, withheld_ids)
+    available = _project_backups(view, project, request, withheld)
+    if not (volumes := [volume for volume in available.volumes if volume.id not in available.obstacles]):
+        raise FailedPrecondition(f"no backup can be drilled: {_obstacles_in_words(view, available)}")
     moment = _moment_of(available.backups.values())
     past = {service.spec.name: service for service in services_at(view, project, moment)}
-    copies, reasons = _copies(view, past, available, usage)
-    wanted = _startable(past, copies, reasons)
-    size_bytes = sum(large.data_bytes(available.backups[volume.id]) for volume in _mounted(wanted))
-    node = hosts.choose_host(view, wanted, size_bytes, usage)
-    for copy in wanted:
+    copies, omissions = _copies(view, past, available, usage)
+    size_bytes = sum(large.data_bytes(available.backups[volume.id]) for volume in volumes)
+    node = hosts.choose_host(view, list(copies.values()), volumes, size_bytes, usage)
+    for name, copy in list(copies.items()):
         if not hosts.fits(copy.service.task, node):
-            reasons[copy.service.name] = f"{node.display_name} does not meet its constraints or its platform"
-    started = _startable(past, copies, reasons)
-    left_out = tuple(LeftOutService(name=name, reason=reason) for name, reason in sorted(reasons.items()))
-    if not (mounted := _mounted(started)):
-        causes = abridged([f"{left.name} is left out, as {left.reason}" for left in left_out], _MAX_NAMED)
-        raise FailedPrecondition(f"no service with data can be drilled: {causes or 'only jobs mount the data'}")
+            omissions[name] = Omission(f"{node.display_name} does not meet its constraints or its platform")
+            del copies[name]
+    started = _in_start_order(past, copies)
+    unchecked = [name for name in sorted(omissions) if check_of(view, past[name], project)]
     restored = tuple(
         RestoredData(data.shown(view, volume), available.backups[volume.id], FILE_LABEL in volume.spec.labels)
-        for volume in mounted
+        for volume in volumes
     )
     notes = [note for copy in started for note in past[copy.service.name].notes]
-    notes += _data_notes(view, available, mounted, moment)
+    notes += _data_notes(view, available, _mounted(started), moment)
     shown = DrillPlan(
         hostname=node.display_name,
         backups={part.name: part.backup.fresh_at for part in restored},
         services=tuple(copy.service.name for copy in started),
         checked=tuple(copy.service.name for copy in started if copy.service.check),
-        left_out=left_out,
+        left_out=tuple(LeftOutService(name, omissions[name].reason) for name in sorted(omissions)),
         notes=tuple(dict.fromkeys(notes)),
+        volume_count=len(available.volumes),
+        untested=tuple(name for name in unchecked if omissions[name].is_excused),
+        blocked=tuple(name for name in unchecked if not omissions[name].is_excused),
     )
     return PlannedDrill(project, node.id, restored, tuple(copy.service for copy in started), shown)
 
 
 def _project_backups(
-    view: View, project: str, request: DrillRequest, withheld_ids: Container[str]
+    view: View, project: str, request: DrillRequest, withheld: Mapping[str, str]
 ) -> ProjectBackups:
     """Returns the project's volumes with their latest backups. Raises FailedPrecondition if there is no backup."""
     volumes = data.volumes_of(view, project)
@@ -104,13 +108,21 @@ def _project_backups(
         command = quoted_command("pyswarm compose", option("-p", project), "backup")
         raise FailedPrecondition(f"project {project} has no good backup within reach: make one with {command}")
     for volume in volumes:
-        if volume.id in withheld_ids:
-            obstacles[volume.id] = "has data of other stacks too"
+        if volume.id in withheld:
+            obstacles[volume.id] = Omission(withheld[volume.id], is_excused=True)
         elif (backup := backups.get(volume.id)) is None:
-            obstacles[volume.id] = "has no good backup within reach"
+            obstacles[volume.id] = Omission("has no good backup within reach")
         elif large.has_large_data(view, backup) and not request.includes_large:
-            obstacles[volume.id] = f"is large ({human_size(large.data_bytes(backup))}), and needs --all"
+            size = human_size(large.data_bytes(backup))
+            obstacles[volume.id] = Omission(f"is large ({size}), and needs --all", is_excused=True)
     return ProjectBackups(project, volumes, backups, obstacles)
+
+
+def _obstacles_in_words(view: View, available: ProjectBackups) -> str:
+    """Returns the first volumes that are not restored, each with the reason."""
+    omitted = (volume for volume in available.volumes if volume.id in available.obstacles)
+    clauses = [f"{data.shown(view, volume)} {available.obstacles[volume.id].reason}" for volume in omitted]
+    return abridged(clauses, _MAX_NAMED)
 
 
 def _moment_of(backups: Collection[Backup]) -> datetime:
@@ -122,20 +134,20 @@ def _moment_of(backups: Collection[Backup]) -> datetime:
 
 def _copies(
     view: View, past: Mapping[str, PastService], available: ProjectBackups, usage: Usage
-) -> tuple[dict[str, ServiceCopy], dict[str, str]]:
-    """Returns the copies of the services that are no jobs, and the reasons why the others get none, by name."""
-    copies, reasons = {}, {}
+) -> tuple[dict[str, ServiceCopy], dict[str, Omission]]:
+    """Returns the copies of services, and why the other services get none, by name. A job is in neither result,
+    unless it has a check.
+    """
+    copies, omissions = {}, {}
     for name, service in past.items():
-        if service.is_job:
+        if service.is_job and not check_of(view, service, available.project):
             continue
-        try:
-            copy = copy_of(view, service, available)
-        except LeftOut as exc:
-            reasons[name] = str(exc)
+        if isinstance(copy := copy_of(view, service, available), Omission):
+            omissions[name] = copy
             continue
         memory_bytes = _task_memory_bytes(view, service.task.service_id, usage)
         copies[name] = copy._replace(service=replace(copy.service, memory_bytes=memory_bytes))
-    return copies, reasons
+    return copies, omissions
 
 
 def _task_memory_bytes(view: View, service_id: str, usage: Usage) -> int:
@@ -145,31 +157,28 @@ def _task_memory_bytes(view: View, service_id: str, usage: Usage) -> int:
     return used.memory_bytes // running if used is not None and running else 0
 
 
-def _startable(
-    past: Mapping[str, PastService], copies: Mapping[str, ServiceCopy], reasons: dict[str, str]
-) -> list[ServiceCopy]:
-    """Returns the copies that have no entry in ``reasons``, with their dependencies, in the order in which they
-    start. Adds to ``reasons`` the services that depend on a service without a copy.
-    """
+def _in_start_order(past: Mapping[str, PastService], copies: Mapping[str, ServiceCopy]) -> list[ServiceCopy]:
+    """Returns the copies in their order of starting, with their dependencies and whether they are optional."""
     graph = {name: [needed.service for needed in past[name].spec.pyswarm.depends_on] for name in sorted(past)}
     try:
         order = [name for name in TopologicalSorter(graph).static_order() if name in past]
     except CycleError as exc:
         raise FailedPrecondition(f"the services depend on each other: {abridged(exc.args[1])}") from exc
     awaited: dict[str, set[str]] = {}
+    # Dependants cannot count on these services, which are left out or optional.
+    doubtful = {name for name in past if name not in copies and not past[name].is_job}
     started = []
     for name in order:
         awaited[name] = set()
         for needed in graph[name]:
-            is_job = needed in past and past[needed].is_job
-            awaited[name] |= awaited[needed] if is_job else {needed}
-        if name not in copies or name in reasons:
-            continue
-        if lacking := [needed for needed in awaited[name] if needed not in copies or needed in reasons]:
-            reasons[name] = f"it depends on {min(lacking)}"
-        else:
-            copy = copies[name]
-            started.append(copy._replace(service=replace(copy.service, depends_on=tuple(sorted(awaited[name])))))
+            awaited[name] |= {needed} if needed in copies else awaited.get(needed, set())
+        copy = copies.get(name)
+        tests_data = copy is not None and (copy.volumes or copy.service.check)
+        if not tests_data and not doubtful.isdisjoint(graph[name]):
+            doubtful.add(name)
+        if copy is not None:
+            service = replace(copy.service, depends_on=tuple(sorted(awaited[name])), is_optional=name in doubtful)
+            started.append(copy._replace(service=service))
     return started
 
 
@@ -180,11 +189,11 @@ def _mounted(copies: Sequence[ServiceCopy]) -> list[Volume]:
 def _data_notes(
     view: View, available: ProjectBackups, mounted: Sequence[Volume], moment: datetime
 ) -> Iterator[str]:
-    """Yields a line for the volumes that the drill does not test, and one for each backup that is older than the
-    specs of the copies.
+    """Yields a line for the volumes that the drill does not restore, and one for each ``mounted`` volume whose
+    backup is older than the specs of the copies.
     """
-    if untested := [data.shown(view, volume) for volume in available.volumes if volume not in mounted]:
-        yield f"not tested, as no copy mounts it: {abridged(untested)}"
+    if available.obstacles:
+        yield f"not restored: {_obstacles_in_words(view, available)}"
     if (deployment := deployment_at(view, available.project, moment)) is not None:
         for volume in mounted:
             if available.backups[volume.id].fresh_at < deployment.created_at:

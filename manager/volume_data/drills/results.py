@@ -2,11 +2,13 @@
 
 - A project with a check is expected to reach the level *checked*. Any other project is expected to reach the best
   level that it has reached before, because some applications never start without the internet.
-- A drill that has left out a service with a check reaches only the level *started*.
+  Scheduled drills are at least expected to restore the backups.
+- A drill that has left out a check reaches only the level *started*, unless a label has asked for that. It fails
+  if the plan calls that check *blocked*.
 - A failed restore is remembered until a drill has restored that volume, or the project has it no more.
 - A drill that stays below the expected level is a *shortfall*, also if it could not run.
 - A scheduled drill is due one interval after the last result. After a first shortfall, and after a drill that was
-  cancelled, the next one follows sooner.
+  cancelled or refused, the next one follows sooner.
 """
 
 from contextlib import suppress
@@ -14,74 +16,101 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
+from pyswarm.common.compatibility import features
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.services.drill_labels import check_command, drill_interval_s
-from pyswarm.common.text import one_line
-from pyswarm.common.types import EPOCH, ServiceSpec, Volume
+from pyswarm.common.services.drill_labels import check_command, drill_interval_s, is_skipped
+from pyswarm.common.text import abridged, one_line
+from pyswarm.common.types import EPOCH, ServiceSpec
 from pyswarm.common.types.drill import DrillPlan, DrillResult, ProjectDrills
 from pyswarm.common.types.drill_order import DrillCause, DrillCopyState, DrillLevel, DrillReport
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.volume_data.drills.past import present_services
+from pyswarm.manager.volume_data.drills.planner import PlannedDrill
 from pyswarm.manager.volume_data.operations.steps import DRILL
 from pyswarm.manager.volume_data.projects import choice, data
 
 RETRY_AFTER = timedelta(hours=1)
 _MAX_ERROR_CHARS, _MAX_LOG_CHARS = 400, 4000
+_SHORT_LOG_LINES, _SHORT_LOG_CHARS = 3, 400
+#: How long a project's first scheduled drill waits at most for a first backup.
+_FIRST_BACKUP_WAIT = timedelta(days=1)
 
 
 def bounded(report: DrillReport, plan: DrillPlan) -> DrillReport:
-    """Returns a node's report in a size that may be stored: with the planned services only, short texts, and the
-    log of the first failed copy alone.
+    """Returns a node's report in a size that may be stored: with the planned services only, and short texts.
+    Only the first failed copy keeps more than the last lines of its log.
     """
     reported = {copy.name: copy for copy in report.services}
     copies = [reported[name] for name in plan.services if name in reported]
     failed = next((copy for copy in copies if copy.state is DrillCopyState.FAILED), None)
     services = []
     for copy in copies:
-        log = copy.log[-_MAX_LOG_CHARS:] if copy is failed else ""
+        log = copy.log[-_MAX_LOG_CHARS:]
+        if copy is not failed:
+            log = "\n".join(log.splitlines()[-_SHORT_LOG_LINES:])[-_SHORT_LOG_CHARS:]
         services.append(replace(copy, error=one_line(copy.error, _MAX_ERROR_CHARS), log=log))
     error = one_line(report.error, _MAX_ERROR_CHARS) or (report.cause.value if report.cause else "")
     failed_data = report.failed_data if report.failed_data in plan.backups else ""
-    return replace(report, error=error, services=tuple(services), failed_data=failed_data)
+    unrestored = tuple(name for name in plan.backups if name in report.unrestored)
+    return replace(report, error=error, services=tuple(services), failed_data=failed_data, unrestored=unrestored)
 
 
 def _with_check(view: View, project: str) -> set[str]:
-    """Returns the names of the project's services that have a check."""
+    """Returns the names of the project's services that have a check, and no label that leaves them out."""
     specs = (service.spec for service in present_services(view, project))
-    return {spec.name for spec in specs if check_command(spec) and not spec.mode.is_job}
+    return {spec.name for spec in specs if check_command(spec) and not is_skipped(spec)}
 
 
-def proved_level(view: View, project: str, plan: DrillPlan, reported: DrillLevel) -> DrillLevel:
-    """Returns the level that a drill has proved for the project. A node knows only the checks that it ran."""
-    if reported is DrillLevel.CHECKED and _with_check(view, project) & {left.name for left in plan.left_out}:
-        return DrillLevel.STARTED
-    return reported
+def judged(view: View, drill: PlannedDrill, report: DrillReport) -> DrillReport:
+    """Returns a node's report with the level and the error that hold for the whole project. The node knows nothing
+    of what was left out.
+    """
+    plan = drill.shown
+    lacks_check = plan.blocked or _with_check(view, drill.project) & {left.name for left in plan.left_out}
+    if report.level is DrillLevel.CHECKED and lacks_check:
+        report = replace(report, level=DrillLevel.STARTED)
+    mounted = {mount.data for service in drill.services for mount in service.mounts}
+    if report.level is DrillLevel.STARTED and mounted.isdisjoint(plan.backups):
+        report = replace(report, level=DrillLevel.RESTORED)
+    if plan.blocked and not report.error:
+        blocked = (left for left in plan.left_out if left.name in plan.blocked)
+        errors = [f"the check of {left.name} could not run, as {left.reason}" for left in blocked]
+        report = replace(report, cause=DrillCause.CHECK, error=abridged(errors, 3))
+    return report
 
 
-def _unrestored_volume(view: View, drills: ProjectDrills) -> Volume | None:
-    """Returns the volume or path that a drill has failed to restore, or None if the project has no such volume."""
-    name = drills.failed_restore.report.failed_data if drills.failed_restore is not None else ""
-    return next((volume for volume in data.volumes_of(view, drills.id) if data.shown(view, volume) == name), None)
+def _unrestored(view: View, drills: ProjectDrills) -> set[str]:
+    """Returns the names of the project's present volumes and paths that a drill has failed to restore."""
+    if drills.failed_restore is None:
+        return set()
+    report = drills.failed_restore.report
+    present = {data.shown(view, volume) for volume in data.volumes_of(view, drills.id)}
+    return present & {report.failed_data, *report.unrestored}
 
 
 def expected_level(view: View, drills: ProjectDrills) -> DrillLevel:
     """Returns the level that the project's drills are expected to reach."""
+    if not data.volumes_of(view, drills.id):
+        return DrillLevel.NONE
     if _with_check(view, drills.id):
         return DrillLevel.CHECKED
+    if drills.best_level is DrillLevel.NONE and intervals_s(view).get(drills.id):
+        return DrillLevel.RESTORED
     return DrillLevel.STARTED if drills.best_level is DrillLevel.CHECKED else drills.best_level
 
 
 def record(tx: Transaction, project: str, result: DrillResult) -> None:
     """Stores the result as that of the project's last drill."""
+    if not tx.can_store(features.DRILL_COUNTS):
+        plan = replace(result.plan, volume_count=0, untested=(), blocked=())
+        result = replace(result, plan=plan, report=replace(result.report, unrestored=()))
     stored = tx.view.drills.get(project)
     drills, level = stored or ProjectDrills(id=project), result.report.level
     if result.report.cause is DrillCause.RESTORE:
         drills = replace(drills, failed_restore=result)
-    elif level is not DrillLevel.NONE:
-        volume = _unrestored_volume(tx.view, drills)
-        if volume is None or data.shown(tx.view, volume) in result.plan.backups:
-            drills = replace(drills, failed_restore=None)
+    elif level is not DrillLevel.NONE and _unrestored(tx.view, drills).issubset(result.plan.backups):
+        drills = replace(drills, failed_restore=None)
     drills = replace(
         drills,
         last=result,
@@ -119,13 +148,15 @@ def _labelled_s(specs: list[ServiceSpec]) -> list[int]:
 
 def due_project(view: View, now: datetime) -> str:
     """Returns the project whose scheduled drill is the longest overdue, or an empty text if none is due. A
-    project's first drill waits for its first backup.
+    project's first drill waits for its first backup, but at most for one interval or a day.
     """
     due = []
     for project, interval_s in intervals_s(view).items():
         if not interval_s or (due_at := _due_at(view, project, timedelta(seconds=interval_s))) > now:
             continue
-        if project in view.drills or choice.latest_backups(view, data.volumes_of(view, project)):
+        volumes, wait = data.volumes_of(view, project), min(timedelta(seconds=interval_s), _FIRST_BACKUP_WAIT)
+        has_waited = any(volume.created_at + wait <= now for volume in volumes)
+        if project in view.drills or has_waited or choice.latest_backups(view, volumes):
             due.append((due_at, project))
     return min(due)[1] if due else ""
 
@@ -135,5 +166,6 @@ def _due_at(view: View, project: str, interval: timedelta) -> datetime:
     own = (op for op in view.operations.values() if op.spec.kind == DRILL and op.spec.name == project)
     times = [op.updated_at + retry_after for op in own]
     if (drills := view.drills.get(project)) is not None:
-        times.append(drills.last.at + (retry_after if drills.shortfalls == 1 else interval))
+        was_refused = not drills.last.plan.backups
+        times.append(drills.last.at + (retry_after if drills.shortfalls == 1 or was_refused else interval))
     return max(times, default=EPOCH)

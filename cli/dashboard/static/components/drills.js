@@ -19,7 +19,8 @@ export function useDrills() {
 /** Renders the level that a drill has passed at, or else its outcome, with its time. */
 export function DrillResult({ drill }) {
   if (!drill) return "–";
-  return html`<${Badge} tone=${TONES[drill.Outcome]}>${drill.Outcome === "passed" ? drill.Level : drill.Outcome}<//> <${Ago} time=${drill.At} />`;
+  const level = drill.Partial ? `${drill.Level} in part` : drill.Level;
+  return html`<${Badge} tone=${TONES[drill.Outcome]}>${drill.Outcome === "passed" ? level : drill.Outcome}<//> <${Ago} time=${drill.At} />`;
 }
 
 /** Renders a project's last drill, with what it has left out. Renders nothing for a project without a drill. */
@@ -27,7 +28,7 @@ export function LastDrill({ project }) {
   const drill = useDrills().get(project);
   if (!drill) return null;
   const leftOut = (drill.Plan.LeftOut ?? []).map(({ Name, Reason }) => `${Name} was left out: ${Reason}`);
-  const lines = [drill.Error, ...leftOut, ...(drill.Plan.Notes ?? [])].filter(Boolean);
+  const lines = [drill.Summary, drill.Error, ...leftOut, ...(drill.Plan.Notes ?? [])].filter(Boolean);
   return html`
     <${Card} title="Last drill" actions=${html`<${Command} text=${command("pyswarm", "compose", "-p", project, "drill")} />`}>
       <p><${DrillResult} drill=${drill} /></p>

@@ -65,6 +65,9 @@ class PathRecords:
                 uses[mount.path] = PathUse(options=mount.options)
             elif self._is_covered(mount):
                 uses.setdefault(mount.path, PathUse(is_written=False))
+            elif mount.is_cache and mount.left_out and self.host.can_record_paths:
+                # The path gets no record, but a drill has to know that it may start empty.
+                uses[mount.path] = PathUse(is_written=False, options=mount.options)
         # The managers give up the record of an excluded path only if a label tells them to, even an empty one.
         excludes_path = self.host.can_record_paths and any(mount.is_excluded for mount in mounts)
         return uses if uses or excludes_path else None

@@ -13,6 +13,8 @@ from support.simulated.drills import DrillHosts, drill_hosts
 from support.simulated.world import World, simulated_swarm
 
 from pyswarm.cli.tasks.progress import operation as progress
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT, format_of
 from pyswarm.common.types import TaskState, User
 from pyswarm.common.types.drill_order import (
     CopyReport,
@@ -29,6 +31,7 @@ from pyswarm.manager.volume_data.drills.metrics import drill_metrics
 from pyswarm.manager.volume_data.operations import steps
 
 CHECK = "pyswarm.drill.check"
+SKIP = "pyswarm.drill.skip"
 DB = {"image": "db:1", "volumes": ["data:/data"]}
 CHECKED_DB = {**DB, "deploy": {"labels": {CHECK: "count-orders"}}}
 FAILED_CHECK = DrillReport(
@@ -36,7 +39,13 @@ FAILED_CHECK = DrillReport(
     cause=DrillCause.CHECK,
     error="app_db: its check exited with 1",
     services=(
-        CopyReport(name="app_db", state=DrillCopyState.FAILED, error="its check exited with 1", log="pw=hush\n"),
+        CopyReport(
+            name="app_db",
+            state=DrillCopyState.FAILED,
+            healthy_after_s=9,
+            error="its check exited with 1",
+            log="pw=hush\n",
+        ),
     ),
 )
 DAMAGED = DrillReport(cause=DrillCause.RESTORE, error="the backup cannot be read")
@@ -119,6 +128,7 @@ def test_a_drill_starts_what_it_can_in_order_away_from_the_live_data(world: Worl
     assert "app_data" not in world.host(host).volumes
     assert [(copy.name, copy.depends_on, copy.ports, copy.check) for copy in order.services] == [
         ("app_db", (), (), ("/bin/sh", "-c", "count-orders")),
+        ("app_news", (), (), ()),
         ("app_api", ("app_db",), (8000,), ()),
     ]
     assert "db" in order.services[0].aliases
@@ -128,9 +138,9 @@ def test_a_drill_starts_what_it_can_in_order_away_from_the_live_data(world: Worl
     }
     assert re.search(r"app_db +healthy after 9 s; its check passed", output)
     assert re.search(r"app_mailer +left out: it needs the host's network", output)
-    assert re.search(r"app_news +left out: it depends on app_mailer", output)
-    assert "passed at the level 'checked'" in output
-    assert re.search(r"LAST DRILL\n.* checked \(2 left out\), \d{4}-", ok(world, "compose", "ls"))
+    assert [copy.name for copy in order.services if copy.is_optional] == ["app_news"]
+    assert output.endswith("The drill passed. Restored 1 of 1 volume, started 3 of 4 services, 1 check passed.\n")
+    assert re.search(r"LAST DRILL\n.* checked \(1 left out\), \d{4}-", ok(world, "compose", "ls"))
     samples = {metric.name: metric.samples[0].value for metric in drill_metrics(world.store.view)}
     assert (samples["pyswarm_drill_passed"], samples["pyswarm_drill_level"]) == (1, 3)
 
@@ -139,9 +149,83 @@ def test_a_drill_that_would_prove_nothing_is_refused(world: World, hosts: DrillH
     assert "has no services" in refused(world, "compose", "-p", "other", "drill")
     up(world, db={**DB, "network_mode": "host"}, web={"image": "web"})
     assert "'pyswarm compose -p app backup'" in refused(world, "compose", "drill")
-    ok(world, "compose", "backup")
-    assert "app_db is left out, as it needs the host's network" in refused(world, "compose", "drill")
     assert not hosts.orders
+
+
+def test_the_data_of_a_service_that_cannot_start_is_restored(world: World, hosts: DrillHosts) -> None:
+    backed_up(world, db={**CHECKED_DB, "network_mode": "host"}, web={"image": "web"})
+    verdict = "passed in part. Restored 1 of 1 volume, started 1 of 2 services, 1 check untested (app_db)."
+    assert verdict in ok(world, "compose", "drill")
+    assert [bool(part.backup) for part in hosts.orders[0][1].data] == [True]
+    assert "restored in part (1 left out)" in ok(world, "compose", "ls")
+
+
+def test_a_label_leaves_a_service_out_but_not_its_dependants(world: World, hosts: DrillHosts) -> None:
+    logs = {"image": "logs", "labels": {CHECK: "true"}}
+    backed_up(
+        world, logs=logs, db={**CHECKED_DB, "depends_on": ["logs"]}, web={"image": "web", "depends_on": ["db"]}
+    )
+    assert "must be true or false" in refused(world, "service", "update", f"--label-add={SKIP}=yes", "app_logs")
+    ok(world, "service", "update", "-d", f"--label-add={SKIP}=true", "app_logs")
+    for _ in range(2):
+        assert "2 of 3 services, 1 check passed, 1 check untested (app_logs)" in ok(world, "compose", "drill")
+    assert {name: copy.is_optional for name, copy in copies(hosts).items()} == {"app_db": False, "app_web": False}
+    assert not problems(world)
+
+
+@pytest.mark.parametrize(
+    ("fields", "reason"),
+    [
+        ({"volumes": ["files:/files"]}, "app_files has no good backup"),
+        ({"deploy": {"mode": "replicated-job"}}, "it is a job"),
+        ({"deploy": {"replicas": 0}}, "it did not run"),
+        (None, "it was not deployed when the backups were made"),
+    ],
+)
+def test_a_check_that_cannot_run_without_an_excuse_fails_the_drill(world: World, fields: Any, reason: str) -> None:
+    volumes, web = {"data": {}, "files": {}}, {"image": "web", "labels": {CHECK: "true"}}
+    up(world, volumes, db=CHECKED_DB, **({"web": web | fields} if fields else {}))
+    ok(world, "volume", "backup", "app_data")
+    if fields is None:
+        world.wait(10)
+        up(world, volumes, db=CHECKED_DB, web=web)
+    verdict = rf"the check of app_web could not run, as .*{reason}.* 1 check passed, 1 check could not run\."
+    assert re.search(verdict, refused(world, "compose", "drill"))
+
+
+@pytest.mark.parametrize("path", ["/srv/cache", "/var/cache/app"])
+def test_a_path_that_is_a_cache_starts_empty(world: World, hosts: DrillHosts, path: str) -> None:
+    mounts, labels = ["data:/data", f"{path}:/cache"], {"pyswarm.path./cache": "cache=true"}
+    backed_up(world, db={**CHECKED_DB, "volumes": mounts, "labels": labels})
+    assert "Restored 1 of 1 volume, started 1 of 1 service, 1 check passed" in ok(world, "compose", "drill")
+    assert [part.name for part in hosts.orders[0][1].data if part.backup is None] == [path]
+
+
+def test_a_user_drills_only_the_backups_that_the_user_may_read(world: World, hosts: DrillHosts) -> None:
+    backed_up(world, db=CHECKED_DB, web={**CHECKED_DB, "volumes": ["/srv/files:/files"]})
+    with world.as_user(User(name="ann", role="operator")):
+        output = ok(world, "compose", "drill")
+    assert "/srv/files needs the permission 'bind'" in output
+    assert "Restored 1 of 2 volumes, started 1 of 2 services, 1 check passed, 1 check untested" in output
+    assert len(hosts.orders[0][1].data) == 1
+
+
+def test_a_scheduled_drill_that_can_never_run_is_a_warning(world: World) -> None:
+    world.later(0, DrillLoop(world.store, world.loop, lambda: Usage(services={}, nodes={})).run)
+    up(world, db={**DB, "labels": {"pyswarm.drill.every": "1m"}})
+    world.wait(300)
+    (problem,) = problems(world)
+    assert problem["Title"] == "The drills of project app cannot run"
+    for command in problem["Commands"]:
+        ok(world, *command.split()[1:])
+    assert not problems(world)
+
+
+def test_a_result_has_no_counts_while_a_manager_could_not_read_them(world: World) -> None:
+    backed_up(world, db={**CHECKED_DB, "network_mode": "host"})
+    with mock.patch.object(features, "DRILL_COUNTS", NEWEST_FORMAT + 1):
+        assert "It reached the level 'restored'" in ok(world, "compose", "drill")
+    assert format_of(world.store.view.drills.find("app")) == features.DRILLS
 
 
 def test_data_without_a_backup_is_never_replaced_by_an_empty_volume(world: World, hosts: DrillHosts) -> None:
@@ -156,7 +240,7 @@ def test_large_data_needs_all(world: World, hosts: DrillHosts) -> None:
     backed_up(world, db=DB)
     with mock.patch("pyswarm.manager.volume_data.backups.large.has_large_data", return_value=True):
         assert re.search(r"app_data is large .* needs --all", refused(world, "compose", "drill"))
-        assert "the level 'started'" in ok(world, "compose", "drill", "--all")
+        assert "no check has looked at the data" in ok(world, "compose", "drill", "--all")
 
 
 def test_the_host_meets_the_constraints_of_the_services_with_data(world: World, hosts: DrillHosts) -> None:
@@ -210,7 +294,7 @@ def test_a_failed_check_shows_its_output_and_warns_the_second_time(world: World,
     hosts.report = FAILED_CHECK
     output = refused(world, "compose", "drill")
     assert "pw=hush" in output
-    assert "failed after the level 'started': app_db: its check exited with 1" in output
+    assert "its check exited with 1. Restored 1 of 1 volume, started 1 of 1 service, 1 check failed." in output
     assert not problems(world)
     refused(world, "compose", "drill")
     (problem,) = problems(world)
@@ -263,8 +347,8 @@ def test_a_drill_that_leaves_a_volume_out_does_not_end_the_warning_about_it(
     backed_up(world, {"data": {}, "files": {}}, db=DB, web={**DB, "volumes": ["files:/files"]})
     (name,) = re.findall(r"h\d/app_files", ok(world, "compose", "drill", "--dry-run"))
     with with_large("app_files"):
-        hosts.report = replace(DAMAGED, failed_data=name)
-        refused(world, "compose", "drill", "--all")
+        hosts.report = replace(DAMAGED, failed_data=name, unrestored=(name,))
+        assert "Restored 1 of 2 volumes" in refused(world, "compose", "drill", "--all")
         hosts.report = None
         ok(world, "compose", "drill")
         (problem,) = problems(world)
@@ -277,9 +361,9 @@ def test_a_drill_that_leaves_a_check_out_has_not_checked_the_project(world: Worl
     with with_large("app_data"):
         for warnings in (0, 1):
             output = ok(world, "compose", "drill")
-            assert "level 'started': the copy started, but a service with a check was left out" in output
+            assert "Restored 1 of 2 volumes, started 1 of 2 services, 1 check passed, 1 check untested" in output
             assert len(problems(world)) == warnings
-    assert "started (1 left out), " in ok(world, "compose", "ls")
+    assert "started in part (1 left out), " in ok(world, "compose", "ls")
 
 
 def test_a_service_that_had_done_its_work_counts_as_a_job(world: World, hosts: DrillHosts) -> None:

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.formats import format_of
@@ -28,6 +29,8 @@ FAILED_COPY = CopyReport(
 )
 RESULT = DrillResult(AT, PLAN, DrillReport(DrillLevel.STARTED, DrillCause.CHECK, "why", (FAILED_COPY,), "h2/data"))
 WEEKLY = ClusterSpec(pyswarm=ClusterExtras(drill_every_s=7 * 86_400))
+COUNTED_PLAN = replace(PLAN, volume_count=2, untested=("mail",), blocked=("web",))
+COUNTED = ProjectDrills(id="shop", last=DrillResult(AT, COUNTED_PLAN, DrillReport(unrestored=("h2/data",))))
 OBJECTS = {
     "project_drills": ProjectDrills(
         id="shop", last=RESULT, best_level=DrillLevel.CHECKED, shortfalls=2, failed_restore=RESULT
@@ -41,6 +44,12 @@ def test_the_encoding_has_not_changed(name: str, obj: Stored) -> None:
     stored = bytes.fromhex((GOLDEN / f"{name}_v7.hex").read_text())
     assert entry.decode_object(entry.kind_of(obj), msgspec.Raw(stored)) == obj
     assert format_of(obj) == features.DRILLS
+
+
+def test_the_encoding_of_the_counts_has_not_changed() -> None:
+    stored = bytes.fromhex((GOLDEN / "project_drills_v8.hex").read_text())
+    assert entry.decode_object(entry.kind_of(COUNTED), msgspec.Raw(stored)) == COUNTED
+    assert format_of(COUNTED) == features.DRILL_COUNTS
 
 
 @pytest.mark.parametrize(
