@@ -10,6 +10,8 @@ from pyswarm.agent.engine.mounts import file_mount
 
 _EMPTY_TAR = bytes(1024)
 _PROGRAM_DIRS = ("/bin", "/lib", "/lib64", "/usr")
+#: Process 1 ignores a signal for which it has no handler, so a bare ``sleep`` would delay the host's shutdown.
+_COMMAND = ("/bin/sh", "-c", "trap 'exit 0' TERM; /bin/sleep 3650d & wait")
 
 
 async def create_empty_image(client: EngineClient, name: str) -> None:
@@ -25,6 +27,6 @@ async def create_empty_image(client: EngineClient, name: str) -> None:
 
 
 def idle_config(empty_image: str) -> dict[str, Any]:
-    """Returns the configuration of a container that runs the host's own ``sleep``."""
+    """Returns the configuration of a container that runs the host's own ``sleep``, and ends on SIGTERM."""
     mounts = [file_mount(FileMount(path, path)) for path in _PROGRAM_DIRS if os.path.isdir(path)]
-    return {"Image": empty_image, "Cmd": ["/bin/sleep", "3650d"], "HostConfig": {"Mounts": mounts}}
+    return {"Image": empty_image, "Cmd": list(_COMMAND), "HostConfig": {"Mounts": mounts}}

@@ -21,6 +21,8 @@ from pyswarm.common.docker.foreign import container_name
 from pyswarm.common.docker.ownership import KEEPER_LABEL, KEEPER_PREFIX, is_keeper
 
 _IMAGE = f"{KEEPER_PREFIX}empty:latest"
+#: How often a keeper's start is tried before a volume's removal. A prune can take the new container or its image.
+_START_ATTEMPTS = 3
 
 
 def is_listed_keeper(container: DockerContainer) -> bool:
@@ -92,12 +94,19 @@ class Keeper:
 
     @asynccontextmanager
     async def released(self, volume_name: str) -> AsyncIterator[None]:
-        """Removes the keeper if it mounts the volume, so that the block can remove the volume. No other keeper is
-        created first, because the removal has to work on a full disk.
+        """Replaces a keeper that mounts the volume with a keeper of the other volumes, so that the block can
+        remove the volume. The former keeper goes even if no new keeper starts, because the removal has to work on
+        a full disk.
         """
         async with self._lock:
-            for keeper in await self._list(volume=[volume_name]):
-                await self._remove(keeper)
+            mounted = {mount.get("Name") for keeper in await self._list() for mount in keeper["Mounts"] or ()}
+            if volume_name in mounted:
+                for _ in range(_START_ATTEMPTS):
+                    with suppress(EngineRefusal):
+                        await self._mount(mounted - {volume_name})
+                        break
+                for keeper in await self._list(volume=[volume_name]):
+                    await self._remove(keeper)
             yield
 
     async def _prunable(self, names: Collection[str]) -> list[str]:
@@ -146,8 +155,6 @@ def _config(volume_names: Sequence[str]) -> dict[str, Any]:
         **idle,
         "Labels": {KEEPER_LABEL: ""},
         "User": "65534:65534",
-        # As process 1, sleep ignores SIGTERM, and would delay the engine's shutdown.
-        "StopSignal": "SIGKILL",
         "HostConfig": {
             "Mounts": [*idle["HostConfig"]["Mounts"], *mounts],
             "NetworkMode": "none",

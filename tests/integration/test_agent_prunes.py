@@ -63,16 +63,29 @@ async def test_kept_volumes_outlast_a_prune_and_count_as_unused(engine: DockerEn
     await engine.keeper.keep([first, second, "missing"])
     (keeper,) = dockerd.docker("ps", "-aq").split()
     dockerd.docker("stop", keeper)
+    assert dockerd.docker("inspect", "--format={{.State.ExitCode}}", keeper) == "0", "SIGTERM has ended it"
     await engine.keeper.keep([first, second])
     dockerd.docker("system", "prune", "--force", "--volumes")
     assert {volume.name: volume.used_by for volume in await engine.volumes()} == {first: (), second: ()}
     assert await engine.mount_users() == []
     await engine.remove_volume(first, force=False)
+    assert dockerd.docker("ps", "-q", f"--filter=volume={second}")
     await engine.keeper.keep([first, second])
     await engine.keeper.keep([])
     dockerd.docker("volume", "rm", second)
     assert (dockerd.docker("ps", "-aq"), await engine.volumes()) == ("", [])
     assert set(dockerd.docker("images", "--quiet").split()) <= set(images.split())
+
+
+async def test_a_volume_is_removed_although_no_new_keeper_starts(
+    engine: DockerEngine, dockerd: Dockerd, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    names = [dockerd.docker("volume", "create") for _ in range(2)]
+    await engine.keeper.keep(names)
+    monkeypatch.setattr("pyswarm.agent.engine.idle._COMMAND", ["/missing"])
+    for name in names:
+        await engine.remove_volume(name, force=False)
+    assert (dockerd.docker("ps", "-aq"), await engine.volumes()) == ("", [])
 
 
 async def test_the_keeper_starts_although_a_volume_has_lost_its_directory(
