@@ -103,7 +103,7 @@ def old_engine_remedy(source: BuildSource, engine_version: str, *, has_buildx: b
 
 
 def _fetch(client: Client, source: BuildSource, key: str, *, quiet: bool) -> bool:
-    """Copies an image from another host to this manager, and tags it as if it had been built here from ``source``.
+    """Copies an image from the swarm to this manager, and tags it as if it had been built here from ``source``.
     Returns False if the image does not arrive.
 
     ``key`` identifies the exact build of the image on all hosts. Services run that build, and building the image
@@ -111,7 +111,7 @@ def _fetch(client: Client, source: BuildSource, key: str, *, quiet: bool) -> boo
     """
     image = source.build.image
     if not quiet:
-        print(f"Fetching {image}, which was built on another host", file=sys.stderr, flush=True)
+        print(f"Fetching {image} from the swarm, as its sources are unchanged", file=sys.stderr, flush=True)
     _remove_source_tags(client, image, _local_images(client))
     query = {"name": image, "key": key, "push": new_id(), "node": client.get("/info")["Swarm"]["NodeID"]}
     while (state := client.post("/pyswarm/images/push", None, **query)["Nodes"][0]["State"]) == "coming":
