@@ -281,6 +281,7 @@ class Agent:
         handlers = QueryHandlers()
         for feature in (self._volumes, self._jobs, self._syncs, self._repositories, self._links, self._usage):
             feature.register_queries(handlers)
+        self._claimed_volumes.register_queries(handlers)
         handlers.register(queries.ORDER_COPIES, self._synchronous.take_orders)
         register_image_queries(handlers, self._engine, self._images)
         register_network_queries(handlers, self._overlay, self._worker.repair_networks)

@@ -354,6 +354,7 @@ class Manager:
             resolve=ipv4_addresses,
             stored_images=parts.stored_images.known_keys,
             missing_images=lambda: parts.image_loop.missing,
+            unsaved_images=lambda: parts.image_loop.unsaved,
             stalled_leaders=lambda: raft.stalled_leaders,
             refused_hosts=parts.dispatcher.conflicts.refused,
             recent_requests=lambda service_id: parts.usage.ledger.recent_requests(service_id),

@@ -94,6 +94,8 @@ INSPECT_BINDS = Query("bind.inspect", list[str], list[PathState])
 INSPECT_PATHS = Query("path.inspect", list[str], list[PathInfo])
 #: Takes the names of volumes and recorded paths, and answers by those names.
 FOREIGN_USE = Query("volume.foreign-use", list[str], dict[str, ForeignUse])
+#: The reply says why the container that keeps prunes away from volumes cannot start; it is empty if all is well.
+KEEPER_FAULT = Query("volume.keeper-fault", _EMPTY, str)
 COMPARE_FILES = Query("volume.compare", FilesQuery, bytes)
 #: Takes all of the node's orders. The node answers at once, and reports the results (``proto.synchronous``).
 ORDER_COPIES = Query("volume.synchronous", list[SyncOrder], _EMPTY)

@@ -68,6 +68,7 @@ class NodeImages:
         saved, present = self._images.saved.images, {image.key for image in images}
         # A saved image counts while the engine lacks it, because this host can still run it and pass it on.
         images = [*images, *(_info_of(image) for key, image in saved.items() if key not in present)]
+        images = self._with_lost_names(images)
         return ImageInventory(
             saved=tuple(saved),
             room_to_save_bytes=self._images.saved.room_bytes(),
@@ -77,6 +78,15 @@ class NodeImages:
             emulated=emulated_architectures(),
             is_low_on_space=bool(superseded_ids) and await is_low_on_space(self._engine.image_store),
         )
+
+    def _with_lost_names(self, images: Sequence[ImageInfo]) -> list[ImageInfo]:
+        """Adds to the saved images the names that a prune has taken, and that they get back for a task."""
+        taken = {name for image in images for name in image.names}
+        named = []
+        for image in images:
+            lost = (name for name in self._images.saved.names_of(image.key) if name not in taken)
+            named.append(replace(image, names=(*image.names, *lost)))
+        return named
 
     def save(self, keys: Sequence[str]) -> None:
         """Starts to make the images with these content digests the saved images of this host."""

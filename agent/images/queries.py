@@ -41,7 +41,7 @@ async def _find(engine: Engine, images: SwarmImages, query: ImageQuery) -> Image
         return ImageCopy(is_incomplete=await store.is_incomplete(query.name))
     key = image.content.key
     from_swarm = images.received.is_received(query.name, image)
-    changed_s = image.created_s if from_swarm else max(image.created_s, image.tagged_s)
+    changed_s = image.created_s if from_swarm else max(image.created_s, images.saved.tagged_s(image))
     return ImageCopy(
         key=key,
         size_bytes=image.size_bytes,
@@ -49,6 +49,7 @@ async def _find(engine: Engine, images: SwarmImages, query: ImageQuery) -> Image
         changed_s=changed_s,
         architecture=architecture_of(image.content),
         has_source_tag=bool(source_tags_in(image.names)),
+        came_after=images.received.came_after(key) if query.key else "",
     )
 
 

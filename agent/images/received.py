@@ -33,12 +33,13 @@ class ReceivedImages:
 
     A second file has that content itself for the images that this host's engine shows differently from the
     sender's engine. Engines drop settings that they do not know, so the digest of such an image cannot be computed
-    here.
+    here. A third file says which image had the name when an image was loaded without a tag.
     """
 
     def __init__(self, path: Path) -> None:
         self._path = path
         self._contents_path = path.with_name(f"{path.name}-contents")
+        self._nameless_path = path.with_name(f"{path.name}-nameless")
         self._keys: dict[str, str] | None = None
 
     def key(self, name: str) -> str:
@@ -65,6 +66,18 @@ class ReceivedImages:
         else:
             del known[name]
         write_names(self._path, known)
+
+    def came_after(self, key: str) -> str:
+        """Returns the content digest of the image that kept its name when the image with the digest ``key`` was
+        downloaded, or an empty string if none is recorded.
+        """
+        return read_names(self._nameless_path).get(key, "")
+
+    def put_nameless(self, key: str, named_key: str) -> None:
+        """Records that the image with the digest ``key`` was downloaded while ``named_key`` had its name."""
+        known = read_names(self._nameless_path)
+        remember(known, key, named_key, MAX_NAMES)
+        write_names(self._nameless_path, known)
 
     def contents(self) -> dict[str, ImageContent]:
         """Returns the original content (platform, configuration and layer digests) of each downloaded image that

@@ -18,6 +18,7 @@ from pyswarm.agent.engine import EngineError, EngineUnavailable, ImageStore, Loc
 from pyswarm.agent.engine.archives import ImageLayer, SavedLayer, loadable
 from pyswarm.agent.images.owned import OwnedImages
 from pyswarm.agent.images.received import ReceivedImages
+from pyswarm.common.docker.image import source_tags_in
 from pyswarm.common.errors import FailedPrecondition, PyswarmError
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
@@ -39,6 +40,15 @@ class _SavedImage(msgspec.Struct, frozen=True):
     configuration: bytes
     #: The name under which pyswarm has added the image to this host; empty for a user's own image.
     owned_as: str = ""
+    #: The names that the image has lost, and that no other image has taken. A prune untags even images in use.
+    lost_names: tuple[str, ...] = ()
+    #: The engine's time of the last tag that was only given back to the image.
+    retagged_s: float | None = None
+
+    @property
+    def names(self) -> list[str]:
+        """The present and the lost names by which a service may refer to the image."""
+        return sorted({*self.image.names, *self.lost_names}.difference(source_tags_in(self.image.names)))
 
 
 class SavedImages:
@@ -55,6 +65,7 @@ class SavedImages:
         self._failed_until_s = 0.0
         self._keeping = asyncio.Lock()
         self._loading = asyncio.Lock()
+        self._writing = asyncio.Lock()
         self._saved: dict[str, _SavedImage] = {}
         for path in folder.glob("*.image"):
             # An image whose description is unreadable is saved again.
@@ -67,12 +78,24 @@ class SavedImages:
         """The saved images by their keys, whether or not the engine has them."""
         return {key: saved.image for key, saved in self._saved.items()}
 
+    def names_of(self, key: str) -> list[str]:
+        """Returns the names that a saved image has or had. Another image may have taken them lately."""
+        return self._saved[key].names if key in self._saved else []
+
+    def tagged_s(self, image: LocalImage) -> float:
+        """Returns when an image of the engine was last tagged. A tag that it only got back after a prune does not
+        count, because an old build would then pass for the newest.
+        """
+        saved = self._saved.get(image.content.key)
+        return saved.image.tagged_s if saved is not None and saved.retagged_s == image.tagged_s else image.tagged_s
+
     def room_bytes(self) -> int:
         """Returns how many bytes further images may take."""
         if self._clock.monotonic() < self._failed_until_s:
             return 0
         usage = shutil.disk_usage(next(path for path in (self._folder, *self._folder.parents) if path.exists()))
-        return max(usage.free - max(int(usage.total * FREE_SHARE), FREE_BYTES), 0)
+        # As in df, reserved blocks are no part of the disk.
+        return max(usage.free - max(int((usage.used + usage.free) * FREE_SHARE), FREE_BYTES), 0)
 
     async def keep(self, keys: Iterable[str]) -> None:
         """Saves the images with these keys, loads those that the engine has lost, and deletes all other saved
@@ -109,6 +132,28 @@ class SavedImages:
                     if isinstance(exc, FileNotFoundError):
                         del self._saved[key]
             return image
+
+    async def restore_name(self, name: str) -> None:
+        """Gives the engine back the saved image that had this name, unless some image has the name."""
+        key = next((key for key, saved in self._saved.items() if name in saved.names), "")
+        if key and await self._store.find(name) is None:
+            image = await self.restore(key)
+            if image is not None and name not in image.names:
+                await self._store.tag(image.id, name)
+                await self._note_retagging(name, key)
+
+    async def _note_retagging(self, name: str, key: str) -> None:
+        """Records that the present tags of a saved image were only given back to it."""
+        image = await self._store.find(name, key)
+        if image is not None and key in self._saved:
+            saved = self._saved[key] = replace(self._saved[key], retagged_s=image.tagged_s)
+            with suppress(OSError):  # A full disk must not keep a task from its image.
+                await self._write_description(saved)
+
+    async def _write_description(self, saved: _SavedImage) -> None:
+        path = self._image_path(saved.image.content.key)
+        async with self._writing:
+            await asyncio.to_thread(write_durably, path, msgspec.msgpack.encode(saved))
 
     async def parts(self, key: str, wanted: Container[str]) -> AsyncGenerator[SavedLayer | bytes, None]:
         """Yields a saved image's configuration file, and the layers whose digests are in ``wanted``."""
@@ -150,9 +195,16 @@ class SavedImages:
                         lacking.discard(part.digest)
         if lacking or not configuration:
             raise EngineError("the engine has exported only a part of the image")
-        saved = _SavedImage(image, configuration, self._owned.names.get(image.id, ""))
+        former_names = [name for name in self.names_of(key) if name not in image.names]
+        saved = _SavedImage(
+            replace(image, tagged_s=self.tagged_s(image)),
+            configuration,
+            self._owned.names.get(image.id, ""),
+            tuple([name for name in former_names if await self._store.find(name) is None]),
+            self._saved[key].retagged_s if key in self._saved else None,
+        )
         if saved != before:
-            await asyncio.to_thread(write_durably, self._image_path(key), msgspec.msgpack.encode(saved))
+            await self._write_description(saved)
             self._saved[key] = saved
 
     def _write_layer(self, layer: SavedLayer) -> None:
@@ -179,8 +231,9 @@ class SavedImages:
         if loaded.content.key != content.key:
             self._store.assume(loaded.id, content)
             self._received.put_content(loaded.id, content)
+        await self._note_retagging(loaded.id, content.key)
         log.info("loaded a saved image that the engine had lost", image=name or loaded.id)
-        return replace(loaded, content=content, names=tuple(names))
+        return replace(loaded, content=content, names=tuple(names), tagged_s=saved.image.tagged_s)
 
     async def _read_layer(self, layer: ImageLayer) -> AsyncGenerator[bytes, None]:
         with self._layer_path(layer.digest).open("rb") as file:

@@ -57,6 +57,9 @@ class TaskImages:
             return image.id if "@" in name else ""
 
         key = await self._swarm.key_of(task)
+        if key not in self._swarm.saved.images and not task.build_architecture and "@" not in name:
+            # The task may have to run this host's own image of that name.
+            await self._swarm.saved.restore_name(with_tag(name))
         if not key:
             await self._engine.ensure_image(name, task.pull_auth, from_swarm)
             return None

@@ -209,6 +209,8 @@ class SwarmImages:
                 self.received.put_content(loaded.id, loaded.content)
             if named:
                 self.received.put(with_tag(wanted.image), image.key)
+            elif namesake := await self._store.find(wanted.image):
+                self.received.put_nameless(image.key, namesake.content.key)
             return ReceivedImage(image.giver, loaded)
 
     async def pinned(self, name: str) -> LocalImage | None:

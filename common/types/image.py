@@ -37,6 +37,8 @@ class ImageCopy(Object, frozen=True):
     architecture: str = ""
     #: Whether the image has the tag that ``compose`` gives its builds.
     has_source_tag: bool = False
+    #: The key of the image that had the name on the node, and kept it, when this image came from the swarm.
+    came_after: str = ""
 
 
 class ImageOrder(Object, frozen=True):

@@ -7,6 +7,7 @@ import os
 import tarfile
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Container, Sequence
+from datetime import datetime
 from pathlib import Path
 from typing import Any
 
@@ -109,7 +110,8 @@ class FakeImageStore:
         image_id = digest_of(configuration)
         names = () if name == image_id else (name,)
         content, size = self._content(configuration), sum(map(len, layers))
-        return LocalImage(image_id, content, size, names, tagged_s=self._tagged_s.get(name, 0.0))
+        created_s = datetime.fromisoformat(json.loads(configuration)["created"]).timestamp()
+        return LocalImage(image_id, content, size, names, created_s, self._tagged_s.get(name, 0.0))
 
     async def is_incomplete(self, name: str) -> bool:
         return name in self.incomplete

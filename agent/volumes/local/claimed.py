@@ -5,12 +5,14 @@ from collections.abc import Iterable
 
 from pyswarm.agent.engine import Engine, EngineError, EngineUnavailable
 from pyswarm.agent.engine.keeper import Keeper, is_recreated
+from pyswarm.agent.queryhandlers import QueryHandlers
 from pyswarm.agent.volumes.local.deletion_plan import Part, Why
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.asyncio_tasks import wait_at_most
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.proto.queries import KEEPER_FAULT
 
 log = get_logger("volumes")
 
@@ -29,6 +31,12 @@ class ClaimedVolumes:
         self._store = host.store
         self._names: frozenset[str] | None = None
         self._is_due = asyncio.Event()
+        #: Why the last check could not bring the keeper up to date; empty if it could.
+        self._fault = ""
+
+    def register_queries(self, handlers: QueryHandlers) -> None:
+        """Registers the handler that tells the leader why the keeper cannot start."""
+        handlers.register(KEEPER_FAULT, lambda _request: self._fault if self._names else "")
 
     def set(self, names: Iterable[str]) -> None:
         """Replaces the names of the volumes to protect."""
@@ -68,17 +76,16 @@ class ClaimedVolumes:
 
     async def run(self, keeper: Keeper, clock: Clock) -> None:
         """Checks the keeper after each change and at intervals, until it is cancelled."""
-        logged = ""
         while True:
             self._is_due.clear()
             try:
                 if self._names is not None:
                     await self.check(keeper)
-                logged = ""
+                self._fault = ""
             except EngineError as exc:
                 # The outage of an engine is logged elsewhere.
-                if not isinstance(exc, EngineUnavailable) and str(exc) != logged:
-                    logged = str(exc)
-                    log.warning("cannot protect the volumes of services from a prune", reason=logged)
-            await clock.sleep(INTERVAL_S if logged else PAUSE_S)
-            await wait_at_most(self._is_due, clock, 0 if logged else INTERVAL_S)
+                if not isinstance(exc, EngineUnavailable) and str(exc) != self._fault:
+                    self._fault = str(exc)
+                    log.warning("cannot protect the volumes of services from a prune", reason=self._fault)
+            await clock.sleep(INTERVAL_S if self._fault else PAUSE_S)
+            await wait_at_most(self._is_due, clock, 0 if self._fault else INTERVAL_S)

@@ -31,6 +31,7 @@ from pyswarm.manager.monitoring.status.report import MAX_PROBLEMS, StatusFacts, 
 from pyswarm.manager.monitoring.status.services import ServiceHealth, examine
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.tasks.dispatcher.conflicts import RefusedHost
+from pyswarm.manager.tasks.images.saving import SavingNeed
 from pyswarm.manager.tasks.rebalance.moves import would_help
 from pyswarm.manager.tasks.scheduler.scheduler import take_snapshot
 from pyswarm.manager.tasks.scheduler.why import why_task
@@ -81,6 +82,7 @@ class StatusCollector:
         resolve: Resolve | None = None,
         stored_images: Callable[[], frozenset[str]] = frozenset,
         missing_images: Callable[[], frozenset[str]] = frozenset,
+        unsaved_images: Callable[[], frozenset[SavingNeed]] = frozenset,
         stalled_leaders: Callable[[], int] = lambda: 0,
         refused_hosts: Callable[[], Mapping[str, Sequence[RefusedHost]]] = dict,
         recent_requests: RecentRequests = lambda _service_id: {},
@@ -98,6 +100,7 @@ class StatusCollector:
         self._clock = clock
         self._node_usage = node_usage
         self._missing_images = missing_images
+        self._unsaved_images = unsaved_images
         self._stored_images = stored_images
         self._clock_offsets_s = clock_offsets_s
         self._is_reachable = is_reachable
@@ -234,6 +237,9 @@ class StatusCollector:
             clock_offsets_s=self._clock_offsets_s(),
             path_reports=self.losses.facts().path_infos if no_leader is None else {},
             availability=self.domains.availability,
+            # The engine's error may name the volumes of any stack.
+            keeper_faults=observer.keeper_faults if view is self._store.view else {},
+            unsaved_images=self._unsaved_images() if no_leader is None else frozenset(),
         )
         # A user who is limited to stacks is not told about the load of others.
         can_rebalance = no_leader is None and view is self._store.view and await would_help(view, slices)

@@ -10,6 +10,8 @@ from itertools import islice
 
 import msgspec
 
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.text import one_line
 from pyswarm.common.types import EPOCH, Node, NodeState, VolumeInfo, VolumeQuery, paths, timestamp
@@ -25,7 +27,7 @@ from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.resources.volume_records.moved_out import reports_foreign_use
 from pyswarm.manager.resources.volume_records.outdated import outdated_copies
 from pyswarm.manager.resources.volume_records.unsent_copies import listed_unsent
-from pyswarm.proto.queries import FOREIGN_USE, LIST_VOLUMES, NETWORK_PATHS
+from pyswarm.proto.queries import FOREIGN_USE, KEEPER_FAULT, LIST_VOLUMES, NETWORK_PATHS
 
 #: How many nodes are asked about their network in one round, taking turns. Each node probes all other nodes, so a
 #: few are enough to find a host that is cut off. Up to as many again are asked because of the last round's
@@ -69,24 +71,45 @@ class NodeObserver:
         self._listed_at: dict[str, datetime] = {}
         #: Who uses each outdated copy, by the id of its node and by its name.
         self.outdated_uses: Mapping[str, Mapping[str, ForeignUse]] = {}
+        #: Why the keeper of each node's volumes cannot start, by node ID.
+        self.keeper_faults: dict[str, str] = {}
 
     def forget(self) -> None:
         """Drops all that the nodes have reported about their networks and volumes. Call it while this manager does
         not lead, as it then cannot keep the results current.
         """
         self.failed_paths, self.firewall_faults, self.usages = [], {}, {}
-        self.host_networks, self._explained_at = {}, {}
+        self.host_networks, self._explained_at, self.keeper_faults = {}, {}, {}
         self.unsent, self.exposed, self._listed_at, self.outdated_uses = {}, {}, {}, {}
 
     async def observe(self) -> None:
         """Asks the nodes once for the facts that the status needs, and keeps the results: which of their probes to
         other nodes fail, how full their nearly full volumes are, which volumes they have set aside with writes
-        that a failover left behind, and which containers still use outdated data.
+        that a failover left behind, which containers still use outdated data, and which keepers cannot start.
         """
         self.failed_paths = await self._ask_failed_paths()
         self.usages = await self._ask_usages()
         await self._ask_unsent()
         self.outdated_uses = await self._ask_outdated_uses()
+        self.keeper_faults = await self._ask_keeper_faults()
+
+    async def _ask_keeper_faults(self) -> dict[str, str]:
+        """Asks the nodes whose turn it is, and those with a fault. A ready node that is silent keeps its fault."""
+        ready = (node for node in self._store.view.nodes.values() if node.status.state is NodeState.READY)
+        node_ids = [node.id for node in ready if read_by(node.description) >= features.VOLUME_KEEPER]
+        if not node_ids:
+            return {}
+        requests = dict.fromkeys([*self._in_turn(node_ids), *islice(self.keeper_faults, SAMPLE_NODES)])
+        answers = await self._queries.ask_all(KEEPER_FAULT, requests, at_most_s=_TIMEOUT_S)
+        faults = {**self.keeper_faults, **answers.replies}
+        return {
+            node_id: one_line(faults[node_id], 2 * _MAX_ERROR_CHARS) for node_id in node_ids if faults.get(node_id)
+        }
+
+    def _in_turn(self, node_ids: list[str]) -> list[str]:
+        """Returns those of the nodes whose turn it is to be asked."""
+        start = self._next % len(node_ids)
+        return (node_ids[start:] + node_ids[:start])[:SAMPLE_NODES]
 
     async def _ask_outdated_uses(self) -> Mapping[str, Mapping[str, ForeignUse]]:
         view = self._store.view
@@ -144,9 +167,8 @@ class NodeObserver:
         """Returns the IDs of the nodes to ask about their network in this round: the ready nodes whose turn it is,
         and nodes that were part of a fault in the last round. Each call moves the turn on.
         """
-        start = self._next % len(ready_ids)
+        in_turn = self._in_turn(ready_ids)
         self._next += SAMPLE_NODES
-        in_turn = (ready_ids[start:] + ready_ids[:start])[:SAMPLE_NODES]
         path_ends = [end for path in self.failed_paths for end in (path.target, path.source)]
         suspects = dict.fromkeys([*self.host_networks, *path_ends, *self.firewall_faults])
         return (*in_turn, *islice(suspects, SAMPLE_NODES))

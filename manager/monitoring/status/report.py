@@ -57,6 +57,7 @@ from pyswarm.manager.monitoring.status.notify_targets import delivery_problems
 from pyswarm.manager.monitoring.status.open_ports import open_ports
 from pyswarm.manager.monitoring.status.outdated_use import outdated_use_problems
 from pyswarm.manager.monitoring.status.promotions import stalled_promotions
+from pyswarm.manager.monitoring.status.prunes import keeper_problems, unsaved_image_problems
 from pyswarm.manager.monitoring.status.services import ServiceHealth, explain_trouble, service_problem
 from pyswarm.manager.monitoring.status.set_aside import set_aside_problems
 from pyswarm.manager.monitoring.status.slots import SlotTrouble, Symptom
@@ -70,6 +71,7 @@ from pyswarm.manager.monitoring.status.zones import zone_problems
 from pyswarm.manager.resources.domains.availability import Availability
 from pyswarm.manager.resources.volume_records.stranded import stranded_volumes
 from pyswarm.manager.tasks.dispatcher.conflicts import RefusedHost
+from pyswarm.manager.tasks.images.saving import SavingNeed
 from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
 from pyswarm.manager.volume_data.operations.restorability import PathReports
@@ -127,6 +129,10 @@ class StatusFacts:
     path_reports: PathReports = field(default_factory=dict)
     #: Whether each service's domains are available to visitors, by the service's ID.
     availability: Mapping[str, Availability] = field(default_factory=dict)
+    #: Why the keeper of each node's volumes cannot start, by node ID.
+    keeper_faults: Mapping[str, str] = field(default_factory=dict)
+    #: The needed images that are not saved, once for each node that would have to save them.
+    unsaved_images: Set[SavingNeed] = frozenset()
 
 
 def swarm_status(view: View, facts: StatusFacts) -> SwarmStatus:
@@ -170,6 +176,8 @@ def swarm_status(view: View, facts: StatusFacts) -> SwarmStatus:
         found += unsent_problems(view, facts.unsent, facts.path_reports)
         found += set_aside_problems(view, facts.exposed)
         found += outdated_use_problems(view, facts.outdated_uses)
+        found += keeper_problems(view, facts.keeper_faults)
+        found += unsaved_image_problems(view, facts.unsaved_images)
         found += stalled_promotions(view, facts.promotions, facts.now)
         found += conflict_problems(view, facts.refused_hosts)
     problems = sorted(

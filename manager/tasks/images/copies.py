@@ -184,14 +184,17 @@ class ImageCopies:
         """Returns ``copies``, the nodes' images called ``name``. If none has the content ``key``, they are
         followed by the copies of that content that a prune has left without the name, or only saved.
 
-        A node with another image of the name is not asked, as a user may have loaded that image there on purpose.
+        A copy is left out if the first of ``copies`` has taken the name from it, as a user may have loaded an
+        older image there on purpose.
         """
         if any(copy.key == key for copy in copies):
             return copies
         search = _Search(self._store, self._queries, name, SETTLE_S)
         managers, workers = search.listening()
-        named_on = {copy.node_id for copy in copies}
-        return copies + await search.ask(sorted({*managers, *workers} - named_on), key)
+        first_key = copies[0].key
+        named_on = {copy.node_id for copy in copies if copy.key == first_key}
+        nameless = await search.ask(managers + workers, key)
+        return copies + [copy for copy in nameless if copy.node_id not in named_on or copy.came_after == first_key]
 
     async def _warn_of_unused_build(self, spec: ServiceSpec, typed_at: str) -> list[str]:
         """Returns a list with one warning if ``typed_at``, the manager that the user talks to, has built or loaded

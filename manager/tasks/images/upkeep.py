@@ -34,7 +34,7 @@ from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.groups import Groups
 from pyswarm.manager.tasks.deployments.history import protected_specs, recorded_specs
-from pyswarm.manager.tasks.images.builds import unmarked_builds
+from pyswarm.manager.tasks.images.builds import architecture_of, unmarked_builds
 from pyswarm.manager.tasks.images.foreign import all_uses
 from pyswarm.manager.tasks.images.holders import is_local, needs_reserve, source_tags
 from pyswarm.manager.tasks.images.needs import needs_in
@@ -47,7 +47,7 @@ from pyswarm.manager.tasks.images.placement import (
     records,
     removable,
 )
-from pyswarm.manager.tasks.images.saving import plan_saving
+from pyswarm.manager.tasks.images.saving import SavingNeed, plan_saving, saving_needs, unmet_needs
 from pyswarm.manager.tasks.images.survey import PlatformSurvey
 from pyswarm.proto.queries import FETCH_IMAGES, IMAGE_INVENTORY, REMOVE_IMAGES, SAVE_IMAGES
 
@@ -147,10 +147,21 @@ class ImageUpkeep:
         await self._queries.ask_all(FETCH_IMAGES, plan.orders)
         return plan
 
-    async def save(self, inventories: Mapping[str, ImageInventory], now: datetime) -> None:
-        """Tells nodes which images to keep saved outside their engines, where no prune finds them."""
-        keys = {need.key for need in needs_in(self._store.view, now) if need.key}
-        await self._queries.ask_all(SAVE_IMAGES, plan_saving(keys, inventories))
+    async def save(
+        self, inventories: Mapping[str, ImageInventory], now: datetime, unmet_before: Collection[SavingNeed] = ()
+    ) -> frozenset[SavingNeed]:
+        """Tells nodes which images to keep saved outside their engines, where no prune finds them. Returns what
+        the nodes cannot save. ``unmet_before`` is the result of the last call.
+        """
+        view = self._store.view
+        machines = {node.id: architecture_of(node) for node in view.nodes.values()}
+        needs = saving_needs(set(needs_in(view, now)), machines, inventories)
+        orders = plan_saving(needs, inventories)
+        await self._queries.ask_all(SAVE_IMAGES, orders)
+        # A node of an earlier release saves nothing, however much room it has.
+        able = {node.id for node in view.nodes.values() if read_by(node.description) >= features.VOLUME_KEEPER}
+        unmet = unmet_needs(needs, inventories, orders, unmet_before)
+        return frozenset(need for need in unmet if need.node_id in able)
 
     async def remove_superseded(self, inventories: Mapping[str, ImageInventory]) -> None:
         """Tells nodes to remove the images that pyswarm has put there and that newer images have replaced, unless
@@ -185,9 +196,11 @@ class ImageLoop(StoreLoop):
         #: The content hashes of the pinned images of services and recorded deployments that no node had in the
         #: last round.
         self.missing: frozenset[str] = frozenset()
+        #: The needed images that the nodes could not save in the last round.
+        self.unsaved: frozenset[SavingNeed] = frozenset()
 
     async def begin(self, view: View) -> None:
-        self._due_s, self.missing = self._soon_s(), frozenset()
+        self._due_s, self.missing, self.unsaved = self._soon_s(), frozenset(), frozenset()
 
     def handle(self, event: Event) -> None:
         if _image_fields(event.old) != _image_fields(event.new):
@@ -202,7 +215,7 @@ class ImageLoop(StoreLoop):
             nodes = {node.id: node for node in self.store.view.nodes.values()}
             self.missing = missing_keys(keys, self.missing, nodes, inventories) if inventories else frozenset()
             await self._upkeep.mark_builds()
-            await self._upkeep.save(inventories, timestamp(self.clock.now()))
+            self.unsaved = await self._upkeep.save(inventories, timestamp(self.clock.now()), self.unsaved)
             plan = await self._upkeep.copy(inventories)
             await self._upkeep.remove_superseded(inventories)
             if inventories:

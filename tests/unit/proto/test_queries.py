@@ -23,6 +23,7 @@ def test_the_names_are_those_of_release_0_3() -> None:
         queries.UNDELETE_VOLUME,
         queries.PURGE_TRASH,
         queries.SAVE_IMAGES,
+        queries.KEEPER_FAULT,
     )
     assert sorted(query.name for query in QUERIES if query not in later) == [
         "bind.inspect", "container.listeners", "engine.link", "exec.signal", "image.find", "image.give",

@@ -1,5 +1,6 @@
 """An image that is in no registry outlasts a prune on all hosts."""
 
+import os
 from pathlib import Path
 
 import pytest
@@ -11,13 +12,14 @@ from pyswarm.agent.engine import EngineError
 from pyswarm.agent.images import saved as saved_images
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.compatibility.node_formats import with_format
-from pyswarm.common.types import EPOCH, ImageInfo
+from pyswarm.common.docker.image_needs import NeededImage
+from pyswarm.common.types import EPOCH, ImageInfo, Platform
 from pyswarm.common.types.image import ImageInventory
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.tasks.images import ImageUpkeep
 from pyswarm.manager.tasks.images.copies import ImageCopies
 from pyswarm.manager.tasks.images.holders import holders
-from pyswarm.manager.tasks.images.saving import plan_saving
+from pyswarm.manager.tasks.images.saving import SavingNeed, plan_saving, saving_needs, unmet_needs
 
 
 @pytest.fixture(autouse=True)
@@ -27,7 +29,8 @@ def any_disk_has_room(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def upgrade(tx: Transaction) -> None:
     for node in list(tx.view.nodes.values()):
-        tx.update(replace(node, description=with_format(node.description, NEWEST_FORMAT)))
+        description = replace(node.description, platform=Platform(architecture=os.uname().machine, os="linux"))
+        tx.update(replace(node, description=with_format(description, NEWEST_FORMAT)))
 
 
 async def test_tasks_on_all_hosts_get_an_image_that_no_engine_has_any_more(tmp_path: Path) -> None:
@@ -87,13 +90,14 @@ async def test_builds_share_layers_and_an_earlier_build_does_not_take_the_name_b
 
 
 def test_one_node_with_the_image_and_with_room_saves_it() -> None:
+    needs = [SavingNeed("web", "k")]
     full = ImageInventory(images=(ImageInfo(key="k", size_bytes=10),))
     roomy, saving = replace(full, room_to_save_bytes=21), replace(full, saved=("k", "old"), room_to_save_bytes=1)
-    assert plan_saving(["k"], {"a": full, "b": replace(roomy, images=()), "c": roomy, "d": roomy}) == {"c": ["k"]}
-    assert plan_saving(["k"], {"a": roomy, "b": saving, "c": saving}) == {"b": ["k"], "c": []}
+    assert plan_saving(needs, {"a": full, "b": replace(roomy, images=()), "c": roomy, "d": roomy}) == {"c": ["k"]}
+    assert plan_saving(needs, {"a": roomy, "b": saving, "c": saving}) == {"b": ["k"], "c": []}
     cramped = replace(full, saved=("k",))
-    assert plan_saving(["k"], {"a": cramped, "b": roomy}) == {"a": ["k"], "b": ["k"]}
-    assert plan_saving(["k"], {"a": cramped, "b": saving}) == {"a": [], "b": ["k"]}
+    assert plan_saving(needs, {"a": cramped, "b": roomy}) == {"a": ["k"], "b": ["k"]}
+    assert plan_saving(needs, {"a": cramped, "b": saving}) == {"a": [], "b": ["k"]}
 
 
 async def test_a_host_offers_neither_an_incomplete_copy_nor_room_after_a_failure(tmp_path: Path) -> None:
@@ -108,3 +112,83 @@ async def test_a_host_offers_neither_an_incomplete_copy_nor_room_after_a_failure
         engine.failure = EngineError("no space left on device")
         await saved.keep([engine.add(APP, BASE)])
         assert (saved.images, saved.room_bytes()) == ({}, 0)
+
+
+@pytest.mark.parametrize("loss", ["image", "tag"])
+async def test_a_host_gets_back_its_own_build_of_a_tag_for_two_architectures(tmp_path: Path, loss: str) -> None:
+    async with running(tmp_path, workers=1) as hosts:
+        store, worker = hosts.cluster.store, hosts["w1"]
+        await store.update(upgrade)
+        upkeep = ImageUpkeep(store, hosts.cluster.managers[0].queries)
+        hosts["m1"].store.add(APP, BASE, made_for="s390x")
+        own_key = worker.store.add(APP, OTHER)
+        service, _ = await hosts.service()
+        await upkeep.save(await upkeep.inventories(), EPOCH)
+        await eventually(lambda: own_key in worker.images.saved.images, "the second build is saved")
+
+        pruned = worker.store.images.pop(APP)
+        if loss == "tag":
+            worker.store.put("", *pruned)
+            await worker.images.saved.keep([own_key])
+        inventory = (await upkeep.inventories())[worker.identity.node_id]
+        assert [image.names for image in inventory.images] == [(APP,)]
+        assert (await worker.run(service))[0] == own_key
+
+
+def test_a_node_saves_for_itself_what_the_swarm_cannot_give_it() -> None:
+    def node(key: str, made_for: str, *saved: str) -> ImageInventory:
+        image = ImageInfo(key=key, names=(APP,), architecture=made_for)
+        return ImageInventory(images=(image,), saved=saved, room_to_save_bytes=1)
+
+    def plan(key: str, **nodes: ImageInventory) -> dict[str, list[str]]:
+        machines = {"x86": "amd64", "other": "amd64", "pi": "arm64"}
+        return plan_saving(saving_needs([NeededImage("web", APP, key)], machines, nodes), nodes)
+
+    x86 = node("k", "amd64", "k")
+    assert plan("k", x86=x86, pi=node("k", "amd64")) == {"x86": ["k"], "pi": ["k"]}, "emulated"
+    assert plan("k", x86=x86, pi=node("own", "arm64"), other=node("old", "amd64")) == {"x86": ["k"], "pi": ["own"]}
+    assert plan("k", pi=node("own", "arm64", "own")) == {"pi": ["own"]}, "the other nodes are silent"
+    assert plan("", x86=node("own", "amd64")) == {"x86": ["own"]}, "loaded after the deployment"
+
+
+def test_a_need_is_unmet_from_when_no_node_can_save_the_image_until_one_has_saved_it() -> None:
+    needs, full = [SavingNeed("web", "k")], ImageInventory(images=(ImageInfo(key="k"),))
+    assert not unmet_needs(needs, {"a": full}, {"a": ["k"]}, ())
+    unmet = unmet_needs(needs, {"a": full, "b": ImageInventory()}, {}, ())
+    assert unmet == {SavingNeed("web", "k", "a")}
+    assert unmet_needs(needs, {"a": full}, {"a": ["k"]}, unmet) == unmet
+    nodes = {"a": full, "b": replace(full, saved=("k",))}
+    assert not unmet_needs(needs, nodes, {}, unmet)
+    assert unmet_needs(unmet, nodes, {}, ()) == unmet, "the node needs a copy of its own"
+
+
+async def test_an_older_build_beside_the_last_copy_is_taken_only_if_it_was_loaded_later(tmp_path: Path) -> None:
+    async with running(tmp_path, workers=1) as hosts:
+        builder, worker = hosts["m1"], hosts["w1"]
+        copies = ImageCopies(hosts.cluster.store, hosts.cluster.managers[0].queries)
+        await hosts.cluster.store.update(upgrade)
+        worker.store.add(APP, OTHER, created="2025-01-01T00:00:00Z")
+        key = builder.store.add(APP, TOP)
+        service, _ = await hosts.service()
+        await worker.run(service)
+        builder.store.images.clear()
+
+        async def key_after_update() -> str:
+            spec, _ = await copies.settle(service.spec, service, builder.identity.node_id, resolve=True)
+            return spec.pyswarm.image_key
+
+        assert await key_after_update() == key
+        loaded_key = worker.store.add(APP, BASE, created="2024-01-01T00:00:00Z")
+        assert await key_after_update() == loaded_key
+
+
+async def test_a_build_does_not_become_the_newest_by_coming_back(tmp_path: Path) -> None:
+    async with running(tmp_path, workers=2) as hosts:
+        old_key = hosts["w1"].store.rebuild(APP, OTHER)
+        await hosts["w1"].images.saved.keep([old_key])
+        key = hosts["w2"].store.rebuild(APP, TOP)
+        hosts["w1"].store.images.clear()
+        for _ in range(2):
+            await hosts["w1"].images.saved.keep([old_key])
+        service, _ = await hosts.service()
+        assert service.spec.pyswarm.image_key == key
