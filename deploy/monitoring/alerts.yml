@@ -232,6 +232,15 @@ groups:
             Check that its host is up, and read `pyswarm operation ls`. Then run the command that
             `pyswarm status` prints.
 
+      - alert: PyswarmDrillFailed
+        expr: max by (project) (pyswarm_drill_passed) == 0
+        for: 1m
+        keep_firing_for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: The last drill of the backups of {{ $labels.project }} has failed or could not run.
+          remedy: "`pyswarm compose -p {{ $labels.project }} drill` repeats the drill, and prints the cause."
+
       - alert: PyswarmStandbyLate
         expr: max by (volume, node_id) (pyswarm_standby_age_seconds and on (instance) pyswarm_raft_is_leader == 1) > 60
         for: 5m

@@ -13,6 +13,7 @@ from support.cluster import Cluster
 from support.created_swarm import installed_hosts
 from support.env import wait_until
 from support.laptop import Laptop, tls_access
+from support.pages import documented_metrics
 from support.shop import Shop
 from support.steps import step
 from support.volume_commands import pyswarm, wait_for_standby
@@ -68,6 +69,11 @@ def test_the_shop_keeps_its_orders_through_an_update_a_new_password_and_a_lost_h
             shop.compose("backup", laptop=laptop)
             assert "passed at the level 'checked'" in shop.compose("drill", laptop=laptop)
         assert orders.failures == []
+
+    with step("scrape every metric of the reference"):
+        scraped = "".join(map(swarm.metrics, hosts))
+        assert documented_metrics() - set(re.findall(r"^# TYPE (\w+)", scraped, re.MULTILINE)) == set()
+        assert scraped.count('pyswarm_drill_passed{project="shop"} 1') == 1
 
     lose_the_databases_host(shop)
     shop.check_orders()

@@ -239,6 +239,17 @@ tests:
           - {labels: '{alertname="PyswarmBackupFailed",host="w1",volume="db"}', value: 1}
           - {labels: '{alertname="PyswarmBackupOverdue",host="w1",volume="db"}', value: 1}
 
+  - name: a drill that has not passed fires, until a later drill passes
+    interval: 1m
+    input_series:
+      - {series: 'pyswarm_drill_passed{instance="m1",project="shop"}', values: 1 0x9}
+      - {series: 'pyswarm_drill_passed{instance="m1",project="wiki"}', values: 0x3 1x6}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+        exp_samples:
+          - {labels: '{alertname="PyswarmDrillFailed",project="shop"}', value: 1}
+
   - name: the first and a further failure of an operation fire, and an old one does not
     interval: 1m
     input_series:

@@ -51,6 +51,11 @@ def parse_command(argv: list[str]) -> None:
     command.make_context(command.name, [*rest])
 
 
+def documented_metrics() -> set[str]:
+    """Returns the names of the metrics in the reference."""
+    return set(re.findall(r"\bpyswarm_[a-z_]+", (ROOT / "docs/reference/metrics.md").read_text()))
+
+
 def metrics() -> set[str]:
     """Returns the names of the metrics in the source, without ``_total``."""
     found = git("grep", "-hoE", '"pyswarm_[a-z_]+"', "--", "*.py", ":!tests")

@@ -17,6 +17,7 @@ from pyswarm.manager.consensus.state.statuses import is_on_live_node, status_of
 from pyswarm.manager.monitoring.usage.loop import UsageLoop
 from pyswarm.manager.resources.volume_records.stranded import is_needed, stranded_volumes
 from pyswarm.manager.tasks.dispatcher.liveness import is_down_on_purpose
+from pyswarm.manager.volume_data.drills.metrics import drill_metrics
 
 _SERVICE_HELP = {
     "pyswarm_service_replicas_desired": "Tasks that should run",
@@ -47,7 +48,7 @@ _Values = Iterator[tuple[str, float | None]]
 
 
 class UsageMetrics(Collector):
-    """A Prometheus collector for the metrics of services and nodes.
+    """A Prometheus collector for the metrics of services, nodes and the projects' drills.
 
     Only the leader reports the metrics, because only the leader has the nodes' samples, and so that a sum over all
     managers counts everything once.
@@ -62,10 +63,11 @@ class UsageMetrics(Collector):
         collectors.register(self)
 
     def collect(self) -> Iterable[Metric]:
-        """Returns the metrics of all services and nodes for a scrape, or nothing if this manager does not lead."""
+        """Returns the metrics for a scrape, or nothing if this manager does not lead."""
         if not self._raft.is_leader:
             return ()
-        return *service_metrics(self._store.view, self._usage), *node_metrics(self._store.view, self._usage)
+        view = self._store.view
+        return *service_metrics(view, self._usage), *node_metrics(view, self._usage), *drill_metrics(view)
 
 
 def service_metrics(view: View, usage: UsageLoop) -> Sequence[Metric]:

@@ -178,3 +178,4 @@ async def test_the_leader_computes_only_what_the_port_serves(tmp_path: Path, set
     async with whole_manager(tmp_path, collectors=collectors, serves_service_metrics=serves):
         names = {metric.name for metric in collectors.collect()}
     assert ("pyswarm_raft_is_leader" in names, "pyswarm_node_up" in names) == (True, setting == "on")
+    assert ("pyswarm_drill_passed" in names) == (setting == "on")

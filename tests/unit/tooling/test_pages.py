@@ -6,7 +6,7 @@ from functools import cache
 from pathlib import Path
 
 import pytest
-from support.pages import PAGES, ROOT, blocks, commands, metrics, parse_command, section
+from support.pages import PAGES, ROOT, blocks, commands, documented_metrics, metrics, parse_command, section
 from support.repository import git
 from support.translated import translated
 
@@ -19,7 +19,6 @@ from pyswarm.gateway.app import ROUTES
 _LINK = re.compile(r"\]\(([^):\s]+)\)")
 _FOLDERS = "agent|benchmarks|cli|common|daemon|deploy|docs|gateway|manager|overlay|proto|tests|vagrant"
 _PATH = re.compile(rf"`((?:{_FOLDERS})/[\w./-]*)`")
-_METRIC = re.compile(r"\bpyswarm_[a-z_]+")
 #: Pages name tests by a part of their names, with an ellipsis for the rest, and their files as below `tests/`.
 _TEST = re.compile(r"`(?:…(\w+)|(\w+)…)`")
 _TEST_FILE = re.compile(r"\b(?:unit|component|integration|e2e|sim)/(?:\w+/)*test_\w+\.py")
@@ -119,7 +118,7 @@ def test_the_configuration_file_in_the_documentation_is_valid(tmp_path: Path) ->
 
 
 def test_metrics_named_in_the_documentation_exist() -> None:
-    named = set(_METRIC.findall((ROOT / "docs/reference/metrics.md").read_text()))
+    named = documented_metrics()
     assert len(named) > 10
     assert {name.removesuffix("_total") for name in named} <= metrics()
 
