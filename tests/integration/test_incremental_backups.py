@@ -24,6 +24,7 @@ from pyswarm.agent.volumes.backups.incremental.copy import IncrementalCopy
 from pyswarm.agent.volumes.backups.incremental.file_list import FileList
 from pyswarm.agent.volumes.backups.incremental.tree import Entry
 from pyswarm.agent.volumes.backups.repository import VolumeRepository
+from pyswarm.agent.volumes.jobs import Job
 from pyswarm.agent.volumes.local.floor import Floor
 from pyswarm.common.types.backup import (
     Backup,
@@ -354,6 +355,27 @@ async def test_a_set_shows_the_moment_of_its_capture(node: Node) -> None:
     for name, node.host.grant in grants.items():
         assert await node.restored(result.made[name]) == expected[name]
         assert result.made[name].read_bytes == _FILE_BYTES
+
+
+@_LONG
+async def test_a_capture_and_its_transfer_each_report_progress(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node.add(*map(str, range(100)))
+    reporting_jobs, run_backup = set(), VolumeRepository.run_backup
+
+    async def report_then_run(*args: Any, **options: Any) -> Snapshot:
+        progress = args[-1]
+        progress(1, 1)  # restic reports nothing in so short a run
+        return await run_backup(*args, **options)
+
+    monkeypatch.setattr(VolumeRepository, "run_backup", report_then_run)
+    monkeypatch.setattr(copy, "_PROGRESS_INTERVAL_S", 0.001)
+    monkeypatch.setattr(Job, "progress", lambda job, *_counts: reporting_jobs.add(job))
+    order = BackupSetOrder(grants={str(node.data): node.host.grant}, is_captured=True)
+    await node.host.do(actions.CAPTURE_VOLUMES, order)
+    await node.host.do(actions.CREATE_BACKUP_SET, order)
+    assert len(reporting_jobs) == 2
 
 
 @_LONG

@@ -211,6 +211,14 @@ class BackupJobs:
         """
         errors: Errors = {}
         options = {}
+        done: dict[str, int] = {}
+        totals: dict[str, int] = {}
+
+        def report(name: str, done_bytes: int, total_bytes: int) -> None:
+            """Reports the sum over all volumes, as several are copied at once."""
+            done[name], totals[name] = done_bytes, total_bytes
+            job.progress(sum(done.values()), sum(totals.values()))
+
         # The repositories come first, so that no task is paused for a store that is unreachable.
         for name, grant in order.grants.items():
             destination = Destination(
@@ -220,7 +228,7 @@ class BackupJobs:
                 await destination.open()
                 options[name] = CopyOptions(
                     destination,
-                    job.progress,
+                    partial(report, name),
                     order.max_sizes_bytes.get(name, 0),
                     prefers_copy,
                     name in order.large_data,
@@ -358,7 +366,7 @@ async def _back_up_copy(
 ) -> BackupResult:
     """Makes a restic snapshot of the point-in-time copy of a volume."""
     if isinstance(copy, IncrementalCopy):
-        snapshot = await copy.back_up(restic)
+        snapshot = await copy.back_up(restic, progress)
         read_bytes, duration_s = copy.read_bytes, copy.duration_s
     else:
         devices, disk_bytes = await copies.devices_in(copy.target), await used_bytes(copy.target)

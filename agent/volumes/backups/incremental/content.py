@@ -4,6 +4,8 @@ import errno
 import os
 
 _BLOCK_BYTES = 128 * 1024
+#: The most that one system call copies. The kernel counts a call's bytes as progress only when the call returns.
+_MAX_SENT_BYTES = 8 * 1024**2
 
 
 def copy_content(source: int, copy: int, size_bytes: int) -> None:
@@ -20,7 +22,7 @@ def copy_content(source: int, copy: int, size_bytes: int) -> None:
             raise
         os.lseek(copy, offset, os.SEEK_SET)
         while offset < end:
-            if not (sent_bytes := os.sendfile(copy, source, offset, end - offset)):
+            if not (sent_bytes := os.sendfile(copy, source, offset, min(end - offset, _MAX_SENT_BYTES))):
                 return  # the file has shrunk meanwhile
             offset += sent_bytes
 

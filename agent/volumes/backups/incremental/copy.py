@@ -22,7 +22,7 @@ from pyswarm.agent.volumes.local.floor import Floor
 from pyswarm.agent.volumes.paths.files import Files
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.runtime.log import get_logger
-from pyswarm.common.system.programs import ProgramFailed, started
+from pyswarm.common.system.programs import PIECE_BYTES, Program, ProgramFailed, started
 from pyswarm.common.types.backup import Snapshot
 from pyswarm.common.values.sizes import human_bytes, human_size
 
@@ -37,6 +37,7 @@ MAX_COPIED_NEW_BYTES = 256 * 1024**2
 MIN_SLICE_BYTES, _MAX_SLICE_BYTES, _SLICES = 256 * 1024**2, 4 * 1024**3, 16
 #: How often live files are read, as more may have arrived meanwhile.
 _MAX_LIVE_PASSES = 3
+_PROGRESS_INTERVAL_S = 1.0
 PYTHON = (sys.executable, "-I", "-X", "utf8", "-m")
 
 
@@ -80,6 +81,9 @@ class IncrementalCopy:
         self._purpose = f"a temporary copy of volume {name}"
         self._workspace = Workspace(_source_of(files), str(scratch), str(options.destination.list_path))
         self._parent: Parent | None = None
+        self._progress = options.progress
+        #: Whether the bytes that the steps write count as progress, and not only those that restic reads.
+        self._reports_copying = options.prefers_copy
         self._done_bytes = self._total_bytes = 0
         #: The length of the files that restic has read, and how long its runs have taken.
         self.read_bytes, self.duration_s = 0, 0.0
@@ -132,10 +136,13 @@ class IncrementalCopy:
                 raise self._too_much() from None
             raise
 
-    async def back_up(self, restic: VolumeRepository) -> Snapshot:
+    async def back_up(self, restic: VolumeRepository, progress: Progress) -> Snapshot:
         """Makes a snapshot of the finished copy, checks it, and makes it the parent of the next backup. Raises
-        ListMismatch.
+        ListMismatch. ``progress`` is that of the present job, which may be a later one than has made the copy.
         """
+        self._progress = progress
+        if self._reports_copying:
+            self._reports_copying, self._done_bytes = False, 0
         contents = await self._step(Workspace.contents)
         added_bytes = self._parent.added_bytes if self._parent else 0
         parent_id = self._parent.snapshot_id if self._parent and contents.has_placeholders else ""
@@ -236,7 +243,7 @@ class IncrementalCopy:
     def _report_progress(self, done_bytes: int) -> None:
         """Reports progress, which does not fall when a further run of restic begins with the first file."""
         self._done_bytes = min(max(self._done_bytes, done_bytes), self._total_bytes)
-        self._options.progress(self._done_bytes, self._total_bytes)
+        self._progress(self._done_bytes, self._total_bytes)
 
     def _as_parent(self, snapshot: Snapshot, added_bytes: int) -> Parent:
         destination = self._destination
@@ -262,8 +269,22 @@ class IncrementalCopy:
         request = msgspec.msgpack.encode((self._workspace, step.__name__, args))
         async with started([*PYTHON, steps.__name__], stdin=PIPE) as process:
             await process.write(b"%d\n%s" % (len(request), request))
-            output = await process.stdout.read()
+            output = await self._output_of(process)
         return cast(T, msgspec.msgpack.decode(output, type=get_type_hints(step)["return"]))
+
+    async def _output_of(self, process: Program) -> bytes:
+        """Returns the output of a step's process. If a deployment waits for the copy, it meanwhile reports how
+        much the process has written.
+        """
+        output = b""
+        while not process.stdout.at_eof():
+            try:
+                async with asyncio.timeout(_PROGRESS_INTERVAL_S):
+                    output += await process.stdout.read(PIECE_BYTES)
+            except TimeoutError:
+                if self._reports_copying and (written_bytes := process.written_bytes):
+                    self._progress(written_bytes, 0)
+        return output
 
 
 def _source_of(files: Files) -> Source:
