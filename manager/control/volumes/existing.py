@@ -83,9 +83,15 @@ async def record_existing(
     holders = {volume.name: _holders(store.view, spec, volume, listed) for _, volume in wanted}
     if any(len(found) == 1 for found in holders.values()):
         await store.update(claim, reason="existing volumes")
+    warnings = []
+    if spec.replicas > _MAX_SLOTS and any(slot > 1 and holders[volume.name] for slot, volume in wanted):
+        warnings.append(
+            f"existing volumes were looked up for only {_MAX_SLOTS} replicas of {spec.name}: "
+            "the others may start without their data"
+        )
     if PROJECT_LABEL in spec.labels:
-        return []  # ``compose up`` has asked the hosts itself.
-    return _warnings(store.view, spec, holders, hostnames, answers.failed)
+        return warnings  # ``compose up`` has asked the hosts itself.
+    return warnings + _warnings(store.view, spec, holders, hostnames, answers.failed)
 
 
 def _by_name_and_node(

@@ -11,7 +11,7 @@ from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import ContainerSpec, ServiceSpec, Task, TaskSpec
 from pyswarm.common.types.container import Mount, VolumeOptions
-from pyswarm.common.types.service import Placement
+from pyswarm.common.types.service import Placement, ReplicatedMode, ServiceMode
 from pyswarm.common.types.volume import ImageMount
 from pyswarm.manager.control.volumes.existing import record_existing
 from pyswarm.manager.resources.volume_records import VolumeIndex
@@ -120,3 +120,13 @@ async def test_an_anonymous_volume_goes_to_a_slot_also_when_that_is_repeated() -
         await adopt("shop/shop_db.1:/data")
         with pytest.raises(FailedPrecondition, match="has the data of shop_db"):
             await adopt("shop/shop_other.1:/data")
+
+
+async def test_replicas_whose_volumes_are_not_looked_up_cause_a_warning() -> None:
+    container = ContainerSpec(image="db", mounts=(Mount(type="volume", source="d{{.Task.Slot}}", target="/d"),))
+    mode = ServiceMode(replicated=ReplicatedMode(replicas=101))
+    wanted = replace(spec("shop_db", STACK), task_template=TaskSpec(container_spec=container), mode=mode)
+    async with running(1) as (cluster, (host,)):
+        host.has("d2")
+        (warning,) = await record_existing(cluster.store, cluster.managers[0].queries, wanted, None)
+    assert "only 100 replicas" in warning
