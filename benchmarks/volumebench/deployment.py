@@ -37,7 +37,7 @@ def bench_deployment(rig: Rig) -> list[Figure]:
         began_s = time.monotonic()
         argv = ("pyswarm", "compose", "-f", str(file), "-p", _PROJECT, "up", "-d", *options)
         done = lab.sh("h1", *argv, timeout_s=TIMEOUT_S)
-        assert "no backup is made" not in done.stderr, done.stderr
+        assert "will not work" not in done.stderr, done.stderr
         return time.monotonic() - began_s
 
     def is_idle() -> bool:

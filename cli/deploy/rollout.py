@@ -21,9 +21,10 @@ from pyswarm.cli.deploy.planning.databases import databases_among
 from pyswarm.cli.deploy.planning.images import keep_images
 from pyswarm.cli.deploy.planning.plan import Choices, Planner, ProjectPlan
 from pyswarm.cli.deploy.planning.unapplied import nothing_to_do
-from pyswarm.cli.deploy.project_data.capture import back_up_before
+from pyswarm.cli.deploy.project_data.capture import DeploymentBackup
 from pyswarm.cli.deploy.reporting.addresses import addresses_of, swarm_address
 from pyswarm.cli.deploy.storage.data_guard.apply import apply_renames
+from pyswarm.cli.shared.last_warnings import warn_last
 from pyswarm.cli.shared.output import emit, table, warn
 from pyswarm.cli.specs.domains import warn_if_not_served, warn_if_unavailable
 from pyswarm.cli.tasks.states import is_stopped
@@ -39,11 +40,13 @@ def deploy_project(
     *,
     quiet_build: bool = False,
     recorder: Recorder | None = None,
+    backup: DeploymentBackup | None = None,
 ) -> ProjectPlan:
     """Builds and deploys what has changed, and starts the selected services that are stopped, without waiting for
     tasks. Returns the plan that was carried out.
 
-    Without a ``recorder``, the deployment is not recorded in the project's history.
+    Without a ``recorder``, the deployment is not recorded in the project's history. Without a ``backup``, the data
+    is not backed up.
     """
     deployed = {service["Spec"]["Name"]: service for service in listed(client, "services", project.name)}
     takeover = choices.takeover or require_no_other(
@@ -66,18 +69,19 @@ def deploy_project(
         plan = planner.plan()
     moves = dict(planner.moves)
     renames = planner.guard_data(plan)
-    if renames or planner.moves != moves:
-        if renames:
-            keep_images(client, project.name, plan.before.services.values())
-            apply_renames(client, renames, plan.before)
-            moves, planner = planner.moves, Planner(client, project, translation, choices)
-            planner.moves = moves
+    if planner.moves != moves and not renames:
         plan = planner.plan()
-    warn(None, [escaped(warning) for warning in plan.warnings if warning not in choices.shown_warnings])
+    backup_ids = () if backup is None else backup.take(plan, has_renames=bool(renames))
+    if renames:
+        keep_images(client, project.name, plan.before.services.values())
+        apply_renames(client, renames, plan.before)
+        moves, planner = planner.moves, Planner(client, project, translation, choices)
+        planner.moves = moves
+        plan = planner.plan()
+    _print_warnings(plan, choices)
     stopped = to_start(plan, translation, choices)
     if plan.is_empty and not stopped:
         emit(unchanged_line(project, translation, choices, plan, builds=build != "never"))
-    backup_ids = back_up_before(client, project.name, plan) if choices.backs_up else ()
     if recorder is not None and (not plan.is_empty or (recorder.follows_half_done and not choices.is_partial)):
         recorder.begin(describe(project.name, project.directory, plan, renames), backup_ids)
     takeover.vacate()
@@ -91,6 +95,14 @@ def deploy_project(
         planner.apply(plan)
         start_services(client, plan.before, later)
     return plan
+
+
+def _print_warnings(plan: ProjectPlan, choices: Choices) -> None:
+    """Prints the plan's warnings that were not shown yet. What a deployment skips is kept for the last lines."""
+    warnings = [warning for warning in plan.warnings if warning not in choices.shown_warnings]
+    last = () if plan.is_empty else plan.skipped
+    warn(None, [escaped(warning) for warning in warnings if warning not in last])
+    warn_last(escaped(warning) for warning in warnings if warning in last)
 
 
 def build_mode(*, build: bool, no_build: bool) -> Literal["changed", "always", "never"]:

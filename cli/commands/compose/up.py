@@ -3,7 +3,7 @@ healthy.
 """
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING, Any, Literal
 
 import click
@@ -50,6 +50,7 @@ _without_effect = together(
 @click.option("--move-in", is_flag=True, help="Take the project over from Docker Compose, with its data")
 @click.option("--no-backup", is_flag=True, help="Do not back up the data before an image changes or a job runs")
 @click.option("--quiet-build", is_flag=True, help="Suppress the output of builds")
+@click.option("--require-backup", is_flag=True, help="Change nothing unless the data is backed up first")
 @click.option(
     "--send",
     metavar="PATH",
@@ -72,6 +73,7 @@ def up(
     move_in: bool,
     no_backup: bool,
     quiet_build: bool,
+    require_backup: bool,
     send: tuple[str, ...],
     start_empty: bool,
     wait: bool,
@@ -82,6 +84,7 @@ def up(
     """Create or update a project's services, and wait until they are healthy."""
     from pyswarm.cli.deploy.elections.checks import outlast_elections
     from pyswarm.cli.deploy.history.record import Recorder
+    from pyswarm.cli.deploy.project_data.capture import DeploymentBackup
     from pyswarm.cli.deploy.reporting.lost_hosts import lost_host_warnings
     from pyswarm.cli.deploy.rollout import build_mode, deploy_project, print_addresses
     from pyswarm.cli.deploy.storage.data_guard.facts import DataChoice
@@ -100,16 +103,22 @@ def up(
         raise UsageError("--move-in keeps the images that run: use --build afterwards")
     if send and (move_in or keep_live):
         raise UsageError("--send needs a path that is live already: use it in a further 'up'")
+    if require_backup and no_backup:
+        raise UsageError("--require-backup and --no-backup are incompatible")
+    if require_backup and (move_in or keep_live):
+        raise UsageError("--require-backup cannot back up data that --move-in or --keep-live has yet to take over")
     outlast_elections(client)
     waits, bare_command = wait or move_in or bool(keep_live) or not detach, typed_up()
     locked = _locked_selection(client, options, bare_command, keep_live, move_in=move_in, asks=not yes)
-    with locked as (selection, lock):
+    with locked as (selection, lock), ExitStack() as afterwards:
         project, translation, choices = selection
         recorder = Recorder(client, lock)
         answer = DataChoice(_data_answer(keep_data=keep_data, start_empty=start_empty), typed_command())
+        backup = DeploymentBackup(client, project.name, is_required=require_backup)
+        afterwards.enter_context(backup.checked_afterwards())
         # A move changes no image, and backs up at its end. Repeated after that, it is a plain ``up``.
         backs_up = not no_backup and choices.takeover is None
-        choices = choices._replace(data=answer, backs_up=backs_up, command=bare_command, sent_paths=send)
+        choices = choices._replace(data=answer, command=bare_command, sent_paths=send)
         plan = deploy_project(
             client,
             project,
@@ -118,6 +127,7 @@ def up(
             build_mode(build=build, no_build=options["no_build"]),
             quiet_build=quiet_build,
             recorder=recorder,
+            backup=backup if backs_up else None,
         )
         names = sorted({spec["Name"] for spec in translation.stack.services} - choices.left_out)
         snapshot = plan.before

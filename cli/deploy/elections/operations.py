@@ -9,7 +9,7 @@ from urllib.parse import unquote
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.resend import AlreadyStored, ChangeRequest, ResendCheck
-from pyswarm.cli.shared.output import warn
+from pyswarm.cli.shared.last_warnings import warn_last
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.volumes.names import on_host, split_ref
 
@@ -63,7 +63,7 @@ class ProjectBackup(_OperationCheck):
                 operation_ids.append(operation["ID"])
         if not operation_ids:
             return None
-        warn(None, ["cannot tell whether the backup leaves a volume out: 'pyswarm backup ls' shows what it has"])
+        warn_last(["cannot tell whether the backup leaves a volume out: 'pyswarm backup ls' shows what it has"])
         return AlreadyStored({"Operations": operation_ids})
 
     def after_resend(self, answer: Any) -> Any:

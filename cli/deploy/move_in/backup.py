@@ -1,17 +1,13 @@
 """Takes the first backup of a project that the swarm has just taken over from Docker Compose."""
 
-import time
-
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.deploy.project_data.requests import ask, operation
 from pyswarm.cli.shared.errors import CliError, Detached, NoDaemon, Unsupported
-from pyswarm.cli.shared.output import emit, warn
+from pyswarm.cli.shared.last_warnings import warn_last
+from pyswarm.cli.shared.output import emit
 from pyswarm.cli.tasks.progress.operation import wait_ended
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.text import escaped
-
-#: How long the move waits for the data to be measured, or for an earlier backup to end.
-MAX_WAIT_S = 60.0
 
 
 def back_up(client: Client, project: str) -> None:
@@ -30,7 +26,7 @@ def back_up(client: Client, project: str) -> None:
     except (Detached, KeyboardInterrupt):
         client.close()  # The connection may be in the middle of a request.
         problems = ["'pyswarm operation ls' shows the backup, which goes on"]
-    warn(None, [escaped(f"not all data is backed up yet: {problem}") for problem in problems])
+    warn_last([escaped(f"not all data is backed up yet: {problem}") for problem in problems])
 
 
 def _try_backup(client: Client, project: str) -> list[str]:
@@ -38,11 +34,10 @@ def _try_backup(client: Client, project: str) -> list[str]:
 
     The managers leave out large data, such as a media library.
     """
-    until_s = time.monotonic() + MAX_WAIT_S
-    answer = ask(client, project, "backup", {"IsForDeployment": True}, until_s)
+    answer = ask(client, project, "backup", {"IsForDeployment": True}, gives_up=True)
     if not any(answer.get(key) for key in ("Parts", "LeftOut", "Operations")):
         try:
-            answer = ask(client, project, "first-backup", None, until_s)
+            answer = ask(client, project, "first-backup", None, gives_up=True)
         except Unsupported:
             return [
                 "the managers' release cannot leave large data out; to back up all data, whatever its size, run "

@@ -94,8 +94,6 @@ class Choices(NamedTuple):
     #: Whether the command line names services, and some other services of the Compose files are left out.
     is_partial: bool = False
     data: DataChoice = DataChoice()
-    #: Whether the data is backed up before an image changes or a job runs.
-    backs_up: bool = False
     #: The typed command as far as the word ``up``, for messages.
     command: str = "pyswarm compose up"
     takeover: Takeover | None = None
@@ -142,6 +140,8 @@ class ProjectPlan(NamedTuple):
     moves: Mapping[str, Sequence[RemountedVolume]] = {}
     recordings: Sequence[Recording] = ()
     live_edits: Sequence[LiveEdits] = ()
+    #: Those of the warnings that name edits, settings of volumes or new images which the plan skips.
+    skipped: Sequence[str] = ()
 
     @property
     def edited_paths(self) -> list[str]:
@@ -252,12 +252,15 @@ class Planner:
                 raise CliError(f"{exc}; the files no longer define it, and --remove-orphans removes it") from exc
             raise
         notices = self._notices + [line for name in self.moves for line in move_notices(name, self.moves[name])]
-        warnings = [
-            *notices,
+        skipped = [
             *(warning for edit in edits for warning in edit.warnings),
             *(warning for edit in live_edits for warning in edit.warnings),
             *unchangeable,
             *self._unresolved(services),
+        ]
+        warnings = [
+            *notices,
+            *skipped,
             *self._warnings(networks, orphaned, contents.is_certain),
             *left_unprotected(self._client, self._project, before.services, steps),
         ]
@@ -273,6 +276,7 @@ class Planner:
             moves=self.moves,
             recordings=self._recordings,
             live_edits=live_edits,
+            skipped=skipped,
         )
 
     def guard_data(self, plan: ProjectPlan) -> list[Rename]:

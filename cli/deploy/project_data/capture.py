@@ -1,107 +1,203 @@
-"""Takes the backup of a project's data before ``up`` changes an image or runs a job."""
+"""Takes the backup of a project's data before ``up`` changes an image or runs a job.
+
+1. ``up`` waits until the data is *captured*, so that later writes no longer get into the backup, for as long as
+   that makes progress. The backup is then usually stored in the background.
+2. If the backup cannot be made, or leaves data out, the deployment goes on, as it may be the repair. The command's
+   last lines then say what a rollback cannot bring back.
+3. A *required* backup precedes any change. It must be complete and stored, or nothing is deployed.
+"""
 
 import time
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from typing import Any
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.deploy.planning.plan import ProjectPlan
 from pyswarm.cli.deploy.project_data.requests import POLL_S, ask, newest_backup, operation
-from pyswarm.cli.shared.errors import CliError, DaemonError
-from pyswarm.cli.shared.output import emit, warn
+from pyswarm.cli.deploy.project_data.stalls import NO_PROGRESS, StallTimer
+from pyswarm.cli.shared.errors import CliError, NoDaemon, ReportedError
+from pyswarm.cli.shared.last_warnings import warn_last
+from pyswarm.cli.shared.output import emit, note
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.specs.schedule import has_schedule
-from pyswarm.cli.tasks.progress.operation import wait_ended
+from pyswarm.cli.tasks.progress.convergence import Display
+from pyswarm.cli.tasks.progress.operation import described, wait_ended
 from pyswarm.common.text import abridged, escaped
 
-MAX_WAIT_S = 30
-_MAX_NAMED = 5
+_MAX_NAMED = 3
+#: How often the progress of a capture is shown. Most captures end before the first time.
+_SHOW_INTERVAL_S = 5.0
 
 
-def back_up_before(client: Client, project: str, plan: ProjectPlan) -> tuple[str, ...]:
-    """Backs up the project's data that has a backup schedule if the plan of ``compose up`` creates a service,
-    gives a service a new image, or runs a job that has no schedule of its own.
+class DeploymentBackup:
+    """The backup that one ``compose up`` takes of the project's data that has a backup schedule."""
 
-    Returns the IDs of the backups. The result is empty if no backup is made.
+    def __init__(self, client: Client, project: str, *, is_required: bool) -> None:
+        self._client = client
+        self._project = project
+        self._is_required = is_required
+        instead = " instead of --require-backup" if is_required else ""
+        self._hint = f" (to skip the backup, use --no-backup{instead})"
+        #: The volumes that the backup covers, each with its newest earlier backup.
+        self._parts: list[Any] = []
+        #: The IDs of the operations that store the captured data in the background.
+        self._storing_ids: list[str] = []
+
+    def take(self, plan: ProjectPlan, *, has_renames: bool = False) -> tuple[str, ...]:
+        """Backs up the data if the plan calls for that, and returns the IDs of the backups, if any.
+        ``has_renames`` says that volumes are about to go to renamed services.
+
+        Raises CliError if the backup is required and cannot be made.
+        """
+        if plan.is_empty or not (self._is_required or _may_migrate_data(plan)):
+            return ()
+        # Any other operation on a volume would cancel its backup, so such a plan waits until the backup is stored.
+        uses_volumes = bool(has_renames or plan.volumes or plan.edited_paths)
+        try:
+            return self._back_up(until_stored=uses_volumes or self._is_required)
+        except NoDaemon:
+            raise
+        except CliError as exc:
+            if self._is_required:
+                raise CliError(f"nothing was deployed, as the required backup cannot be made: {exc}") from exc
+            note("Deploying without a backup")
+            self._warn_not_made(str(exc))
+            return ()
+
+    @contextmanager
+    def checked_afterwards(self) -> Iterator[None]:
+        """Wraps the deployment and the wait for its services, and then reports a backup that was captured but is
+        not stored. That includes a deployment whose services have failed (ReportedError).
+        """
+        try:
+            yield
+        except ReportedError:
+            self._check_stored()
+            raise
+        self._check_stored()
+
+    def _back_up(self, *, until_stored: bool) -> tuple[str, ...]:
+        """Starts the backups, and returns their IDs once the data is captured, or stored if ``until_stored`` is
+        set. Raises CliError with the reason if that fails.
+        """
+        client = self._client
+        answer = ask(client, self._project, "backup", {"IsForDeployment": True}, gives_up=True, hint=self._hint)
+        self._parts, begun = answer.get("Parts", []), answer.get("Operations", [])
+        if awaited := answer.get("WaitsFor"):
+            raise CliError(f"the {awaited} {NO_PROGRESS}")
+        with _cancelled_on_error(client, begun):
+            if self._is_required:
+                self._require_complete(answer)
+            if begun:
+                volumes = abridged([part["Volume"] for part in self._parts], _MAX_NAMED) or "the data"
+                Display(quiet=False).say(f"Backing up {volumes}{self._hint}")
+            captured = _wait_until_captured(client, begun)
+        if until_stored:
+            for backup in captured:
+                _raise_if_failed(wait_ended(client, backup))
+        else:
+            self._storing_ids = begun
+        warn_last(_left_out_warnings(answer.get("LeftOut", [])))
+        return tuple(backup_id for backup in captured for backup_id in backup["Result"].split())
+
+    def _require_complete(self, answer: Any) -> None:
+        """Raises CliError if the backup that the managers' ``answer`` describes leaves data out, or if it covers
+        nothing although the project has data.
+        """
+        if left_out := answer.get("LeftOut"):
+            raise CliError(abridged([f"{part['Volume']}: {part['Reason']}" for part in left_out], _MAX_NAMED))
+        if self._parts:
+            return
+        if answer.get("Operations"):
+            raise CliError("the list of its volumes was lost in an election of the managers; try again")
+        # The plan of a restore lists all data of the project, whether it has a schedule or not.
+        data = ask(self._client, self._project, "restore", {}, gives_up=True, plan="1")
+        if any(data.values()):
+            raise CliError("no data of the project has a backup schedule")
+
+    def _check_stored(self) -> None:
+        try:
+            backups = [operation(self._client, operation_id) for operation_id in self._storing_ids]
+        except CliError as exc:
+            warn_last([f"cannot tell whether the backup before this deployment was stored: {exc}"])
+            return
+        if reason := next(filter(None, map(_failure_of, backups)), ""):
+            self._warn_not_made(reason)
+        elif any(backup["State"] == "running" for backup in backups):
+            emit("The backup is still being stored: 'pyswarm operation ls' shows how that ends")
+
+    def _warn_not_made(self, reason: str) -> None:
+        text = f"'rollback --data' will not work, as no backup was made before this deployment: {reason}"
+        warn_last([_with_newest_backups(text, self._parts)])
+
+
+def _may_migrate_data(plan: ProjectPlan) -> bool:
+    """Returns whether the plan creates a service, gives a service a new image, or runs a job that has no schedule
+    of its own.
     """
     specs = [change.request.spec for change in plan.services.values()]
     runs_job = any(is_job(mode_of(spec)) and not has_schedule(spec) for spec in specs)
-    if not runs_job and not any(change.has_new_image for change in plan.services.values()):
-        return ()
-    # Any other operation on a volume would cancel its backup, so such a plan waits until the backup is stored.
-    uses_volumes = bool(plan.volumes or plan.edited_paths)
-    return back_up_before_deployment(client, project, until_stored=uses_volumes)
+    return runs_job or any(change.has_new_image for change in plan.services.values())
 
 
-def back_up_before_deployment(client: Client, project: str, *, until_stored: bool) -> tuple[str, ...]:
-    """Starts a backup of the project's data that has a backup schedule, and returns the IDs of the backups once
-    the data is captured, so that later writes no longer get into them.
-
-    The backups are written to the backup store in the background, unless ``until_stored`` says to wait for that.
-    If the backup is refused, fails or is not captured in time, this warns and returns no IDs: the deployment goes
-    on, as it may be the repair.
+@contextmanager
+def _cancelled_on_error(client: Client, operation_ids: list[str]) -> Iterator[None]:
+    """Cancels the backup operations if the block fails or is interrupted. A capture that went on would show the
+    data of the new release, or a part of it.
     """
-    until_s = time.monotonic() + MAX_WAIT_S
     try:
-        answer = ask(client, project, "backup", {"IsForDeployment": True}, until_s)
-    except CliError as exc:
-        warn(None, [f"no backup is made before this deployment: {exc}"])
-        return ()
-    parts, begun = answer.get("Parts", ()), answer.get("Operations", ())
-    for part in answer.get("LeftOut", ()):
-        _warn_not_made(part["Reason"], [part], f"backup of {part['Volume']}")
-    if running := answer.get("WaitsFor"):
-        _warn_not_made(f"the {running} is still in progress", parts)
-    if not begun:
-        return ()
-    # The parts are not known if the first answer was lost in an election.
-    volumes = abridged([part["Volume"] for part in parts], _MAX_NAMED) if parts else "the data"
-    emit(escaped(f"Backing up {volumes}"))
-    captured: list[Any] = []
-    reason = "the command was interrupted"
-    try:
-        captured, reason = _wait_until_captured(client, begun, until_s)
-    except DaemonError as exc:
-        reason = str(exc)
-    finally:
-        # A capture that went on would show the data of the new release, or a part of it.
-        if reason:
-            for operation_id in begun:
-                with suppress(DaemonError):
-                    client.post(f"/pyswarm/operations/{operation_id}/cancel")
-    if reason:
-        _warn_not_made(reason, parts)
-        return ()
-    if until_stored:
-        for backup in captured:
-            ended = wait_ended(client, backup)
-            if ended["State"] != "completed":
-                _warn_not_made(ended["Error"] or "it was cancelled", parts)
-                return ()
-    return tuple(backup_id for backup in captured for backup_id in backup["Result"].split())
+        yield
+    except BaseException:
+        client.close()  # The connection may be in the middle of a request.
+        for operation_id in operation_ids:
+            with suppress(CliError):
+                client.post(f"/pyswarm/operations/{operation_id}/cancel")
+        raise
 
 
-def _wait_until_captured(client: Client, operation_ids: list[str], until_s: float) -> tuple[list[Any], str]:
-    """Waits until the backup operations have captured their data, so that later writes no longer get into the
-    backups. Returns the operations and an empty text.
-
-    If an operation fails or the deadline passes, returns an empty list and the reason.
+def _wait_until_captured(client: Client, operation_ids: list[str]) -> list[Any]:
+    """Shows the progress of the backup operations until they have captured their data, and returns them. Raises
+    CliError if an operation fails, or if the captures stall.
     """
+    timer, display, shown_s = StallTimer(), Display(quiet=False), time.monotonic()
     while True:
         found = [operation(client, operation_id) for operation_id in operation_ids]
         for backup in found:
-            if backup["State"] not in ("running", "completed"):
-                return [], backup["Error"] or "it was cancelled"
-        if all(backup["Result"] for backup in found):
-            return found, ""
-        if time.monotonic() >= until_s:
-            return [], f"the data was not captured within {MAX_WAIT_S} seconds"
+            _raise_if_failed(backup)
+        if not (capturing := [backup for backup in found if not backup["Result"]]):
+            return found
+        if timer.has_stalled(capturing):
+            raise CliError(f"the backup of {capturing[0]['Name']} {NO_PROGRESS} ({described(capturing[0])})")
+        if time.monotonic() - shown_s >= _SHOW_INTERVAL_S:
+            shown_s = time.monotonic()
+            for backup in capturing:
+                display.set(f"backup of {backup['Name']}", described(backup))
         time.sleep(POLL_S)
 
 
-def _warn_not_made(reason: str, parts: list[Any], what: str = "backup") -> None:
-    """Warns that no backup is made before this deployment, and names the newest backups of the first few volumes
-    in ``parts``.
-    """
-    newest = f"; {abridged([newest_backup(part) for part in parts], _MAX_NAMED)}" if parts else ""
-    warn(None, [escaped(f"no {what} is made before this deployment: {reason}{newest}")])
+def _failure_of(backup: Any) -> str:
+    """Returns why a backup operation has failed, or an empty text if it is running or has completed."""
+    if backup["State"] in ("running", "completed"):
+        return ""
+    return str(backup["Error"]) or "it was cancelled"
+
+
+def _raise_if_failed(backup: Any) -> None:
+    if reason := _failure_of(backup):
+        raise CliError(reason)
+
+
+def _left_out_warnings(left_out: list[Any]) -> Iterator[str]:
+    """Yields a warning for each reason for which the backup has left volumes out."""
+    for reason in dict.fromkeys(part["Reason"] for part in left_out):
+        parts = [part for part in left_out if part["Reason"] == reason]
+        volumes = abridged([part["Volume"] for part in parts], _MAX_NAMED)
+        text = f"'rollback --data' will not work for {volumes}, which this deployment did not back up: {reason}"
+        yield _with_newest_backups(text, parts)
+
+
+def _with_newest_backups(text: str, parts: list[Any]) -> str:
+    """Returns the text, followed by the newest backups of the first few volumes in ``parts``."""
+    newest = abridged([newest_backup(part) for part in parts], _MAX_NAMED)
+    return escaped(f"{text}; {newest}" if newest else text)

@@ -2,13 +2,13 @@
 ``common/types/project_data.py`` has the types of their answers.
 """
 
-import math
 import time
 from datetime import UTC, datetime
 from typing import Any
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.deploy.history.lock import project_path
+from pyswarm.cli.deploy.project_data.stalls import StallTimer
 from pyswarm.cli.shared.output import note, truncated_id
 from pyswarm.cli.shared.units import ago
 from pyswarm.common.text import escaped
@@ -17,30 +17,39 @@ POLL_S = 0.1
 _BUSY_POLL_S = 0.5
 
 
-def ask(client: Client, project: str, verb: str, body: Any, until_s: float = math.inf, **query: str) -> Any:
+def ask(
+    client: Client, project: str, verb: str, body: Any, *, gives_up: bool = False, hint: str = "", **query: str
+) -> Any:
     """Posts the request ``verb``, such as ``backup`` or ``restore``, about a project's data, and returns the
-    managers' answer.
-
-    While the managers say that they must wait, it asks again, until the monotonic time ``until_s``.
+    managers' answer. It waits as ``ask_until_begun`` does.
     """
-    return ask_until_begun(client, project_path(project, verb), body, until_s, **query)
+    return ask_until_begun(client, project_path(project, verb), body, gives_up=gives_up, hint=hint, **query)
 
 
-def ask_until_begun(client: Client, route: str, body: Any, until_s: float = math.inf, **query: str) -> Any:
+def ask_until_begun(
+    client: Client, route: str, body: Any, *, gives_up: bool = False, hint: str = "", **query: str
+) -> Any:
     """Posts a request for a backup or a restore, and returns the managers' answer.
 
-    While the managers wait for another backup or measure the data, it asks again, until the monotonic time
-    ``until_s``. If the last answer still has ``WaitsFor``, which names what they wait for, nothing has begun.
+    While the managers wait for another backup or measure the data, it says so, followed by ``hint``, and asks
+    again. With ``gives_up``, it stops once that work has stalled. The answer then still has ``WaitsFor``, which
+    names the work, and nothing has begun.
     """
-    announced = ""
+    announced, timer = "", StallTimer()
     while True:
         answer = client.post(route, body, **query)
-        if not (awaited := answer.get("WaitsFor")) or time.monotonic() >= until_s:
+        awaited = answer.get("WaitsFor")
+        if not awaited or (gives_up and timer.has_stalled(_operations_called(client, awaited))):
             return answer
         if awaited != announced:
             announced = awaited
-            note(escaped(f"Waiting for the {awaited}"))
+            note(escaped(f"Waiting for the {awaited}{hint}"))
         time.sleep(_BUSY_POLL_S)
+
+
+def _operations_called(client: Client, title: str) -> list[Any]:
+    """Fetches the operations with a title such as ``backup of h1/data``."""
+    return [op for op in client.get("/pyswarm/operations") if f"{op['Kind']} of {op['Name']}" == title]
 
 
 def operation(client: Client, operation_id: str) -> Any:

@@ -10,13 +10,14 @@ from pyswarm.cli.deploy.current.snapshot import take_snapshot
 from pyswarm.cli.deploy.project_data.requests import ask, operation
 from pyswarm.cli.deploy.waiting.watch import wait_until_up
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.last_warnings import warn_last
 from pyswarm.cli.shared.output import emit, note, table, truncated_id, warn
 from pyswarm.cli.shared.units import ago, parse_time
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.tasks.progress.operation import follow
 from pyswarm.cli.tasks.states import is_stopped
 from pyswarm.common.command_lines import command_line, option, quoted_command
-from pyswarm.common.text import escaped
+from pyswarm.common.text import abridged, escaped
 
 
 class RestorePlan(NamedTuple):
@@ -125,6 +126,8 @@ def run(client: Client, plan: RestorePlan, *, stay_stopped: bool) -> None:
         body = {"Backups": backup_ids, "Replaced": plan.replaced, "StayStopped": stay_stopped}
         (operation_id,) = ask(client, plan.project, "restore", body)["Operations"]
     time = follow(client, read_with_retries(lambda: operation(client, operation_id), note))["Result"]
+    if left_out := abridged([part["Volume"] for part in plan.left_out]):
+        warn_last([escaped(f"the restore has left out {left_out}")])
     # The replaced data of a host that is gone stays there, where no restore finds it.
     if plan.running_id or not all(part.get("NewHost") for part in plan.parts):
         show_replaced(plan.project, time)
@@ -147,6 +150,6 @@ def wait_until_restarted(client: Client, project: str) -> None:
     }
     if stopped := sorted(name for name, service in non_jobs.items() if is_stopped(service)):
         start = quoted_command("pyswarm compose", option("-p", project), "start")
-        warn(None, [f"stopped as before: {', '.join(stopped)}; {start} starts them"])
+        warn_last([f"stopped as before: {', '.join(stopped)}; {start} starts them"])
     if names := sorted(name for name, service in non_jobs.items() if not is_stopped(service)):
         wait_until_up(client, project, names, snapshot, is_changed=True)

@@ -16,6 +16,7 @@ from pyswarm.cli.deploy.stack.service_request import ServiceRequest
 from pyswarm.cli.deploy.stack.takeover import Spec, Takeover
 from pyswarm.cli.shared.errors import CliError, DaemonError, Unsupported
 from pyswarm.cli.shared.labels import warn_of_labels
+from pyswarm.cli.shared.last_warnings import warn_last
 from pyswarm.cli.shared.output import emit, fail_with, warn
 from pyswarm.cli.specs.digests import unless_spread
 from pyswarm.cli.specs.domains import require_protection
@@ -265,7 +266,7 @@ class StackDeployer:
                 raise failed(f"failed to update {kind} {spec['Name']}", exc) from exc
             updated: SecretOrConfig = self._client.one(f"{kind}s", found["ID"])
             if (updated.get("Pyswarm") or {}).get("ChangedSinceDeploy"):
-                warn(None, [_kept_content_warning(file, updated["Spec"])])
+                warn_last([_kept_content_warning(file, updated["Spec"])])
             number = newest_version(updated)
             if number != newest_version(found):
                 emit(f"Updating {kind} {spec['Name']} (version {number})")
@@ -337,7 +338,8 @@ class StackDeployer:
             answer = self._client.post(path, sent, registry_auth=request.auth, **query)
         except DaemonError as exc:
             raise failed(f"failed to {step} service {name}", exc) from exc
-        warn(answer, unless_spread(answer, request.unresolved))
+        warn(answer)
+        warn_last(unless_spread(answer, request.unresolved))
         return str((present or answer)["ID"])
 
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.errors import DaemonError, Unsupported
-from pyswarm.cli.shared.output import warn
+from pyswarm.cli.shared.last_warnings import warn_last
 from pyswarm.cli.tasks.progress.convergence import Display
 from pyswarm.cli.tasks.progress.images import arrival_state
 from pyswarm.common.text import escaped
@@ -34,7 +34,7 @@ def wait_for_copies(client: Client, service_names: Sequence[str]) -> None:
         except DaemonError as exc:
             # Only admins may ask.
             if exc.status != HTTPStatus.FORBIDDEN:
-                warn(None, [escaped(f"cannot tell whether the images are on a second host: {exc}")])
+                warn_last([escaped(f"cannot tell whether the images are on a second host: {exc}")])
             return
         before, coming = coming, {_title(copy): copy for copy in copies if copy["State"] == "coming"}
         for title, copy in coming.items():
@@ -45,7 +45,7 @@ def wait_for_copies(client: Client, service_names: Sequence[str]) -> None:
         if coming != before:
             changed_s = time.monotonic()
         if not coming or time.monotonic() - changed_s > STALL_TIMEOUT_S:
-            warn(None, [escaped(_not_copied(copy)) for copy in copies])
+            warn_last([escaped(_not_copied(copy)) for copy in copies])
             return
         time.sleep(_POLL_S)
 

@@ -24,7 +24,8 @@ from pyswarm.cli.deploy.storage.directories.seeding import changes_archive, uplo
 from pyswarm.cli.deploy.storage.transfer import TransferCutOff
 from pyswarm.cli.parsing.typed_command import typed_compose, typed_path
 from pyswarm.cli.shared.errors import CliError, DaemonError, Unsupported
-from pyswarm.cli.shared.output import emit, warn
+from pyswarm.cli.shared.last_warnings import warn_last
+from pyswarm.cli.shared.output import emit
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.tasks.progress.operation import wait_ended
 from pyswarm.common.command_lines import quoted_command
@@ -170,7 +171,7 @@ class Editor:
                     raise failed(f"failed to update volume {directory.volume}", exc) from exc
             earlier = edits
             edits = self.plan(directory)
-            warn(None, [escaped(warning) for warning in edits.warnings if warning not in earlier.warnings])
+            warn_last([escaped(warning) for warning in edits.warnings if warning not in earlier.warnings])
         raise CliError(f"volume {directory.volume} keeps changing, so nothing was sent: run this command again")
 
     def record_new(self, directories: Iterable[Directory]) -> None:
@@ -179,7 +180,7 @@ class Editor:
         """
         for directory in directories:
             edits = self.plan(directory, is_new=True)
-            warn(None, [escaped(warning) for warning in edits.warnings])
+            warn_last([escaped(warning) for warning in edits.warnings])
             self.apply(edits)
 
     def _try_to_apply(self, edits: Edits) -> bool:

@@ -96,10 +96,11 @@ def past_deployments(view: View, now: datetime) -> list[Backup]:
     older than a few minutes and no deployment in a project's history names them.
 
     A volume's newest good backup stays, as do the backup that it was restored from and the members of its newest
-    backup set.
+    backup set. Nothing expires while a command has locked a project, as a deployment may be waiting for the backup
+    of a slower host before it names any.
     """
     made = [backup for backup in records.listed(view) if backup.is_for_deployment]
-    if not made:
+    if not made or any(abs(now - lock.expires_at) < _RECORDED_WITHIN for lock in view.project_locks.values()):
         return []
     existing = records.existing(view, records.listed(view))
     kept = {*held_backups(view), *(backup.original_id for backup in SetIndex(existing).newest())}

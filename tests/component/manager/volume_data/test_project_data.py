@@ -2,6 +2,8 @@
 
 import re
 from collections.abc import Iterator
+from contextlib import contextmanager
+from datetime import timedelta
 from functools import wraps
 from pathlib import Path
 from typing import Any
@@ -13,15 +15,17 @@ from support.simulated.host import Data, Host
 from support.simulated.world import World, simulated_swarm
 
 from pyswarm.cli.deploy.history.record import Recorder
-from pyswarm.cli.deploy.project_data import capture
+from pyswarm.cli.deploy.project_data import stalls
 from pyswarm.cli.shared.errors import ReportedError
 from pyswarm.common.errors import FailedPrecondition, Unavailable
-from pyswarm.common.types import User
+from pyswarm.common.types import User, timestamp
 from pyswarm.common.types.backup import Backup
-from pyswarm.common.types.deployment import Deployment, DeploymentState
+from pyswarm.common.types.deployment import Deployment, DeploymentState, ProjectLock
 from pyswarm.manager.tasks.deployments.history import history_of
 from pyswarm.manager.volume_data.backups import records
+from pyswarm.manager.volume_data.backups.keeping.retention import past_deployments
 from pyswarm.manager.volume_data.operations.steps import unfinished
+from pyswarm.proto.jobs import CAPTURE_VOLUMES, CREATE_BACKUP_SET
 
 NAMES = ("app_data", "app_wal", "app_files")
 HOURLY = {"pyswarm.backup-every": "1h", "pyswarm.backup-max-pause": "5s"}
@@ -196,6 +200,7 @@ def test_data_that_another_service_uses_is_not_restored(world: World) -> None:
     world.wait(5)
     output = ok(world, "compose", "restore", "--force")
     assert [host_of(world, name).volumes[name].data for name in NAMES] == [(1,), (1,), (2,)]
+    assert re.search("has left out .*app_files", output.splitlines()[-1])
     (command,) = re.findall(r"'pyswarm (volume restore [^']*)'", output)
     ok(world, *command.split())
     assert found(world) == {(1,)}
@@ -248,12 +253,93 @@ def test_up_goes_on_without_a_capture_and_names_the_newest_backup(world: World) 
     write(world, 1)
     world.wait(120)
     write(world, 2)
-    with mock.patch.object(capture, "MAX_WAIT_S", 0), failing("backup_capture", "app_"):
+    with failing("backup_capture", "app_"):
         output = up(world, image="web:2")
     assert all(each.original_id[:12] in output for each in backups(world, for_deployment=False))
     assert (backups(world), world.store.view.services.find("app_web").spec.image) == ([], "web:2")
+    assert "'rollback --data' will not work" in output.splitlines()[-1]
     # The failure is not the schedule's.
     assert "app_data" not in world.pyswarm("status").output
+
+
+@contextmanager
+def slow(action: str, *, total_bytes: int) -> Iterator[None]:
+    """Makes a kind of job take a minute, which is three times as long as a command waits without progress."""
+    with (
+        mock.patch("support.simulated.world.COMMAND_TIMEOUT_S", 600),
+        mock.patch.object(stalls, "STALL_TIMEOUT_S", 20),
+        mock.patch.object(jobs.Job, "duration_s", lambda job: 60 if job._order.action == action else 0),
+        mock.patch.object(jobs.Job, "total_bytes", return_value=total_bytes),
+    ):
+        yield
+
+
+@pytest.mark.parametrize("makes_progress", [True, False])
+def test_up_waits_for_its_backup_while_that_makes_progress(world: World, makes_progress: bool) -> None:
+    up(world)
+    write(world, 1)
+    with slow(CAPTURE_VOLUMES.name, total_bytes=10**9 if makes_progress else 0):
+        output = up(world, image="web:2")
+    world.wait(60)
+    assert "--no-backup" in output
+    assert ("has reported no progress" in output.splitlines()[-1]) != makes_progress
+    assert (len(backups(world)), image_of_web(world)) == (len(NAMES) if makes_progress else 0, "web:2")
+
+
+def test_up_waits_for_an_earlier_backup_that_makes_progress(world: World) -> None:
+    up(world)
+    write(world, 1)
+    with slow(CREATE_BACKUP_SET.name, total_bytes=10**9):
+        assert "still being stored" in up(world, image="web:2")
+        output = up(world, image="web:3")
+    assert re.search("Waiting for the backup of .*--no-backup", output)
+    assert "will not work" not in output
+
+
+def test_up_reports_a_backup_that_fails_after_its_capture(world: World) -> None:
+    up(world)
+    write(world, 1)
+    with (
+        slow(CREATE_BACKUP_SET.name, total_bytes=0),
+        failing("backup_create_set", "app_"),
+        mock.patch.object(Recorder, "begin", side_effect=lambda *_args: world.wait(70)),
+    ):
+        output = up(world, image="web:2")
+    assert re.search("will not work.*the disk is full", output.splitlines()[-1])
+
+
+@pytest.mark.parametrize("job", ["backup_capture", "backup_create_set"])
+def test_nothing_is_deployed_without_a_required_backup(world: World, job: str) -> None:
+    up(world, "--require-backup")
+    write(world, 1)
+    command = ("compose", "up", "-d", "--force-recreate", "--require-backup")
+    spec = world.store.view.services.find("app_web").spec
+    with slow(CREATE_BACKUP_SET.name, total_bytes=0), failing(job, "app_"):
+        outcome = world.pyswarm(*command)
+    assert (outcome.is_ok, "the disk is full" in outcome.output) == (False, True)
+    assert world.store.view.services.find("app_web").spec == spec
+    write(world, 2)
+    ok(world, *command)
+    assert {backup.spec.name for backup in backups(world)} == set(NAMES)
+
+
+def test_a_required_backup_needs_a_schedule(world: World) -> None:
+    up(world, labels={})
+    write(world, 1)
+    outcome = world.pyswarm("compose", "up", "-d", "--force-recreate", "--require-backup")
+    assert (outcome.is_ok, "has a backup schedule" in outcome.output) == (False, True)
+
+
+def test_a_backup_does_not_expire_while_its_deployment_still_waits(world: World) -> None:
+    up(world)
+    write(world, 1)
+    with mock.patch.object(Recorder, "begin"):
+        up(world, image="web:2")
+    ok(world, "compose", "backup")
+    later = timestamp(world.loop.now()) + timedelta(hours=1)
+    assert past_deployments(world.store.view, later)
+    world.run(world.store.update(lambda tx: tx.create(ProjectLock(id="app", expires_at=later)), reason="lock"))
+    assert not past_deployments(world.store.view, later)
 
 
 def test_backups_outside_the_history_expire(world: World) -> None:

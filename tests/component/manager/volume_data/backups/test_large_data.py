@@ -12,7 +12,6 @@ from support.simulated.world import World, simulated_swarm
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.deploy.move_in.backup import back_up
-from pyswarm.cli.deploy.project_data import capture
 from pyswarm.common.types.backup import Backup, BackupOrder, BackupResult
 from pyswarm.common.types.large_data import LARGE_DATA_BYTES
 from pyswarm.common.types.volume import Obstacle
@@ -125,7 +124,8 @@ def test_a_move_waits_for_the_size_of_its_only_data(world: World) -> None:
 def test_a_move_does_not_wait_without_end(world: World) -> None:
     up(world, PATH, has_database=False)
     fill(world, PATH, survey_s=HOUR_S)
-    assert f"{PATH} is still in progress" in back_up_after_move(world)
+    with mock.patch("pyswarm.cli.deploy.project_data.stalls.STALL_TIMEOUT_S", 30):
+        assert f"{PATH} is still in progress" in back_up_after_move(world)
     assert not ever_begun(world, PATH)
 
 
@@ -150,8 +150,14 @@ def test_a_deployment_leaves_out_a_library_that_was_filled_after_its_last_backup
     assert backed_up(world) == {DATABASE, library}
     fill(world, library)
     directory(world, DATABASE).data = (2,)
-    assert "it is larger than 20 GB" in up(world, library, image="app:2")
-    assert [backup.spec.name for backup in backups(world) if backup.is_for_deployment] == [DATABASE]
+    refusal = world.pyswarm("compose", "up", "-d", "--force-recreate", "--require-backup")
+    assert not refusal.is_ok
+    assert "it is larger than 20 GB" in refusal.output
+    directory(world, DATABASE).data = (3,)
+    last_line = up(world, library, image="app:2").splitlines()[-1]
+    assert "'rollback --data' will not work for" in last_line
+    assert "it is larger than 20 GB" in last_line
+    assert {backup.spec.name for backup in backups(world) if backup.is_for_deployment} == {DATABASE}
 
 
 def test_a_deployment_takes_data_that_is_slow_to_measure_if_its_last_backup_was_small(world: World) -> None:
@@ -161,7 +167,7 @@ def test_a_deployment_takes_data_that_is_slow_to_measure_if_its_last_backup_was_
     directory(world, PATH).survey_s, directory(world, PATH).data = HOUR_S, (2,)
     began_s = world.loop.time()
     assert "WARNING" not in up(world, PATH, image="app:2")
-    assert world.loop.time() - began_s < capture.MAX_WAIT_S
+    assert world.loop.time() - began_s < 30
     assert PATH in [backup.spec.name for backup in backups(world) if backup.is_for_deployment]
 
 
