@@ -7,11 +7,14 @@ The rules mean what restic's ``--keep-*`` options do:
   months (``m``) or years (``y``).
 - Only periods that have a backup count, so nothing expires while backups fail.
 - A backup is kept if any of the rules keeps it.
+
+Data that is damaged on its first day has no earlier day to go back to. So a backup of each of the first 24 hours
+stays for a week, unless all rules for days or longer periods have reached their counts before.
 """
 
 import re
 from collections.abc import Sequence
-from datetime import datetime
+from datetime import datetime, timedelta
 
 DEFAULT_KEEP = "24,7d,4w"
 #: By unit, the format that names the hour, day, week, month or year of a time.
@@ -22,6 +25,7 @@ _MAX_KEPT = 500
 #: How many of the latest backups are kept if the rules name only periods. Otherwise each backup would replace the
 #: one before it, which may be the last from before a mistake.
 _LATEST_KEPT = 3
+_FIRST_DAY_KEPT = timedelta(days=7)
 
 
 def parse_keep(text: str) -> dict[str, int]:
@@ -52,4 +56,14 @@ def kept_times(times: Sequence[datetime], keep: str) -> set[datetime]:
             period = time.strftime(_PERIODS[unit]) if unit else time
             latest[period] = time
         kept.update(list(latest.values())[-count:])
+        if unit not in ("", "h") and 0 < len(latest) < count:
+            kept.update(_of_first_day(sorted(times)))
     return kept
+
+
+def _of_first_day(times: Sequence[datetime]) -> list[datetime]:
+    """Returns the first of the sorted ``times`` in each of their first 24 hours, or none once they span a week."""
+    if times[-1] - times[0] >= _FIRST_DAY_KEPT:
+        return []
+    by_hour = {(time - times[0]) // timedelta(hours=1): time for time in reversed(times)}
+    return [time for hour, time in by_hour.items() if hour < 24]

@@ -80,6 +80,18 @@ def test_retention_keeps_the_last_three_and_the_last_of_each_period_that_has_one
     assert kept_times(times[100:], "2") == set(times[100:102])
 
 
+@pytest.mark.parametrize("keep", ["", "7d"])
+@pytest.mark.parametrize("first_hour", [0, 5, 14])
+def test_damage_on_the_first_day_can_be_undone_after_a_long_weekend(keep: str, first_hour: int) -> None:
+    times = [NOW + (first_hour + count) * HOUR for count in range(8 * 24)]
+    kept: set[datetime] = set()
+    for count, time in enumerate(times):
+        kept = kept_times([*kept, time], keep)
+        if count == 5 * 24:
+            assert kept >= set(times[:24])
+    assert len(kept & set(times[:24])) <= 1
+
+
 def test_by_default_a_new_backup_replaces_none_of_the_last_day() -> None:
     times = [NOW - count * HOUR for count in range(24 * 60)]
     kept = kept_times(times, "")
