@@ -217,7 +217,7 @@ class Agent:
                 *daemon_dirs(data_dir),
                 *(engine.data_dirs if isinstance(engine, DockerEngine) else ()),
             ),
-            trash_bytes=volumes.trash.held_bytes,
+            trash_bytes=volumes.trash.yielding_bytes,
         )
         self._queries = QueryFeed(self._query_handlers(proofs, run_dir), clock)
         self._backup_sources: BackupSources | None = None
@@ -391,7 +391,7 @@ class Agent:
             log.warning("left the swarm without removing the containers of this node", reason=str(exc))
             warning = f"containers and networks of the swarm stay on this host ({exc}); {_CLEANUP_HINT}"
             await self._leave_overlay()
-        warnings = (warning, await self._synchronous.leave(), self._volumes.trash.warning_at_leave())
+        warnings = (warning, await self._synchronous.leave(), self._volumes.upkeep.leave())
         warning = "; ".join(filter(None, warnings))
         await self._worker.remove_files()
         if is_notified and (reason := await send_leave_notice(self._identity, managers, statuses)):

@@ -91,8 +91,10 @@ class TrashEntry(Object, frozen=True):
     #: The identity that the volume had. Empty if the managers had no record, or took no part in the deletion.
     uid: str = ""
     deleted_at: datetime = EPOCH
-    #: When the entry is deleted at the latest.
+    #: When the entry is deleted, if its disk stays as full as it is.
     expires_at: datetime = EPOCH
+    #: If the entry's disk is short of room: the age from which a large entry may be deleted. Otherwise 0.
+    grace_s: int = 0
     #: The disk space that the entry takes; 0 until the host has measured it.
     disk_bytes: int = 0
     #: The size and file system of a volume with a size; 0 and empty for a plain volume.

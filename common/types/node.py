@@ -148,6 +148,21 @@ MAX_ROUTES = 128
 MAX_REPORTED_VOLUMES = 256
 
 
+#: How many early deletions from its trash a node reports.
+MAX_TRASH_LOSSES = 10
+
+
+class TrashLoss(Object, frozen=True):
+    """An early deletion of entries from a node's trash, for lack of disk space or inodes."""
+
+    #: The ID of the first entry, which tells the losses apart.
+    entry_id: str = ""
+    #: The names of the volumes, as an abridged list for messages.
+    names: str = ""
+    disk_bytes: int = 0
+    at: datetime = EPOCH
+
+
 class VolumeSpace(Object, frozen=True):
     """A node's report of its disk space for volumes with a fixed size, each of which is a file system in a
     preallocated file.
@@ -166,6 +181,11 @@ class VolumeSpace(Object, frozen=True):
     #: The size of the disk, and the reserve that it keeps free. A change of these numbers alone is not reported.
     disk_bytes: Annotated[int, Since(7)] = 0
     reserve_bytes: Annotated[int, Since(7)] = 0
+    #: How much can be written before the trash deletes entries early, which is negative if it is about to. None if
+    #: the trash has no entry that it would delete.
+    trash_margin_bytes: Annotated[int | None, Since(8)] = None
+    #: The trash's early deletions of the last day.
+    trash_losses: Annotated[tuple[TrashLoss, ...], Since(8)] = ()
 
 
 class NodeDescription(Object, frozen=True):

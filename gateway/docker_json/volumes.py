@@ -30,6 +30,8 @@ def trash_json(entry: TrashEntry) -> dict[str, Any]:
         "DiskBytes": entry.disk_bytes,
         "SizeBytes": entry.size_bytes,
     }
+    if entry.grace_s:
+        view["Grace"] = entry.grace_s
     if entry.set_aside is not None:
         view["SetAside"] = _all_fields(entry.set_aside)
     return view

@@ -177,7 +177,7 @@ class UsageSampler:
 
 def _fullest_disk(directories: Sequence[str], trash_bytes: Callable[[Path], int]) -> _Room:
     """Returns the free and total bytes of the fullest file system among those of ``directories``; zeros if none
-    can be read. What the trash of deleted volumes takes counts as free.
+    can be read. What the trash of deleted volumes would give up counts as free.
     """
     disks = []
     for directory in directories:

@@ -61,7 +61,7 @@ class Deletions:
         if volume.usage is not None:
             return self._trash_s(self._store.data(volume.name))
         data = plain_data(volume)
-        return 0 if data is None or volume.options else self._trash_s(data)
+        return 0 if data is None else self._trash_s(data)
 
     def _trash_s(self, data: VolumeData) -> int:
         return self._store.trash.would_keep_s(data, self.transit.home_of(data))
@@ -81,7 +81,8 @@ class Deletions:
         with as_failed_precondition(f"volume {name} cannot be removed"):
             # The engine's volume comes first, because the engine refuses while a container has it.
             if plan.engine is Disposal.TRASH and found.plain is not None:
-                await self.transit.send(found.plain, found.entry_for(found.plain, uid))
+                options = found.listed.options if found.listed is not None else {}
+                await self.transit.send(found.plain, found.entry_for(found.plain, uid), options=options)
             elif plan.engine is Disposal.DELETE:
                 is_ours = self._shelter.has(name) or self._store.has(name)
                 await self._engine.remove_volume(name, force=force or is_ours)
@@ -113,7 +114,6 @@ class Deletions:
             sheltered=self._files(found.sheltered, why),
             image=self._files(found.image, why),
             has_image=found.has_image,
-            has_options=listed is not None and bool(listed.options),
             is_used=listed is not None and bool(listed.used_by),
             is_name_taken=found.sheltered is not None
             and listed is not None

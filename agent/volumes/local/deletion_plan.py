@@ -5,8 +5,7 @@
 2. What a user purges is deleted.
 3. What is redundant is deleted, unless it is set aside.
 4. Nothing happens to a volume that a container uses, or to a copy whose name another volume has taken.
-5. An engine's volume with driver options never goes into the trash, and neither does an incomplete volume with a
-   size.
+5. An incomplete volume with a size never goes into the trash.
 """
 
 import enum
@@ -74,8 +73,6 @@ class DeletionFacts(NamedTuple):
     image: PartFiles | None
     #: Whether a volume with a size is to be deleted, complete or not.
     has_image: bool
-    #: Whether the engine's volume has driver options.
-    has_options: bool
     #: Whether a container uses the engine's volume.
     is_used: bool
     #: Whether the engine has other files under the name of the sheltered copy.
@@ -116,7 +113,7 @@ def plan_deletion(why: Why, parts: Part, facts: DeletionFacts) -> DeletionPlan |
         return DeletionRefusal.NAME_TAKEN
     if why is Why.PROMISED and not all(files.fits_trash for files in found):
         return DeletionRefusal.TRASH_CANNOT_KEEP
-    engine = _disposal(why, None if facts.has_options else facts.plain, is_meant=Part.ENGINE in parts)
+    engine = _disposal(why, facts.plain, is_meant=Part.ENGINE in parts)
     # The engine itself refuses to delete a volume that is in use, but it cannot prevent a rename of the files.
     if engine is Disposal.TRASH and facts.is_used:
         return DeletionRefusal.IN_USE

@@ -43,6 +43,12 @@ async def used_bytes(directory: Path, excluded: Iterable[Path] = ()) -> int:
     return int((await output_of(["sh", "-c", script, directory, *options])).partition(b"\t")[0] or 0)
 
 
+async def used_inodes(directory: Path) -> int:
+    """Returns how many inodes a directory takes with all that is in it."""
+    script = 'du --summarize --inodes -- "$0" 2>/dev/null; true'
+    return int((await output_of(["sh", "-c", script, directory])).partition(b"\t")[0] or 0)
+
+
 async def file_sizes(path: Path) -> FileSizes:
     """Returns the length of the longest file at or below ``path``, and whether the files have enough holes to
     count as sparse. Files that vanish meanwhile are left out.

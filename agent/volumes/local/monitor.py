@@ -116,6 +116,8 @@ class VolumeMonitor(Collector):
             nearly_full=tuple(full)[:MAX_REPORTED_VOLUMES],
             disk_bytes=shutil.disk_usage(nearest_existing(self._store.directory)).total,
             reserve_bytes=self._store.floor_bytes(self._store.directory),
+            trash_margin_bytes=self._store.trash.margin_bytes(self._store.directory),
+            trash_losses=self._store.trash.losses(),
         )
         return space, mounted
 

@@ -33,6 +33,11 @@ def kept_free_by_trash_bytes(disk_bytes: int, floor_bytes: int) -> int:
     return max(floor_bytes, tenth_bytes) + tenth_bytes // 2
 
 
+def kept_free_by_trash_inodes(inodes: int) -> int:
+    """Returns the free inodes below which the trash gives up its entries: twice the limit in ``status``."""
+    return min(inodes // 5, 200_000)
+
+
 def is_nearly_full(used_bytes: int, size_bytes: int) -> bool:
     """Returns whether a volume is so full that users should be warned."""
     return used_bytes > size_bytes * WARN_RATIO
@@ -45,13 +50,22 @@ def has_room_for_snapshots(used_bytes: int, size_bytes: int) -> bool:
 
 def is_news(space: VolumeSpace, reported: VolumeSpace | None) -> bool:
     """Returns whether a new measurement of the node's disk space for volumes has to be reported to the managers.
-    That is so if nothing was reported yet, if its volumes or file systems have changed, or if the free bytes have
-    changed by more than both 5% and 64 MiB. The managers store each report, so smaller changes are not reported.
+    That is so if nothing was reported yet, if its volumes or file systems have changed, or if the free bytes or
+    the trash's margin have changed by more than both 5% and 64 MiB. The managers store each report, so smaller
+    changes are not reported.
     """
     if reported is None:
         return True
     # The size of a ZFS dataset changes with its neighbours, and so does the reserve.
     sizes = {name: getattr(reported, name) for name in ("free_bytes", "disk_bytes", "reserve_bytes")}
-    if replace(space, **sizes) != reported:
-        return True
-    return abs(space.free_bytes - reported.free_bytes) > max(reported.free_bytes // 20, 64 * MIB)
+    return (
+        replace(space, **sizes, trash_margin_bytes=reported.trash_margin_bytes) != reported
+        or _differs(space.free_bytes, reported.free_bytes)
+        or _differs(space.trash_margin_bytes, reported.trash_margin_bytes)
+    )
+
+
+def _differs(new_bytes: int | None, old_bytes: int | None) -> bool:
+    if new_bytes is None or old_bytes is None:
+        return new_bytes != old_bytes
+    return abs(new_bytes - old_bytes) > max(abs(old_bytes) // 20, 64 * MIB)

@@ -17,6 +17,7 @@ import msgspec
 from msgspec.structs import replace
 
 from pyswarm.agent.volumes.local import loop
+from pyswarm.agent.volumes.local.ballast import fill_ballast
 from pyswarm.agent.volumes.local.file_systems import FILE_SYSTEMS, VolumePaths, uncommitted_bytes
 from pyswarm.agent.volumes.local.marks import VolumeData, nearest_existing
 from pyswarm.agent.volumes.local.replicas import DrbdRecord, NotPrimary, Replicas, drbd_record
@@ -171,8 +172,8 @@ class VolumeStore:
         return volume.size_bytes - min(max(free, 0), volume.size_bytes)
 
     def free_bytes(self) -> int:
-        """Returns the disk space that volumes and backups may still take: what is free or in the trash, beyond the
-        minimum that must stay free.
+        """Returns the disk space that volumes and backups may still take: what is free or what the trash would
+        give up, beyond the minimum that must stay free.
         """
         free_bytes, floor_bytes = self.free_and_floor_bytes(self.directory)
         return max(free_bytes - floor_bytes, 0)
@@ -185,8 +186,8 @@ class VolumeStore:
         return floor_bytes_of(disk.total, own_disk.total, self._floor_bytes)
 
     def free_and_floor_bytes(self, directory: Path) -> tuple[int, int]:
-        """Returns the bytes that are free or in the trash on the disk that has ``directory``, and how many bytes
-        must stay free there.
+        """Returns the bytes that are free or that the trash would give up on the disk that has ``directory``, and
+        how many bytes must stay free there.
         """
         free_bytes = shutil.disk_usage(nearest_existing(directory)).free + self.trash.held_bytes(directory)
         return free_bytes, self.floor_bytes(directory)
@@ -341,6 +342,7 @@ class VolumeStore:
                 lacking_bytes = self._require_space(name, image, size_bytes)
             if lacking_bytes > 0:
                 await asyncio.to_thread(_allocate, image, size_bytes)
+                await asyncio.to_thread(fill_ballast, self.directory)
 
     def _require_space(self, name: str, image: Path, size_bytes: int) -> int:
         """Returns by how many bytes ``image`` has to grow to reach ``size_bytes``. Raises FailedPrecondition if

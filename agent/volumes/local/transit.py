@@ -14,21 +14,24 @@ import os
 import secrets
 import shutil
 from collections.abc import Awaitable, Callable
+from functools import partial
 from pathlib import Path
 
 from msgspec.structs import replace
 
 from pyswarm.agent.engine import Engine, EngineUnavailable
+from pyswarm.agent.volumes.local.ballast import NO_ROOM, with_room
 from pyswarm.agent.volumes.local.file_systems import VolumePaths
 from pyswarm.agent.volumes.local.marks import Mark, VolumeData, is_empty, plain_data
 from pyswarm.agent.volumes.local.replicas import remove_drbd_files
 from pyswarm.agent.volumes.local.shelter import Shelter, bind_options
 from pyswarm.agent.volumes.local.store import VolumeStore
 from pyswarm.agent.volumes.local.trash import Parcel, Record, read_parcel
-from pyswarm.common.errors import AlreadyExists, NotFound, PyswarmError
+from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound, PyswarmError
 from pyswarm.common.system.durable import make_directory_durably, remove_durably, rename_durably
 from pyswarm.common.types import timestamp
 from pyswarm.common.types.copies import TrashEntry, Undeletion
+from pyswarm.common.volumes.removal_messages import trash_cannot_keep
 
 FOLDER = "transit"
 
@@ -58,23 +61,38 @@ class Transit:
         """Returns the directories of the parcels that are in transit."""
         return [path for home in {self._store.directory, self._shelter.home} for path in home.glob(f"{FOLDER}/*")]
 
-    async def send(self, data: VolumeData, entry: TrashEntry, destination: Undeletion | None = None) -> None:
+    async def send(
+        self,
+        data: VolumeData,
+        entry: TrashEntry,
+        destination: Undeletion | None = None,
+        *,
+        options: dict[str, str] | None = None,
+    ) -> None:
         """Moves data to ``destination`` as a copy that is set aside, or else into the trash. If the data lies in a
-        volume of the engine, that volume is removed. A volume with a size has to be unmounted.
+        volume of the engine, that volume is removed, and an undeletion gives it the driver ``options`` again. A
+        volume with a size has to be unmounted.
         """
         entry = replace(entry, id=secrets.token_hex(6), deleted_at=timestamp(self._store.clock.now()))
         is_engines = not data.is_sized and data != self._shelter.data(data.name)
         record = Record(
             entry=entry,
             is_sized=data.is_sized,
+            options=options or {},
             origin=str(data.directory) if is_engines else "",
             destination=destination,
             is_set_aside=destination is not None,
         )
         parcel = Parcel(self.home_of(data) / FOLDER / entry.id, record)
-        make_directory_durably(parcel.directory)
         try:
-            rename_durably(data.directory, parcel.written(record).data)
+            # The later steps, and the entry's deletion, must not fail for want of their folders.
+            for directory in (parcel.home / "trash", parcel.home / "discarded", parcel.directory):
+                with_room(parcel.home, partial(make_directory_durably, directory))
+            with_room(parcel.home, partial(rename_durably, data.directory, parcel.written(record).data))
+        except OSError as exc:
+            if exc.errno in NO_ROOM and destination is None:
+                raise FailedPrecondition(trash_cannot_keep(data.name, os.uname().nodename)) from exc
+            raise
         finally:
             await self.settle(parcel.directory)
 
@@ -144,13 +162,13 @@ class Transit:
             make_directory_durably(target.directory.parent)
             target.write_mark(replace(mark, labels=labels))
         else:
-            target = await self._empty_volume(name, labels)
+            target = await self._empty_volume(name, parcel.record.options, labels)
             target.write_mark(mark)
         rename_durably(parcel.data, target.directory)
 
-    async def _empty_volume(self, name: str, labels: dict[str, str]) -> VolumeData:
+    async def _empty_volume(self, name: str, options: dict[str, str], labels: dict[str, str]) -> VolumeData:
         """Creates a plain volume, unless an interrupted attempt has, and returns the place for its files."""
-        await self._engine.create_volume(name, {}, labels, as_given=True)
+        await self._engine.create_volume(name, options, labels, as_given=True)
         for volume in await self._engine.volumes(name):
             data = plain_data(volume)
             if data is not None and is_empty(data.directory) and volume.labels == labels and not volume.used_by:

@@ -4,8 +4,11 @@
    on the data's file system. Whoever renames the directory out of ``trash`` has the entry.
 2. An entry's age is the time for which the agent has run since the deletion. So no change of the host's clock
    makes an entry expire.
-3. The oldest entries of a disk go first, when the disk is short of space or inodes and when a write needs room.
-4. The entries count as free space.
+3. Entries go early when their disk is short of space or inodes, and when a write needs room.
+   ``common/nodes/early_deletion.py`` chooses them, and the trash remembers such losses for a day.
+4. A disk that is merely short costs no entry younger than ``GRACE_S``. Until the disk is nearly full, older
+   entries wait as long, so that the leader can delete redundant backups instead.
+5. Only the entries that would go count as free space.
 
 Any thread may call the methods that are not coroutines.
 """
@@ -23,20 +26,24 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from pyswarm.agent.volumes.local.directories import used_bytes
+from pyswarm.agent.volumes.local.ballast import with_room
+from pyswarm.agent.volumes.local.directories import used_bytes, used_inodes
 from pyswarm.agent.volumes.local.marks import VolumeData, nearest_existing
-from pyswarm.agent.volumes.local.space import kept_free_by_trash_bytes
+from pyswarm.agent.volumes.local.space import kept_free_by_trash_bytes, kept_free_by_trash_inodes
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.ids import new_id
-from pyswarm.common.nodes.disk_space import lacks_inodes
+from pyswarm.common.nodes.disk_space import is_nearly_full
+from pyswarm.common.nodes.early_deletion import enough_for, expendable, noticeable_bytes, noticeable_inodes
 from pyswarm.common.runtime.asyncio_tasks import wait_at_most
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system.durable import make_directory_durably, rename_durably, write_durably
 from pyswarm.common.system.mount_table import containing_mount, read_mounts
+from pyswarm.common.text import abridged
 from pyswarm.common.types import timestamp
 from pyswarm.common.types.copies import DEFAULT_TRASH_S, TrashEntry, Undeletion
+from pyswarm.common.types.node import MAX_TRASH_LOSSES, TrashLoss
 
 log = get_logger("volumes")
 
@@ -44,6 +51,9 @@ log = get_logger("volumes")
 CHECK_INTERVAL_S = 2.0
 #: How often the running time is saved. After a restart, entries are younger by at most this time.
 SAVE_INTERVAL_S = 600.0
+#: The time that a user has to undo a removal on a disk that is short of room.
+GRACE_S = 600
+_LOSSES_KEPT_S = 24 * 3600
 
 
 class Record(msgspec.Struct, frozen=True, kw_only=True):
@@ -51,6 +61,10 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
 
     entry: TrashEntry
     is_sized: bool = False
+    #: The driver options of a plain volume, such as the engine's quota.
+    options: dict[str, str] = {}
+    #: The inodes that the entry takes; 0 until it is measured.
+    inodes: int = 0
     #: The trash's running time at the deletion.
     running_s: float = 0.0
     #: In transit: the directory from which the data was taken, if the engine still had to remove that volume.
@@ -79,14 +93,14 @@ class Parcel(NamedTuple):
 
     def written(self, record: Record) -> "Parcel":
         """Writes ``record`` durably, and returns the parcel with it."""
-        write_durably(self.directory / "record.json", msgspec.json.encode(record) + b"\n")
+        content = msgspec.json.encode(record) + b"\n"
+        with_room(self.home, lambda: write_durably(self.directory / "record.json", content))
         return Parcel(self.directory, record)
 
     def moved(self, folder: str) -> "Parcel":
         """Renames the parcel into another folder of its home, and returns it at its new place."""
-        make_directory_durably(self.home / folder)
         target = self.home / folder / self.directory.name
-        rename_durably(self.directory, target)
+        _move(self.directory, target, self.home)
         return Parcel(target, self.record)
 
 
@@ -102,6 +116,7 @@ def read_parcel(directory: Path) -> Parcel | None:
 class _Settings(msgspec.Struct, frozen=True, kw_only=True):
     retention_s: int = DEFAULT_TRASH_S
     running_s: float = 0.0
+    losses: tuple[TrashLoss, ...] = ()
 
 
 class Trash:
@@ -118,11 +133,15 @@ class Trash:
             self._saved = msgspec.json.decode(self._file.read_bytes(), type=_Settings)
         self.retention_s = self._saved.retention_s
         self._offset_s = self._saved.running_s - clock.monotonic()
+        self._losses = self._saved.losses
+        #: The running time since which each directory's disk has been short of space.
+        self._short_since_s: dict[Path, float] = {}
         self._parcels: dict[str, Parcel] = {}
         #: The entries that are being deleted. They count as free space until they are gone.
         self._discarded: dict[str, Parcel] = {}
         self._leftovers: list[Path] = []
         self._changing = threading.Lock()
+        self._saving = threading.Lock()
         #: Held while entries are deleted, so that nobody deletes more for room that is on its way.
         self._emptying = threading.RLock()
         self._measuring = asyncio.Lock()
@@ -151,39 +170,51 @@ class Trash:
         self._changed.set()
 
     def _save(self) -> None:
-        settings = _Settings(retention_s=self.retention_s, running_s=self._running_s())
         try:
-            make_directory_durably(self._file.parent)
-            write_durably(self._file, msgspec.json.encode(settings) + b"\n")
-            self._saved = settings
+            with self._saving:
+                settings = _Settings(
+                    retention_s=self.retention_s, running_s=self._running_s(), losses=self._losses
+                )
+                make_directory_durably(self._file.parent)
+                write_durably(self._file, msgspec.json.encode(settings) + b"\n")
+                self._saved = settings
         except OSError as exc:
             log.warning("the settings of the trash cannot be saved", reason=str(exc))
 
     def _running_s(self) -> float:
         return self._clock.monotonic() + self._offset_s
 
+    def _age_s(self, parcel: Parcel) -> float:
+        return max(self._running_s() - parcel.record.running_s, 0.0)
+
     def _left_s(self, parcel: Parcel) -> float:
-        return self.retention_s - max(self._running_s() - parcel.record.running_s, 0.0)
+        return self.retention_s - self._age_s(parcel)
 
     # --- entries ---
 
     def would_keep_s(self, data: VolumeData, home: Path) -> int:
-        """Returns for how long the trash would keep the data. That is 0 if the data cannot be renamed into
-        ``home``, or if its disk is so short of space that the entry would go at once.
-        """
-        if not self.retention_s or not data.can_move_into(home):
-            return 0
-        lacking_bytes = self._lacking_bytes(home)
-        is_short = (lacking_bytes > 0 and lacking_bytes > self.held_bytes(home)) or _is_short_of_inodes(home)
-        return 0 if is_short else self.retention_s
+        """Returns for how long the trash would keep the data, or 0 if it cannot be renamed into ``home``."""
+        return self.retention_s if data.can_move_into(home) else 0
 
     def entries(self) -> list[TrashEntry]:
-        """Returns the entries, the oldest first."""
-        return [
-            replace(parcel.record.entry, expires_at=timestamp(self._clock.now() + left_s))
-            for parcel in self._oldest_first()
-            if (left_s := self._left_s(parcel)) > 0
-        ]
+        """Returns the entries, the oldest first. Each expires when it would go if its disk stayed as it is."""
+        waits_s: dict[str, float] = {}
+        short = [path for path in self._directories() if max(self._lacking_bytes(path), _lacking_inodes(path)) > 0]
+        for directory in short:
+            waits_s |= self._waits_s(directory)
+        found = []
+        for parcel in self._oldest_first():
+            if (left_s := self._left_s(parcel)) > 0:
+                entry = parcel.record.entry
+                expires_at = timestamp(self._clock.now() + min(left_s, waits_s.get(entry.id, left_s)))
+                grace_s = min(GRACE_S, self.retention_s) if parcel.directory.parent in short else 0
+                found.append(replace(entry, expires_at=expires_at, grace_s=grace_s))
+        return found
+
+    def losses(self) -> tuple[TrashLoss, ...]:
+        """Returns the early deletions of the last day, the oldest first."""
+        now_s = self._clock.now()
+        return tuple(loss for loss in self._losses if abs(now_s - loss.at.timestamp()) < _LOSSES_KEPT_S)
 
     def warning_at_leave(self) -> str:
         """Returns what the user has to know when this host leaves its swarm, or an empty string."""
@@ -213,8 +244,11 @@ class Trash:
             del self._parcels[entry_id]
             return taken
 
-    def purge(self, entry_ids: Iterable[str]) -> None:
-        """Deletes entries with their data, and ignores unknown IDs. It blocks until the data is gone."""
+    def purge(self, entry_ids: Iterable[str]) -> list[TrashEntry]:
+        """Deletes entries with their data, and returns them. It ignores unknown IDs, and blocks until the data is
+        gone.
+        """
+        gone = []
         with self._emptying:
             for entry_id in entry_ids:
                 if (parcel := self.take(entry_id, "discarded")) is not None:
@@ -222,6 +256,8 @@ class Trash:
                     _delete_tree(parcel.directory)
                     del self._discarded[entry_id]
                     log.info("deleted a volume from the trash", volume=parcel.record.entry.name, id=entry_id)
+                    gone.append(parcel.record.entry)
+        return gone
 
     def _oldest_first(self) -> list[Parcel]:
         with self._changing:
@@ -230,19 +266,35 @@ class Trash:
     # --- room ---
 
     def held_bytes(self, directory: Path) -> int:
-        """Returns how many bytes the measured entries take on the disk that has ``directory``."""
-        parcels = [*self._oldest_first(), *self._discarded.copy().values()]
-        return sum(parcel.record.entry.disk_bytes for parcel in _on_disk_of(directory, parcels))
+        """Returns how many bytes the trash would give up for a write on the disk that has ``directory``."""
+        leaving = _on_disk_of(directory, list(self._discarded.copy().values()))
+        return sum(parcel.record.entry.disk_bytes for parcel in (*self._expendable(directory), *leaving))
+
+    def yielding_bytes(self, directory: Path) -> int:
+        """Returns the bytes that the trash gives up at once if containers fill the disk of ``directory``."""
+        old = (parcel for parcel in self._expendable(directory) if self._age_s(parcel) >= GRACE_S)
+        return sum(parcel.record.entry.disk_bytes for parcel in old)
+
+    def margin_bytes(self, directory: Path) -> int | None:
+        """Returns ``VolumeSpace.trash_margin_bytes`` for the disk that has ``directory``."""
+        return -self._lacking_bytes(directory) if self._expendable(directory) else None
+
+    def _expendable(self, directory: Path) -> list[Parcel]:
+        if not (parcels := _on_disk_of(directory, self._oldest_first())):
+            return []
+        entry_ids = expendable(_sizes_bytes(parcels), _noticeable_bytes(directory))
+        return [parcel for parcel in parcels if parcel.record.entry.id in entry_ids]
 
     def make_room(self, directory: Path, needed_bytes: int) -> None:
-        """Deletes the oldest entries until ``needed_bytes`` can be written into ``directory`` without passing the
-        floor. If the whole trash would not suffice, it deletes nothing. It blocks until the data is gone.
+        """Deletes entries until ``needed_bytes`` can be written into ``directory`` without passing the floor. If
+        ``held_bytes`` would not suffice, it deletes nothing. It blocks until the data is gone.
         """
         if self._is_in_the_way(directory, needed_bytes):
             with self._emptying:
                 lacking_bytes = needed_bytes + self._floor_bytes(directory) - _free_bytes(directory)
                 if lacking_bytes <= self.held_bytes(directory):
-                    self._free(directory, lacking_bytes)
+                    sizes = _sizes_bytes(_on_disk_of(directory, self._oldest_first()))
+                    self._delete_early(enough_for(lacking_bytes, sizes, _noticeable_bytes(directory)))
 
     async def give_way(self, directory: Path, needed_bytes: int) -> None:
         """Does what ``make_room`` does, without blocking, and after measuring the new entries."""
@@ -255,13 +307,34 @@ class Trash:
             return False
         return needed_bytes + self._floor_bytes(directory) > _free_bytes(directory)
 
-    def _free(self, directory: Path, lacking_bytes: int) -> None:
-        # The entries' sizes count, and not the free space, because some file systems report that with a delay.
-        for parcel in _on_disk_of(directory, self._oldest_first()):
-            if lacking_bytes <= 0 or not parcel.record.entry.disk_bytes:
-                return
-            self.purge([parcel.record.entry.id])
-            lacking_bytes -= parcel.record.entry.disk_bytes
+    def _waits_s(self, directory: Path) -> dict[str, float]:
+        """Returns the IDs of the entries that have to go because the disk of ``directory`` is short of room, each
+        with the time that it still stays.
+        """
+        parcels = _on_disk_of(directory, self._oldest_first())
+        inodes = {parcel.record.entry.id: parcel.record.inodes for parcel in parcels}
+        path = nearest_existing(directory)
+        for_bytes = enough_for(self._lacking_bytes(path), _sizes_bytes(parcels), _noticeable_bytes(path))
+        for_inodes = enough_for(_lacking_inodes(path), inodes, noticeable_inodes(os.statvfs(path).f_files))
+        disk, now_s = shutil.disk_usage(path), self._running_s()
+        is_urgent = for_inodes or disk.free < self._floor_bytes(path) or is_nearly_full(disk.free, disk.total)
+        short_s = GRACE_S if is_urgent else now_s - self._short_since_s.get(directory, now_s)
+        return {
+            parcel.record.entry.id: max(GRACE_S - min(self._age_s(parcel), short_s), 0.0)
+            for parcel in parcels
+            if parcel.record.entry.id in for_bytes or parcel.record.entry.id in for_inodes
+        }
+
+    def _delete_early(self, entry_ids: Iterable[str]) -> None:
+        if gone := self.purge(entry_ids):
+            loss = TrashLoss(
+                entry_id=gone[0].id,
+                names=abridged([entry.name for entry in gone], 5),
+                disk_bytes=sum(entry.disk_bytes for entry in gone),
+                at=timestamp(self._clock.now()),
+            )
+            self._losses = (*self.losses(), loss)[-MAX_TRASH_LOSSES:]
+            self._save()
 
     def _lacking_bytes(self, home: Path) -> int:
         disk = shutil.disk_usage(nearest_existing(home))
@@ -290,17 +363,18 @@ class Trash:
                 self._save()
 
     async def measure(self) -> None:
-        """Measures the disk space of the entries that are new."""
+        """Measures the disk space and the inodes of the entries that are new."""
         async with self._measuring:
             for parcel in self._oldest_first():
                 entry = parcel.record.entry
-                if entry.disk_bytes:
+                if parcel.record.inodes:
                     continue
-                entry = replace(entry, disk_bytes=max(await used_bytes(parcel.directory), 1))
+                entry = replace(entry, disk_bytes=entry.disk_bytes or max(await used_bytes(parcel.directory), 1))
+                inodes = max(await used_inodes(parcel.directory), 1)
                 with self._changing:
                     if entry.id in self._parcels:
                         measured = self._parcels[entry.id] = parcel._replace(
-                            record=replace(parcel.record, entry=entry)
+                            record=replace(parcel.record, entry=entry, inodes=inodes)
                         )
                         with suppress(OSError):  # it is measured again after a restart
                             measured.written(measured.record)
@@ -311,19 +385,24 @@ class Trash:
                 _delete_tree(self._leftovers.pop())
             self.purge([parcel.record.entry.id for parcel in self._oldest_first() if self._left_s(parcel) <= 0])
             for directory in self._directories():
-                self._free(directory, self._lacking_bytes(directory))
-                for parcel in _on_disk_of(directory, self._oldest_first()):
-                    if not _is_short_of_inodes(directory):
-                        break
-                    self.purge([parcel.record.entry.id])
+                self._delete_early([key for key, wait_s in self._waits_s(directory).items() if not wait_s])
+            self._short_since_s = {
+                directory: self._short_since_s.get(directory, self._running_s())
+                for directory in self._directories()
+                if self._lacking_bytes(directory) > 0
+            }
 
 
 async def discard(directory: Path, home: Path) -> None:
     """Deletes a directory on the file system of ``home``. After a kill, the next daemon deletes the rest."""
-    make_directory_durably(home / "discarded")
     discarded = home / "discarded" / new_id()
-    rename_durably(directory, discarded)
+    _move(directory, discarded, home)
     await asyncio.to_thread(_delete_tree, discarded)
+
+
+def _move(source: Path, target: Path, home: Path) -> None:
+    with_room(home, lambda: make_directory_durably(target.parent))
+    with_room(home, lambda: rename_durably(source, target))
 
 
 def _delete_tree(directory: Path) -> None:
@@ -338,10 +417,17 @@ def _free_bytes(directory: Path) -> int:
     return shutil.disk_usage(nearest_existing(directory)).free
 
 
-def _is_short_of_inodes(directory: Path) -> bool:
-    """Returns whether a disk has less than twice the inodes at which ``pyswarm status`` warns."""
+def _noticeable_bytes(directory: Path) -> int:
+    return noticeable_bytes(shutil.disk_usage(nearest_existing(directory)).total)
+
+
+def _lacking_inodes(directory: Path) -> int:
     found = os.statvfs(nearest_existing(directory))
-    return lacks_inodes(found.f_favail // 2, found.f_files)
+    return kept_free_by_trash_inodes(found.f_files) - found.f_favail
+
+
+def _sizes_bytes(parcels: Iterable[Parcel]) -> dict[str, int]:
+    return {parcel.record.entry.id: parcel.record.entry.disk_bytes for parcel in parcels}
 
 
 def _on_disk_of(directory: Path, parcels: list[Parcel]) -> list[Parcel]:

@@ -5,6 +5,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import AsyncExitStack, contextmanager
 
 from pyswarm.agent.engine import DockerEngine, Engine, EngineUnavailable
+from pyswarm.agent.volumes.local.ballast import fill_ballast, remove_ballast
 from pyswarm.agent.volumes.local.marks import plain_data
 from pyswarm.agent.volumes.local.migration import migrate
 from pyswarm.agent.volumes.local.set_aside import SetAsideCopies
@@ -89,6 +90,12 @@ class Upkeep:
                 with _logged(entry.name):
                     await self._transit.settle(directory)
 
+    def leave(self) -> str:
+        """Deletes the ballast as this host leaves its swarm. Returns a warning or an empty string."""
+        remove_ballast(self._shelter.home)
+        remove_ballast(self._store.directory)
+        return self._store.trash.warning_at_leave()
+
     def volume_removed(self, name: str) -> None:
         """Has a pointer that was removed on the engine's own socket made again soon."""
         if self._shelter.has(name):
@@ -98,6 +105,10 @@ class Upkeep:
         """Does the work of ``run`` once. Returns whether a copy still waits for the shelter."""
         await self.recovered()
         await self.settle()
+        if self._shelter.home != self._store.directory:
+            await asyncio.to_thread(fill_ballast, self._shelter.home)
+        if self._store.names():
+            await asyncio.to_thread(fill_ballast, self._store.directory)
         volumes = await self._listing()
         self._migrate([volume for volume in volumes if volume.name in self.unmarked])
         is_waiting = False
@@ -111,7 +122,7 @@ class Upkeep:
         return is_waiting
 
     async def run(self) -> None:
-        """Completes moves, shelters copies and makes missing pointers, until it is cancelled."""
+        """Completes moves, fills the ballast, shelters copies and makes missing pointers, until cancelled."""
         while True:
             self._due.clear()
             try:

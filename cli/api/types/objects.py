@@ -373,6 +373,7 @@ class TrashEntry(TypedDict, total=False):
     Labels: dict[str, str]
     DeletedAt: str
     ExpiresAt: str
+    Grace: int
     DiskBytes: int
     SizeBytes: int
     SetAside: SetAside

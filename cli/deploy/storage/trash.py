@@ -71,7 +71,7 @@ def warn_unless_kept(volumes: Sequence[Volume]) -> None:
     lost = [v for v in volumes if _has_files_on_host(v) and not _is_cache(v) and not v["Pyswarm"].get("TrashFor")]
     if lost:
         names = abridged([shown(volume) for volume in lost])
-        reasons = "the trash is off, short of space or on another file system, or a host runs an earlier release"
+        reasons = "the trash is off or on another file system, or a host runs an earlier release"
         warn(None, [f"the deletion of {names} cannot be undone: {reasons}"])
 
 
@@ -119,9 +119,23 @@ def _show_undo(before: Sequence[TrashEntry] | None, after: Sequence[TrashEntry] 
         how = f"if anything was deleted, {how}"
     else:
         known = {entry["ID"] for entry in before}
-        refs = sorted(trash_ref(entry["Name"], entry["ID"]) for entry in after if entry["ID"] not in known)
+        added = [entry for entry in after if entry["ID"] not in known]
+        _warn_of_short_disks(added)
+        refs = sorted(trash_ref(entry["Name"], entry["ID"]) for entry in added)
         if not refs:
             return
         if len(refs) <= _MAX_NAMED:
             how = f"{quoted_command('pyswarm volume undelete', *refs)} brings it back"
     note(f"The trash keeps deleted data for up to {human_duration(kept_s).lower()}: {how}")
+
+
+def _warn_of_short_disks(added: Sequence[TrashEntry]) -> None:
+    if short := [entry for entry in added if entry.get("Grace")]:
+        hosts = abridged(sorted({entry["Hostname"] for entry in short}))
+        grace = human_duration(min(entry["Grace"] for entry in short)).lower()
+        text = (
+            f"disk space is short on {hosts}, so the trash may delete a large volume after {grace}, or sooner for "
+            "a new volume or backup. To free space at once, 'volume rm' has --deleted for what is in the trash, "
+            "and --purge for other volumes"
+        )
+        warn(None, [text])

@@ -1,5 +1,5 @@
 """Finds the backups that are damaged, missing or were deleted for lack of space, or cannot be verified or copied
-to a second host, for the status. Pure.
+to a second host, and the volumes that a host's trash has deleted early, for the status. Pure.
 """
 
 from collections.abc import Iterator, Sequence
@@ -9,7 +9,9 @@ from pyswarm.common.command_lines import command_line
 from pyswarm.common.types.backup import Backup, BackupState
 from pyswarm.common.types.operation import OperationState
 from pyswarm.common.types.status import Problem, Severity
+from pyswarm.common.values.sizes import human_bytes
 from pyswarm.common.volumes.names import on_host
+from pyswarm.manager.access.users.visibility import whole_view
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.backup_failures import failure_remedy
 from pyswarm.manager.monitoring.status.wording import sentence
@@ -56,10 +58,11 @@ def damage_problems(view: View) -> Iterator[Problem]:
 
 
 def history_problems(view: View, now: datetime) -> Iterator[Problem]:
-    """Yields a warning for each node that has lately deleted backups for lack of space, and for each volume whose
-    backups could not be copied to a second host.
+    """Yields a warning for each node that has lately deleted backups for lack of space, for each early deletion
+    from a trash, and for each volume whose backups could not be copied to a second host.
     """
     yield from _eviction_problems(view)
+    yield from _trash_problems(view)
     yield from _single_host_problems(view, now)
 
 
@@ -69,16 +72,38 @@ def _eviction_problems(view: View) -> Iterator[Problem]:
         return
     for node in view.nodes.values():
         if own := sorted((op for op in evictions if node.id in op.spec.volumes), key=lambda op: op.created_at):
+            # A leader of release 0.7 has left the result empty.
+            what = f": {own[-1].result}" if own[-1].result else ""
             earlier = f" That has happened {len(own)} times within a day." if len(own) > 1 else ""
             yield Problem(
                 id=f"backup/evicted/{node.id}",
                 severity=Severity.WARNING,
                 kind="backup",
                 name=node.display_name,
-                title=f"Backups on {node.display_name} were deleted for lack of space",
+                title=f"Backups on {node.display_name} were deleted for lack of space{what}",
                 since=own[0].created_at,
                 cause=sentence(own[-1].warnings[0]) + earlier,
                 remedy="Free some disk space there, add a node, or add a store with 'pyswarm backup store add'.",
+                commands=(command_line("pyswarm backup ls"),),
+            )
+
+
+def _trash_problems(view: View) -> Iterator[Problem]:
+    # The names are those of any stack's volumes, so a user who is limited to stacks must not see them.
+    if whole_view(view) is not view:
+        return
+    for node in view.nodes.values():
+        if (space := node.description.volume_space) is None or node.status.is_away:
+            continue
+        for loss in space.trash_losses:
+            yield Problem(
+                id=f"node/{node.id}/trash/{loss.entry_id}",
+                severity=Severity.WARNING,
+                kind="node",
+                name=node.display_name,
+                title=f"The trash of {node.display_name} has deleted {loss.names} early",
+                cause=f"Its disk was short of space or inodes, and that freed {human_bytes(loss.disk_bytes)}.",
+                remedy="If you still need that data, look for a backup. This warning ends after a day.",
                 commands=(command_line("pyswarm backup ls"),),
             )
 

@@ -288,6 +288,9 @@ class Dispatcher:
         """
         if given.shares and self._store.format < features.HOST_PATHS:
             given = replace(given, shares={})
+        if given.volume_space is not None and self._store.format < features.VOLUME_KEEPER:
+            space = replace(given.volume_space, trash_margin_bytes=None, trash_losses=())
+            given = given if space == given.volume_space else replace(given, volume_space=space)
         if given.volume_space is not None and self._store.format < features.LARGE_BACKUPS:
             given = replace(given, volume_space=replace(given.volume_space, disk_bytes=0, reserve_bytes=0))
         if self._store.format >= features.MANAGED_VOLUMES:

@@ -28,6 +28,7 @@ from pyswarm.common.types.node import (
     MAX_LISTENING,
     MAX_REPORTED_VOLUMES,
     MAX_ROUTES,
+    MAX_TRASH_LOSSES,
     GenericResource,
     PluginDescription,
     VolumeSpace,
@@ -150,13 +151,19 @@ def decode_description(data: bytes) -> NodeDescription:
 def _volume_space(space: VolumeSpace) -> VolumeSpace:
     names = (*space.sizes, *space.nearly_full)
     sizes_bytes = (space.free_bytes, space.disk_bytes, space.reserve_bytes, *space.sizes.values())
+    trash_bytes = (abs(space.trash_margin_bytes or 0), *(loss.disk_bytes for loss in space.trash_losses))
     if (
         max(len(space.sizes), len(space.nearly_full)) > MAX_REPORTED_VOLUMES
-        or not all(0 <= size < 2**63 for size in sizes_bytes)
+        or not all(0 <= size < 2**63 for size in (*sizes_bytes, *trash_bytes))
         or not all(map(VOLUME_NAME.fullmatch, names))
     ):
         raise InvalidArgument("the node's description has impossible volumes")
-    return replace(space, file_systems=tuple(name for name in FILE_SYSTEM_PACKAGES if name in space.file_systems))
+    losses = tuple(
+        replace(loss, entry_id=one_line(loss.entry_id, 64), names=one_line(loss.names, 400))
+        for loss in space.trash_losses[-MAX_TRASH_LOSSES:]
+    )
+    file_systems = tuple(name for name in FILE_SYSTEM_PACKAGES if name in space.file_systems)
+    return replace(space, file_systems=file_systems, trash_losses=losses)
 
 
 def _listening(ports: tuple[str, ...]) -> tuple[str, ...]:

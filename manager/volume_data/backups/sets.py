@@ -182,16 +182,3 @@ class SetIndex:
             if shared:
                 for copies in shared[-1].values():
                     yield from copies
-
-    def left_over(self, removed: Collection[Backup]) -> Iterator[Backup]:
-        """Yields the remaining backups that belong to a complete backup set now, but would belong to none once the
-        ``removed`` backups are gone.
-        """
-        ids = {backup.id for backup in removed}
-        gone = {key for key, copies in self._backups.items() if all(copy.id in ids for copy in copies)}
-        for key in self._backups.keys() - gone:
-            complete_sets = [
-                keys for keys in self._sets.get(key[0], ()) if key in keys and keys <= self._backups.keys()
-            ]
-            if complete_sets and not any(map(gone.isdisjoint, complete_sets)):
-                yield from (copy for copy in self._backups[key] if copy.id not in ids)

@@ -4,9 +4,10 @@
    host.
 2. If it has no such backups, it loses the older half of the *spare* backups: those that the swarm's default
    schedule has made, and that their volumes can do without.
-3. A *set* is the backups of several volumes from one moment. The spare backups that belong only to sets which have
-   thus lost a member go too, on any host.
-4. Backups share their data, so only restic's pruning shows how much that frees. Rules 1 and 2 do not apply to the
+3. Both happen only as far as ``common/nodes/early_deletion.py`` allows, for which the backups in one repository
+   are one candidate. More than half go if the older half would free too little.
+4. Rule 1 also applies to a host whose trash is about to delete entries early, if that saves the entries.
+5. Backups share their data, so only restic's pruning shows exactly how much that frees. No rule applies to the
    host again until it has been pruned, and has had time to report its free space.
 """
 
@@ -16,13 +17,16 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from pyswarm.common.ids import new_id
+from pyswarm.common.nodes.early_deletion import expendable, noticeable_bytes
 from pyswarm.common.types.backup import Backup, BackupState
+from pyswarm.common.types.node import VolumeSpace
 from pyswarm.common.types.operation import Operation, OperationSpec
 from pyswarm.common.volumes.settings import MIB
 from pyswarm.manager.consensus.state import MAX_CHANGES, Transaction, View
 from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.tasks.deployments.history import held_backups
 from pyswarm.manager.volume_data.backups import records
+from pyswarm.manager.volume_data.backups.keeping.freed_space import freed_bytes
 from pyswarm.manager.volume_data.backups.keeping.prune import lock_of
 from pyswarm.manager.volume_data.backups.keeping.schedule import latest_operations
 from pyswarm.manager.volume_data.backups.sets import SetIndex
@@ -36,14 +40,19 @@ FULL_BYTES = 64 * MIB
 REPORT_WITHIN = timedelta(minutes=1)
 
 
+def room_for_copies_bytes(view: View, node_id: str) -> float:
+    """Returns the space that redundant backups may take on a node. They must not push entries out of its trash."""
+    space = view.nodes.find(node_id).description.volume_space
+    if space is None or space.trash_margin_bytes is None:
+        return free_bytes(view, node_id)
+    return min(space.free_bytes, space.trash_margin_bytes)
+
+
 def evicted_backups(view: View, now: datetime) -> list[Backup]:
     """Returns the backups to delete because their nodes' disks are full. A node is skipped while it is down, or
     while earlier deletions may still free space there.
-
-    The rules of this module say which backups are chosen. The result can include backups on nodes that are not
-    full, because their backup sets would no longer be complete.
     """
-    full_node_ids = [node.id for node in view.nodes.values() if free_bytes(view, node.id) <= FULL_BYTES]
+    full_node_ids = [node.id for node in view.nodes.values() if room_for_copies_bytes(view, node.id) <= FULL_BYTES]
     if not full_node_ids:
         return []
     index = SetIndex(records.existing(view, view.backups.values()))
@@ -60,9 +69,28 @@ def evicted_backups(view: View, now: datetime) -> list[Backup]:
         on_node = [b for b in view.backups.values() if b.repository.node_id == node_id and not b.repository.store]
         if _awaits_freed_space(on_node, prunings, now):
             continue
-        spare = also_elsewhere(view, node_id, evicted) or list(filter(is_spare, on_node))
-        evicted += sorted(spare, key=lambda backup: backup.made_at)[: (len(spare) + 1) // 2]
-    return evicted + list(filter(is_spare, index.left_over(evicted)))
+        space = view.nodes.find(node_id).description.volume_space or VolumeSpace()
+        least_bytes, redundant = noticeable_bytes(space.disk_bytes), also_elsewhere(view, node_id, evicted)
+        if space.free_bytes > FULL_BYTES:
+            evicted += _worth_deleting(redundant, on_node, max(least_bytes, -(space.trash_margin_bytes or 0)))
+        elif copies := _worth_deleting(redundant, on_node, least_bytes):
+            evicted += copies
+        else:
+            redundant_ids = {backup.id for backup in redundant}
+            spare = [backup for backup in on_node if is_spare(backup) and backup.id not in redundant_ids]
+            spare.sort(key=lambda backup: backup.made_at)
+            evicted += _worth_deleting([*redundant, *spare], on_node, least_bytes)
+    return evicted
+
+
+def _worth_deleting(candidates: Sequence[Backup], on_node: Sequence[Backup], least_bytes: int) -> list[Backup]:
+    """Returns the first half of the expendable candidates, or more if that is needed to free ``least_bytes``."""
+    repositories = expendable(freed_bytes(candidates, on_node), least_bytes)
+    useful = [backup for backup in candidates if backup.repository in repositories]
+    count = 0
+    while count < len(useful) and sum(freed_bytes(useful[:count], on_node).values()) < least_bytes:
+        count += (len(useful) - count + 1) // 2
+    return useful[:count]
 
 
 def _awaits_freed_space(backups: Sequence[Backup], prunings: Mapping[str, Operation], now: datetime) -> bool:
@@ -85,15 +113,13 @@ def evict(tx: Transaction) -> None:
         others = [copy for copy in records.all_copies(tx.view, backup) if copy.id != backup.id]
         tx.update(records.dropped(backup) if others else replace(backup, is_removed=True))
         if not records.existing(tx.view, others):
-            # The rest of a set may be on a host that has room.
-            is_full = free_bytes(tx.view, backup.repository.node_id) <= FULL_BYTES
-            full_node_id = backup.repository.node_id if is_full else evicted[0].repository.node_id
-            lost.setdefault(full_node_id, []).append(backup)
+            lost.setdefault(backup.repository.node_id, []).append(backup)
     for node_id, backups in lost.items():
         name = tx.view.nodes.display_name(node_id)
         spec = OperationSpec(kind=EVICTION, name=f"backups on {name}", volumes=(node_id,))
         warning = f"deleted {records.summary(backups)}, as the disk of {name} was full"
-        tx.create(completed(Operation(id=new_id(), spec=spec, warnings=(warning,))))
+        done = completed(Operation(id=new_id(), spec=spec, warnings=(warning,)))
+        tx.create(replace(done, result=records.summary(backups)))
 
 
 def also_elsewhere(view: View, node_id: str, evicted: Sequence[Backup] = ()) -> list[Backup]:

@@ -27,9 +27,9 @@ from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.volume_data.backups import large, records
 from pyswarm.manager.volume_data.backups.keeping import room
-from pyswarm.manager.volume_data.backups.keeping.eviction import FULL_BYTES
+from pyswarm.manager.volume_data.backups.keeping.eviction import FULL_BYTES, room_for_copies_bytes
 from pyswarm.manager.volume_data.backups.keeping.schedule import latest_operations
-from pyswarm.manager.volume_data.backupstores.choice import free_bytes, keeps_backups
+from pyswarm.manager.volume_data.backupstores.choice import keeps_backups
 from pyswarm.manager.volume_data.operations.steps import DRAIN, unfinished
 
 HOSTS = 2
@@ -213,7 +213,7 @@ def _batch(
             # A plain volume may be copied on its own host before a backup, also before a manual one.
             own_bytes = size_bytes if node.id in home_ids and not has_large_data else 0
             needed_bytes = 2 * needed_bytes + max(own_bytes, reserved_bytes(node.id, needed_bytes))
-        if free_bytes(view, node.id) > needed_bytes + FULL_BYTES:
+        if room_for_copies_bytes(view, node.id) > needed_bytes + FULL_BYTES:
             return Batch(backups, target, is_large)
     return None
 

@@ -1,4 +1,4 @@
-"""The trash gives up its entries by age and for room, the oldest first, and never early."""
+"""The trash gives up its entries by age and for room, the oldest first, and only if that helps."""
 
 import ast
 import shutil
@@ -11,7 +11,7 @@ import pyswarm.agent
 from pyswarm.agent.volumes.local.floor import Floor
 from pyswarm.agent.volumes.local.marks import VolumeData
 from pyswarm.agent.volumes.local.store import VolumeStore
-from pyswarm.agent.volumes.local.trash import Parcel, Record
+from pyswarm.agent.volumes.local.trash import GRACE_S, Parcel, Record
 from pyswarm.common.backupstores.disk import DiskStore
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.runtime.clock import SystemClock
@@ -33,7 +33,7 @@ class SetClock(SystemClock):
 
 
 class Host:
-    """A disk of 100 GiB with a floor of 10 GiB, on which each entry of the trash takes 10 GiB."""
+    """A disk of 100 GiB with a floor of 10 GiB, on which an entry takes 10 GiB unless its name is a digit."""
 
     def __init__(self, directory: Path) -> None:
         self.directory, self.clock, self.others_gib = directory, SetClock(), 0
@@ -44,14 +44,15 @@ class Host:
         self.trash = self.store.trash
 
     def disk_usage(self, _path: Path) -> SimpleNamespace:
-        return SimpleNamespace(total=100 * GIB, free=(100 - self.others_gib - 10 * len(self.on_disk())) * GIB)
+        trash_gib = 10 * sum(map(str.isalpha, self.on_disk()))
+        return SimpleNamespace(total=100 * GIB, free=(100 - self.others_gib - trash_gib) * GIB)
 
     def on_disk(self) -> str:
         return "".join(sorted(path.parent.name for path in self.directory.glob("*/*/data")))
 
     def delete(self, names: str) -> None:
         for name in names:
-            record = Record(entry=TrashEntry(id=name, name=name, disk_bytes=10 * GIB))
+            record = Record(entry=TrashEntry(id=name, name=name, disk_bytes=10 * GIB if name.isalpha() else 7))
             parcel = Parcel(self.directory / "transit" / name, record)
             parcel.data.mkdir(parents=True)
             self.trash.add(parcel)
@@ -95,12 +96,41 @@ async def test_the_setting_outlasts_a_restart_and_zero_empties_the_trash(host: H
 
 async def test_the_oldest_entries_go_well_before_the_floor_is_reached(host: Host) -> None:
     host.delete("cba")
-    data = VolumeData("d", host.directory / "transit")
     for host.others_gib, left in ((55, "abc"), (56, "ab"), (70, "a")):
-        assert await host.after(days=0) == left
-        assert host.trash.would_keep_s(data, host.directory) == 7 * DAY_S
+        before = host.on_disk()
+        assert await host.after(days=1) == before, "the leader may delete redundant backups instead"
+        assert await host.after(days=0.01) == left
     host.others_gib = 86
-    assert (await host.after(days=0), host.trash.would_keep_s(data, host.directory)) == ("", 0)
+    assert await host.after(days=0) == ""
+
+
+@pytest.mark.parametrize("percent", [86, 97, 100])
+async def test_a_full_disk_costs_only_large_entries_and_not_at_once(host: Host, percent: int) -> None:
+    host.others_gib = percent - 10
+    host.delete("1a")
+    assert host.trash.would_keep_s(VolumeData("d", host.directory / "transit"), host.directory) == 7 * DAY_S
+    assert (await host.after(days=0), host.trash.yielding_bytes(host.directory)) == ("1a", 0)
+    assert host.trash.margin_bytes(host.directory) == (85 - percent) * GIB
+    left_s = [entry.expires_at.timestamp() - host.clock.now() for entry in host.trash.entries()]
+    assert left_s == pytest.approx([7 * DAY_S, GRACE_S], abs=5)
+    assert await host.after(days=0.01) == "1"
+    host.others_gib = percent
+    host.restart()
+    assert (await host.after(days=1), await host.after(days=1)) == ("1", "1")
+    assert (host.trash.held_bytes(host.directory), host.trash.margin_bytes(host.directory)) == (0, None)
+    assert [(loss.names, loss.disk_bytes) for loss in host.trash.losses()] == [("a", 10 * GIB)]
+    host.clock.now_s += DAY_S
+    assert host.trash.losses() == ()
+
+
+async def test_a_lack_of_inodes_costs_only_entries_with_many_files(
+    host: Host, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    host.delete("a1")
+    for number in range(50):
+        (host.directory / "trash/1/data" / str(number)).touch()
+    monkeypatch.setattr("os.statvfs", lambda _path: SimpleNamespace(f_files=5000, f_favail=0))
+    assert await host.after(days=1) == "a"
 
 
 async def test_the_trash_counts_as_free_and_gives_way_only_if_that_helps(host: Host) -> None:

@@ -23,8 +23,8 @@ FILES = (None, *(PartFiles(*values) for values in product(BOTH, BOTH)))
 def situations() -> Iterator[tuple[Part, DeletionFacts]]:
     """Yields each choice of parts with all facts that a host can report for that choice."""
     for parts in map(Part, range(Part.ALL.value + 1)):
-        for facts in map(DeletionFacts._make, product(FILES, FILES, FILES, BOTH, BOTH, BOTH, BOTH)):
-            is_listed = facts.plain or facts.has_options or facts.is_used or facts.is_name_taken
+        for facts in map(DeletionFacts._make, product(FILES, FILES, FILES, BOTH, BOTH, BOTH)):
+            is_listed = facts.plain or facts.is_used or facts.is_name_taken
             implications = (
                 (is_listed, Part.ENGINE in parts),
                 (facts.sheltered, Part.SHELTERED in parts),
@@ -45,8 +45,7 @@ def files_by_part(facts: DeletionFacts) -> dict[Part, PartFiles]:
 
 
 def keepable(facts: DeletionFacts) -> set[Part]:
-    fitting = {part for part, files in files_by_part(facts).items() if files.fits_trash}
-    return fitting - {Part.ENGINE} if facts.has_options else fitting
+    return {part for part, files in files_by_part(facts).items() if files.fits_trash}
 
 
 def parts_with(plan: DeletionPlan | DeletionRefusal, disposal: Disposal) -> set[Part]:
@@ -57,7 +56,7 @@ def parts_with(plan: DeletionPlan | DeletionRefusal, disposal: Disposal) -> set[
 
 def test_no_situation_is_left_out() -> None:
     # Of the engine and the shelter, neither, one or both are meant. An image that is meant has 6 states.
-    assert len(SITUATIONS) == (1 + 20 + 5 + 20 * 9) * (1 + 6)
+    assert len(SITUATIONS) == (1 + 10 + 5 + 10 * 9) * (1 + 6)
 
 
 @pytest.mark.parametrize("why", Why)

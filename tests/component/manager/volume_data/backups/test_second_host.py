@@ -14,6 +14,7 @@ from pyswarm.common.compatibility import features
 from pyswarm.common.types import NodeAvailability
 from pyswarm.common.types.backup import CheckOrder, CopyResult
 from pyswarm.common.types.node import VolumeSpace
+from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.volume_data.backups import records
 
 NAME = "app_data"
@@ -265,5 +266,14 @@ def test_full_hosts_drop_second_copies_first_and_report_the_backups_that_are_los
     assert "lack of space" not in world.pyswarm("status").output
     set_free(world, second, 0)
     world.wait(400)
+    assert listed(world) == ids, "they share all their data"
+
+    def overwrite(tx: Transaction) -> None:
+        for backup in records.listed(tx.view):
+            tx.update(replace(backup, snapshot=replace(backup.snapshot, added_bytes=2**30)))
+
+    world.run(world.store.update(overwrite))
+    world.wait(400)
     assert listed(world) == ids[-1:]
-    assert f"Backups on {second.name} were deleted for lack of space" in world.pyswarm("status").output
+    title = f"Backups on {second.name} were deleted for lack of space: 1 backup of {NAME}"
+    assert title in world.pyswarm("status").output

@@ -37,7 +37,7 @@ CLUSTER = Cluster(id="c", spec=ClusterSpec(pyswarm=ClusterExtras(volume_backup_e
 CLAIM = VolumeClaim(service_id="s", service_name="db", slot=1)
 VOLUME = Volume(id="v", uid="u", node_id="h1", spec=VolumeSpec(name="data"), claims=(CLAIM,), has_data=True)
 SAME, CHANGED = Survey(size_bytes=GB, fingerprint="same"), Survey(size_bytes=GB, fingerprint="changed")
-SNAPSHOT = Snapshot(id="0" * 64, size_bytes=GB)
+SNAPSHOT = Snapshot(id="0" * 64, size_bytes=GB, added_bytes=GB)
 
 
 def node(name: str, free_bytes: int = 100 * GB, down_minutes: int | None = None, reads: int = 4) -> Node:
@@ -218,6 +218,38 @@ def test_data_without_a_copy_elsewhere_is_a_notice() -> None:
         "To back it up: pyswarm volume update --backup-every 1d --backup-max-pause 30s h1/data"
     ]
     assert "Add a node" in remedies(backup(5), node("h2", down_minutes=1), node("h3", down_minutes=1))[0]
+
+
+@pytest.mark.parametrize(
+    ("sizes_and_additions", "count"),
+    [
+        pytest.param([(7, 900), (0, 900)], 0, id="tiny"),
+        pytest.param([(9 * GB, 9 * GB), (9 * GB, 900), (9 * GB, 900)], 0, id="shared"),
+        pytest.param([(GB, GB), (5 * GB, 4 * GB), (9 * GB, 4 * GB)], 0, id="only-grown"),
+        pytest.param([(9 * GB, 9 * GB), (9 * GB, 2 * GB), (9 * GB, 2 * GB)], 1, id="overwritten"),
+        pytest.param([(9 * GB, 9 * GB), (9 * GB, 900), (GB, 900)], 2, id="shrunk"),
+    ],
+)
+def test_backups_go_early_only_if_that_frees_space(sizes_and_additions: list[tuple[int, int]], count: int) -> None:
+    backups = [
+        backup(50 - number, snapshot=replace(SNAPSHOT, size_bytes=size, added_bytes=added))
+        for number, (size, added) in enumerate(sizes_and_additions)
+    ]
+    other, tiny = Repository(node_id="h2", volume_id="other"), replace(SNAPSHOT, size_bytes=7, added_bytes=900)
+    bystanders = [backup(minutes, repository=other, snapshot=tiny) for minutes in (80, 90)]
+    full = with_space(VolumeSpace(disk_bytes=100 * GB))
+    assert evicted_backups(view_of(full, *backups, *bystanders), NOW) == backups[:count]
+
+
+def with_space(space: VolumeSpace) -> Node:
+    return replace(node("h2"), description=replace(node("h2").description, volume_space=space))
+
+
+@pytest.mark.parametrize(("margin_bytes", "count"), [(None, 0), (GB, 0), (-GB, 1), (-2 * GB, 0)])
+def test_only_redundant_backups_go_to_save_the_trash(margin_bytes: int | None, count: int) -> None:
+    short = with_space(VolumeSpace(free_bytes=9 * GB, disk_bytes=100 * GB, trash_margin_bytes=margin_bytes))
+    view = view_of(short, backup(30), backup(20), backup(20, "h3", id="copy", copy_of="b20"), backup(10))
+    assert evicted_backups(view, NOW) == [backup(20)] * count
 
 
 def test_a_full_host_loses_its_oldest_default_backups_but_no_volume_its_newest() -> None:

@@ -205,11 +205,12 @@ def test_a_set_expires_together() -> None:
     assert expired(*both(3), backup("wal", 2, data=3), backup("wal", 1, data=3)) == {"wal3"}
 
 
-def test_a_set_is_evicted_together_but_never_the_newest() -> None:
+def test_a_full_host_costs_neither_the_newest_set_nor_members_on_other_hosts() -> None:
     def evicted(*backups: Backup) -> set[str]:
-        return {each.id for each in evicted_backups(view_of(node("h2", free_bytes=0), *backups), NOW)}
+        large = [replace(made, snapshot=replace(made.snapshot, size_bytes=GB, added_bytes=GB)) for made in backups]
+        return {each.id for each in evicted_backups(view_of(node("h2", free_bytes=0), *large), NOW)}
 
-    assert evicted(*both(1), *both(2), *both(3)) == {"data3", "wal3"}
+    assert evicted(*both(1), *both(2), *both(3)) == {"data3"}
     assert evicted(*both(3), backup("data", 2, wal=3), backup("data", 1, wal=3)) == {"data3"}
     assert evicted(*both(3), backup("data", 1)) == set()
 
