@@ -50,6 +50,7 @@ from pyswarm.daemon.membership.init_options import (
     check_availability,
 )
 from pyswarm.daemon.membership.join_client import choose_joining_addrs, join_cluster
+from pyswarm.daemon.membership.last_key import KEY_NOT_READ, save_recovery_key
 from pyswarm.daemon.membership.leaving import leave_raft, leave_refusal, leave_warning, managers_reached
 from pyswarm.daemon.membership.lost_managers import find_managers, has_lost_managers
 from pyswarm.daemon.membership.manager_folder import finish_put_aside, refuse_data
@@ -485,7 +486,7 @@ class NodeService:
 
     async def _leave_managers(self, membership: Membership, force: bool) -> str:
         """Asks the managers to remove this manager from the Raft group, where that is needed and possible. Returns
-        a warning about the remaining managers, or an empty text.
+        a warning about the remaining managers or, on the last manager, about the recovery key, or an empty text.
 
         Without ``force`` it raises WrongMembership, or SwarmLocked on a locked manager, unless the node was
         already removed from the swarm.
@@ -493,21 +494,19 @@ class NodeService:
         if self._current.is_removed:
             # The other managers already work without this manager, so its leaving endangers nothing.
             return ""
+        knows_no_other = all(addr == membership.manager_addr for addr in membership.managers)
         if self._current.is_locked:
             if not force:
                 raise SwarmLocked
             # A locked manager acts as a worker, and a worker may not ask how many managers there are.
-            return leave_warning(membership.node_id, None, counted_out=False)
+            return KEY_NOT_READ if knows_no_other else leave_warning(membership.node_id, None, counted_out=False)
         identity = TLSIdentity.load(self._folders.certs)
         reach = await managers_reached(identity, membership)
         if not force:
             raise WrongMembership(leave_refusal(reach))
-        if reach is None:
-            is_last_manager = all(addr == membership.manager_addr for addr in membership.managers)
-        else:
-            is_last_manager = reach.managers == 1
+        is_last_manager = knows_no_other if reach is None else reach.managers == 1
         if is_last_manager:
-            return ""
+            return await save_recovery_key(identity, membership, self._settings.volumes_for(self._folders.data))
         warning = leave_warning(membership.node_id, reach, counted_out=await leave_raft(identity, membership))
         if warning:
             log.warning("left the swarm although the quorum needed this manager", warning=warning)
