@@ -101,9 +101,11 @@ async def read(request: web.Request) -> web.Response:
 
 
 async def remove(request: web.Request) -> web.Response:
-    """Removes a backup."""
+    """Removes a backup. With the parameter ``warnings``, the response has a body with ``Warnings``."""
     control = await request.app[BACKEND].control()
-    await control.call(calls.REMOVE_BACKUP, pb.RemoveRequest(ref=request.match_info["ref"]))
+    reply = await control.call(calls.REMOVE_BACKUP, pb.RemoveRequest(ref=request.match_info["ref"]))
+    if flag(request, "warnings"):
+        return json_response({"Warnings": list(reply.warnings)})
     return web.Response(status=204)
 
 

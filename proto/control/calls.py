@@ -165,7 +165,7 @@ RECORD_VOLUME = Call("RecordVolume", pb.BaselineRequest, pb.Empty, WRITE, "opera
 SYNC_VOLUME = Call("SyncVolume", pb.BaselineRequest, pb.BackupOperation, WRITE, "operator")
 VERIFY_BACKUP = Call("VerifyBackup", pb.ReadVolumeBackupRequest, pb.BackupOperation, WRITE, "operator")
 DOWNLOAD_BACKUP = Call("DownloadBackup", pb.ReadVolumeBackupRequest, pb.BackupOperation, WRITE, "operator")
-REMOVE_BACKUP = Call("RemoveBackup", pb.RemoveRequest, pb.Empty, WRITE, "operator")
+REMOVE_BACKUP = Call("RemoveBackup", pb.RemoveRequest, pb.WarningsReply, WRITE, "operator")
 PLAN_FAILOVER = Call("PlanFailover", pb.FailoverRequest, pb.ObjectReply, READ, "operator", _ALL_NODES_TIMEOUT_S)
 FAILOVER_VOLUME = Call(
     "FailoverVolume", pb.FailoverRequest, pb.ObjectReply, WRITE, "operator", _ALL_NODES_TIMEOUT_S

@@ -266,7 +266,7 @@ class ControlStub:
         self.RemoveBackup = channel.unary_unary(
                 '/pyswarm.v1.Control/RemoveBackup',
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RemoveRequest.SerializeToString,
-                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.WarningsReply.FromString,
                 _registered_method=True)
         self.PlanFailover = channel.unary_unary(
                 '/pyswarm.v1.Control/PlanFailover',
@@ -1588,7 +1588,7 @@ def add_ControlServicer_to_server(servicer, server):
             'RemoveBackup': grpc.unary_unary_rpc_method_handler(
                     servicer.RemoveBackup,
                     request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.RemoveRequest.FromString,
-                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.WarningsReply.SerializeToString,
             ),
             'PlanFailover': grpc.unary_unary_rpc_method_handler(
                     servicer.PlanFailover,
@@ -3175,7 +3175,7 @@ class Control:
             target,
             '/pyswarm.v1.Control/RemoveBackup',
             pyswarm_dot_proto_dot_v1_dot_control__pb2.RemoveRequest.SerializeToString,
-            pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.WarningsReply.FromString,
             options,
             channel_credentials,
             insecure,

@@ -219,7 +219,9 @@ async def test_a_drill_does_not_take_the_space_for_which_the_trash_would_be_empt
     async with drill_host(dockerd, small_disk, floor_bytes=260 * MIB) as host:
         order = DrillOrder((await host.back_up("db", {"orders": "3" * 30 * MIB}),))
         assert (await host.drill(order)).level is DrillLevel.RESTORED
-        deleted = Parcel(small_disk / "volumes" / "transit" / "old", Record(entry=TrashEntry("old", disk_bytes=1)))
+        deleted = Parcel(
+            small_disk / "volumes" / "transit" / "old", Record(entry=TrashEntry("old", disk_bytes=50 * MIB))
+        )
         deleted.data.mkdir(parents=True)
         host.trash.add(deleted)
         assert (await host.drill(order)).cause is DrillCause.NO_ROOM

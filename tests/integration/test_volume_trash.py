@@ -1,8 +1,10 @@
 """Volumes go into the trash and come back, on a real engine, wherever the daemon is killed."""
 
 import itertools
+import os
 import stat
 from collections.abc import AsyncIterator, Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -165,3 +167,51 @@ async def test_a_volume_stays_if_the_trash_cannot_keep_it_as_announced(host: Tra
     host.volumes.trash.set_retention(DEFAULT_TRASH_S)
     await host.volumes.remove("data", why=Why.PROMISED)
     assert await host.deleted() == ["data"]
+
+
+async def test_a_volume_with_driver_options_comes_back_with_them(host: TrashHost) -> None:
+    # Only a quota leaves the files in the engine's directory, and any other size than 0 needs XFS.
+    made = await host.engine.create_volume("data", {"size": "0"}, {})
+    Path(made.mountpoint, "row").write_text("kept")
+    await host.volumes.remove("data")
+    await host.undelete()
+    assert await host.rows() == {"data": "kept"}
+    assert [volume.options for volume in await host.volumes.all()] == [{"size": "0"}]
+
+
+def fill(directory: Path) -> None:
+    """Uses up all blocks of a disk, including those that are reserved for root."""
+    directory.mkdir()
+    with (directory / "large").open("wb") as file:
+        for step_bytes in (16 * MIB, 64 * 1024, 1024):
+            with suppress(OSError):
+                while True:
+                    os.posix_fallocate(file.fileno(), os.fstat(file.fileno()).st_size, step_bytes)
+    with suppress(OSError):
+        for number in itertools.count():
+            (directory / str(number)).mkdir()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("file_system", ["ext4", "xfs"])
+async def test_a_volume_reaches_the_trash_of_a_completely_full_disk(
+    dockerd: Dockerd, tmp_path: Path, file_system: str
+) -> None:
+    image, disk = tmp_path / "image", tmp_path / "disk"
+    disk.mkdir()
+    await run_program("truncate", "--size=1G", image)
+    await run_program(f"mkfs.{file_system}", "-q", image)
+    await run_program("mount", "-o", "loop", image, disk)
+    try:
+        async with trash_host(dockerd, disk / "volumes") as host:
+            for name in ("purged", "data"):
+                await host.make(name, "kept", 256 * MIB)
+            fill(disk / "first")
+            for name in ("purged", "data"):
+                await host.volumes.remove(name)
+            assert await host.deleted() == ["purged", "data"]
+            await host.volumes.purge([(await host.volumes.deleted())[0].id])
+            await host.undelete()
+            assert await host.rows() == {"data": "kept"}
+    finally:
+        await run_program("umount", "--lazy", disk)

@@ -255,7 +255,7 @@ def download(client: Client, ref: str, output: str, path: str, node: str) -> Non
 @pass_client
 def rm(client: Client, refs: tuple[str, ...]) -> None:
     """Remove one or more backups. Their data is deleted in the background."""
-    each(refs, lambda ref: client.delete(_backup_path(ref)))
+    each(refs, lambda ref: warn(client.delete(_backup_path(ref), warnings="1")))
 
 
 def _finish(client: Client, operation: Any, *, detach: bool) -> None:

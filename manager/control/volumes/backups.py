@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Sequence
+from contextlib import suppress
 
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.compatibility import features
@@ -9,7 +10,7 @@ from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.host_paths import why_left_out
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.recorded_paths import FILE_LABEL, bound_path, normalized
-from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument, NotFound
+from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument, NotFound, PyswarmError
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import (
@@ -26,6 +27,7 @@ from pyswarm.common.types import (
     VolumeSpec,
 )
 from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.copies import TrashEntry
 from pyswarm.common.types.operation import Operation, StreamEnd
 from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.common.volumes.names import is_path, on_host
@@ -48,9 +50,11 @@ from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.image_mounts import with_former_mount
 from pyswarm.manager.resources.volume_records.ownership import stacks_in, stacks_label
 from pyswarm.manager.resources.volume_records.presence import ask_about_paths, ask_before_restore
+from pyswarm.manager.resources.volume_records.removed import removed_with
 from pyswarm.manager.resources.volume_records.settings import check_settings
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.backups import records
+from pyswarm.manager.volume_data.backups.keeping.last_copy import last_copy_warning
 from pyswarm.manager.volume_data.backups.making import create
 from pyswarm.manager.volume_data.backups.restoring import read, replacement, restore
 from pyswarm.manager.volume_data.backups.restoring.replacement_plan import plan_replacement
@@ -60,6 +64,7 @@ from pyswarm.manager.volume_data.operations.restorability import PathReports, ro
 from pyswarm.manager.volume_data.operations.steps import require_upgraded
 from pyswarm.manager.volume_data.synchronous.refusals import check_new
 from pyswarm.proto.control import calls
+from pyswarm.proto.queries import LIST_TRASH
 from pyswarm.proto.v1 import control_pb2 as pb
 
 
@@ -135,17 +140,28 @@ class VolumeBackups:
         return await self._store.update(build, reason="backup read")
 
     @handles(calls.REMOVE_BACKUP)
-    async def remove(self, request: pb.RemoveRequest, _context: HandlerContext) -> pb.Empty:
-        """Removes a backup with all its copies. Its data is deleted later, when no operation uses the volume's
-        backups.
+    async def remove(self, request: pb.RemoveRequest, _context: HandlerContext) -> pb.WarningsReply:
+        """Removes a backup with all its copies, and warns if it was the last copy of some data. Its data is
+        deleted later, when no operation uses the volume's backups.
         """
 
-        def build(tx: Transaction) -> None:
-            for copy in records.removed(tx.view, [records.find_backup(callers_view(tx.view), request.ref)]):
+        def build(tx: Transaction) -> Backup:
+            backup = records.find_backup(callers_view(tx.view), request.ref)
+            for copy in records.removed(tx.view, [backup]):
                 tx.update(copy)
+            return backup
 
-        await self._store.update(build, reason="backup remove")
-        return pb.Empty()
+        backup = await self._store.update(build, reason="backup remove")
+        warning = last_copy_warning(self._store.view, backup, await self._trash_for(backup))
+        return pb.WarningsReply(warnings=[warning] if warning else [])
+
+    async def _trash_for(self, backup: Backup) -> Sequence[TrashEntry]:
+        """Returns the trash of the host on which the backup's volume was removed, if that host answers."""
+        removed = removed_with(self._store.view, backup.repository.volume_id)
+        if removed is not None and removed.record is not None:
+            with suppress(PyswarmError):
+                return await self._queries.ask(removed.record.node_id, LIST_TRASH, None)
+        return ()
 
     @handles(calls.RESTORE_VOLUME)
     async def restore(self, request: pb.RestoreVolumeRequest, context: HandlerContext) -> pb.BackupOperation:

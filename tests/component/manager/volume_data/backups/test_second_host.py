@@ -277,3 +277,15 @@ def test_full_hosts_drop_second_copies_first_and_report_the_backups_that_are_los
     assert listed(world) == ids[-1:]
     title = f"Backups on {second.name} were deleted for lack of space: 1 backup of {NAME}"
     assert title in world.pyswarm("status").output
+
+
+def test_the_removal_of_a_last_copy_is_announced(world: World) -> None:
+    home = deployed(world)
+    ids = [backed_up(world, home, (number,)) for number in range(5)]
+    assert "WARNING" not in run(world, f"backup rm {ids.pop()}")
+    run(world, "compose down -v")
+    assert "now only in the trash" in run(world, f"backup rm {ids.pop()}")
+    run(world, f"volume rm --deleted {NAME}")
+    assert "WARNING" not in run(world, f"backup rm {ids.pop(0)}")
+    assert "the last copy of the latest data" in run(world, f"backup rm {ids.pop()}")
+    assert f"the last copy of {home.name}/{NAME}" in run(world, f"backup rm {ids.pop()}")
