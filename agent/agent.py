@@ -41,6 +41,7 @@ from pyswarm.agent.tasks.db import TaskDB, TaskJournal
 from pyswarm.agent.tasks.reports import StatusReports
 from pyswarm.agent.tasks.worker import Worker
 from pyswarm.agent.volumes.backups.checks import CheckJobs
+from pyswarm.agent.volumes.backups.comparison.job import ComparisonJob
 from pyswarm.agent.volumes.backups.copy_job import CopyJob
 from pyswarm.agent.volumes.backups.jobs import BackupJobs
 from pyswarm.agent.volumes.backups.sources import BackupSources
@@ -233,6 +234,7 @@ class Agent:
             backups = BackupJobs(self._volumes, self._backup_sources, self._repositories, lambda: self._identity)
             backups.register(self._jobs)
             CheckJobs(self._backup_sources, self._repositories).register(self._jobs)
+            ComparisonJob(self._volumes, self._backup_sources, self._repositories).register(self._jobs)
             CopyJob(self._backup_sources, self._repositories).register(self._jobs)
         self._engine_monitor = EngineMonitor(
             engine,

@@ -14,6 +14,8 @@ from pyswarm.common.types.backup import (
     BackupSetOrder,
     BackupSetResult,
     CheckOrder,
+    CompareOrder,
+    CompareResult,
     CopyOrder,
     CopyResult,
     PruneOrder,
@@ -60,6 +62,8 @@ SURVEY_VOLUMES = JobKind("backup.survey", list[str], dict[str, Survey])
 VERIFY_BACKUP = JobKind("backup.verify", ReadOrder, _EMPTY)
 #: The result describes the damage, if there is any.
 CHECK_BACKUPS = JobKind("backup.check", CheckOrder, bytes)
+#: Needs ``features.COMPARED_BACKUPS``.
+COMPARE_BACKUP = JobKind("backup.compare", CompareOrder, CompareResult)
 DOWNLOAD_BACKUP = JobKind("backup.download", ReadOrder, _EMPTY)
 RESTORE_BACKUP = JobKind("backup.restore", RestoreOrder, _EMPTY)
 DISCARD_RESTORE = JobKind("backup.discard", str, _EMPTY)

@@ -250,6 +250,10 @@ class Volume(Object, frozen=True):
     found_in_trash: Annotated[str, Since(7)] = ""
     #: Set while the volume waits for a large backup, gets one, or has large data that cannot be backed up.
     pending_large: Annotated[PendingLargeData | None, Since(7)] = None
+    #: When a part of the live files was last compared with the newest backup.
+    compared_at: Annotated[datetime | None, Since(8)] = None
+    #: How many such comparisons were made. The count selects the next part.
+    compared_parts: Annotated[int, Since(8)] = 0
 
     @property
     def is_on_drbd(self) -> bool:

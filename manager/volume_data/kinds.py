@@ -8,7 +8,7 @@ from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.keeping import copy, prune
 from pyswarm.manager.volume_data.backups.making import create
 from pyswarm.manager.volume_data.backups.restoring import read, replacement, restore
-from pyswarm.manager.volume_data.backups.verifying import verify
+from pyswarm.manager.volume_data.backups.verifying import compare, verify
 from pyswarm.manager.volume_data.drills import operation as drill
 from pyswarm.manager.volume_data.operations import conversion, failover, growth, move, standby_change, sync
 from pyswarm.manager.volume_data.operations.steps import DRAIN, DRILL, Kind
@@ -30,6 +30,7 @@ KINDS: dict[str, Kind] = {
     records.RESTORE: restore,
     records.REPLACE: replacement,
     records.VERIFY: verify,
+    records.COMPARE: compare,
     records.DOWNLOAD: read,
     records.PRUNE: prune,
     records.COPY: copy,

@@ -3,6 +3,7 @@
 from safeguard import Mutant, safeguard
 
 _ARCHIVES = "integration/test_backup_archives.py"
+_COMPARISON = "unit/manager/volume_data/backups/test_comparison.py"
 _DEFAULTS = "unit/manager/volume_data/backups/test_defaults.py"
 _DECISIONS = "unit/manager/volume_data/backups/test_decisions.py"
 _CLOCKS = "component/manager/volume_data/backups/test_wrong_clocks.py"
@@ -90,6 +91,22 @@ MUTANTS: tuple[Mutant, ...] = (
         " and survey.fingerprint == backup.fingerprint",
         "",
         f"{_DEFAULTS}::test_an_unchanged_volume_is_skipped_and_counts_as_fresh",
+    ),
+    safeguard(
+        "held-backup-expires",
+        "a backup that differs from the live files outlasts retention",
+        "expired_backups",
+        " and not backup.is_held",
+        "",
+        f"{_COMPARISON}::test_a_backup_that_differs_is_kept_and_named_until_it_is_removed",
+    ),
+    safeguard(
+        "stale-file-not-read-again",
+        "a file that differs from its backup goes into the next backup",
+        "pending_notes",
+        "note.name not in followed",
+        "False",
+        "integration/test_backup_comparison.py::test_a_stale_file_is_found_and_read_again_but_a_changed_file_is_no_finding",
     ),
     safeguard(
         "unknown-volume-expires",

@@ -8,6 +8,7 @@ import msgspec
 
 from pyswarm.agent.engine.client import EngineClient
 from pyswarm.agent.engine.pauses import EnginePauses
+from pyswarm.agent.volumes.backups.comparison.job import ComparisonJob
 from pyswarm.agent.volumes.backups.destination import Destination
 from pyswarm.agent.volumes.backups.incremental.copy import CopyOptions
 from pyswarm.agent.volumes.backups.jobs import BackupJobs
@@ -67,6 +68,7 @@ class PathHost:
         self.jobs, self.sources = Jobs(clock, lambda: identity), BackupSources(self.volumes, pauses, clock)
         BackupJobs(self.volumes, self.sources, repositories, lambda: identity).register(self.jobs)
         for part in (
+            ComparisonJob(self.volumes, self.sources, repositories),
             Mover(cast(Any, self.engine), self.volumes, clock),
             Replacements(cast(Any, self.engine), self.volumes),
             VolumeReplicator(cast(Any, self.engine), self.volumes),

@@ -3,6 +3,7 @@ the device files and nested subvolumes that a backup cannot hold.
 """
 
 import os
+import time
 from contextlib import suppress
 from pathlib import Path
 
@@ -12,7 +13,7 @@ from pyswarm.agent.volumes.local.directories import flush
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.paths.files import Files
 from pyswarm.common.errors import FailedPrecondition
-from pyswarm.common.system.programs import ProgramFailed, output_of
+from pyswarm.common.system.programs import ProgramFailed, output_of, run_program
 from pyswarm.common.text import excerpt
 from pyswarm.common.types.backup import Survey
 from pyswarm.common.volumes.settings import MIB
@@ -20,6 +21,8 @@ from pyswarm.common.volumes.settings import MIB
 _MAX_DEVICES = 1000
 #: The inode number of the empty directory that a btrfs snapshot has in place of a nested subvolume.
 _NESTED_SUBVOLUME_INODE = "2"
+#: For how long a write may still be storing its data after it has set the file's times.
+LONGEST_WRITE_S = 60
 
 
 class ReflinkCopy:
@@ -70,19 +73,38 @@ class SnapshotCopy:
         self._volume = volume
         self._source = source
         self._snapshot = snapshot
+        self._flushed_at_s = 0.0
 
     async def before_pause(self) -> None:
         """Deletes any former snapshot of the same name and flushes the volume, so that taking the snapshot is
-        quick.
+        quick, and the snapshot has all earlier writes. It must precede ``last_pass``, even without a pause.
         """
         async with self._volumes.store.lock(self._volume):
             await self._volumes.snapshots.delete(self._volume, self._snapshot)
+        self._flushed_at_s = time.time()
         await flush(self._source)
 
     async def last_pass(self) -> None:
         """Takes the read-only btrfs snapshot of the volume, which is the point-in-time copy."""
         async with self._volumes.store.lock(self._volume):
             await self._volumes.snapshots.take(self._volume, self._snapshot)
+
+    async def mark_recent_files(self) -> bool:
+        """Gives the snapshot's recently written files a change time that the live files never have, so that restic
+        reads them in this backup and in the next. Returns False if that fails, as for an append-only file.
+
+        A snapshot can have the new times of such a file together with its old content.
+        """
+        recent = ("-type", "f", "-newerct", f"@{self._flushed_at_s - LONGEST_WRITE_S}")
+        set_read_only = ("property", "set", "-t", "subvol", self.target, "ro")
+        try:
+            await run_program("btrfs", *set_read_only, "false")
+            # Setting the access time, which no backup keeps, also sets the change time.
+            await output_of(["find", self.target, *recent, "-exec", "touch", "-a", "-c", "{}", "+"])
+            await run_program("btrfs", *set_read_only, "true")
+        except ProgramFailed:
+            return False
+        return True
 
 
 Copy = IncrementalCopy | ReflinkCopy | SnapshotCopy

@@ -16,6 +16,7 @@ from typing import Any, Protocol, TypeVar
 
 import msgspec
 
+from pyswarm.agent.volumes.backups import rereads
 from pyswarm.agent.volumes.backups.repository import VolumeRepository
 from pyswarm.common.backupstores.requests import Send, StoreRequest, listed_names
 from pyswarm.common.system.durable import write_durably
@@ -45,6 +46,9 @@ class Destination:
         name = hashlib.sha256(msgspec.msgpack.encode(repository)).hexdigest()
         self.list_path = directory / f"{name}.files"
         self._saved_path = directory / f"{name}.saved"
+        self._followed_path = directory / f"{name}.followed"
+        #: The notes with the files that this backup must read, although they seem unchanged.
+        self.reread_notes: list[Path] = []
         #: By ID, the files of the snapshots that restic sees although the store may lack them.
         self.withheld: dict[str, bytes] = {}
         #: The SHA-256 of the repository's config.
@@ -53,8 +57,10 @@ class Destination:
         self.earlier: list[SavedSnapshot] = []
         self.deleted_ids: list[str] = []
 
-    async def open(self) -> None:
-        """Creates the repository unless it exists, and finds out which of this node's snapshots it has."""
+    async def open(self, volume: str) -> None:
+        """Creates the repository unless it exists, and finds out which of this node's snapshots it has, and
+        which files of ``volume`` may be stale in them.
+        """
 
         async def inspect(restic: VolumeRepository) -> set[str]:
             self.repository_id = await restic.ensure_created()
@@ -62,6 +68,7 @@ class Destination:
 
         present_ids = await self._with_restic(inspect)
         saved = await asyncio.to_thread(self._load_saved)
+        self.reread_notes = await asyncio.to_thread(rereads.pending_notes, self._followed_path, volume)
         self.earlier = [snapshot for snapshot in saved if snapshot.snapshot_id in present_ids]
         self.deleted_ids = [snapshot.snapshot_id for snapshot in saved if snapshot.snapshot_id not in present_ids]
 
@@ -74,6 +81,8 @@ class Destination:
         saved = [*self.earlier, SavedSnapshot(snapshot_id, operation_id)][-MAX_SAVED_SNAPSHOTS:]
         await asyncio.to_thread(write_durably, self._saved_path, msgspec.msgpack.encode(saved))
         await self._with_restic(lambda restic: restic.put_snapshot(snapshot_id, self.withheld[snapshot_id]))
+        if self.reread_notes:
+            await asyncio.to_thread(rereads.mark_followed, self._followed_path, self.reread_notes)
 
     def _load_saved(self) -> list[SavedSnapshot]:
         """Returns the snapshots that this node has noted, and deletes its outdated files about other

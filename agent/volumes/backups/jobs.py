@@ -179,7 +179,7 @@ class BackupJobs:
             for name, copy in sorted(frozen.made.items()):
                 with noting(errors, name):
                     made[name] = await destinations[name].run(
-                        partial(_back_up_copy, name, copy, frozen.pause_s, job.progress)
+                        partial(_back_up_copy, name, copy, destinations[name], frozen.pause_s, job.progress)
                     )
         # Saving comes last, so that an interruption hardly ever falls between it and the result.
         for name, result in made.items():
@@ -225,7 +225,7 @@ class BackupJobs:
                 grant.repository, partial(self._with_restic, grant), self._sources.lists_directory
             )
             with noting(errors, name):
-                await destination.open()
+                await destination.open(name)
                 options[name] = CopyOptions(
                     destination,
                     partial(report, name),
@@ -362,16 +362,30 @@ class BackupJobs:
 
 
 async def _back_up_copy(
-    name: str, copy: copies.Copy, pause_s: float, progress: Progress, restic: VolumeRepository
+    name: str,
+    copy: copies.Copy,
+    destination: Destination,
+    pause_s: float,
+    progress: Progress,
+    restic: VolumeRepository,
 ) -> BackupResult:
     """Makes a restic snapshot of the point-in-time copy of a volume."""
     if isinstance(copy, IncrementalCopy):
         snapshot = await copy.back_up(restic, progress)
         read_bytes, duration_s = copy.read_bytes, copy.duration_s
     else:
+        is_parent = not isinstance(copy, copies.SnapshotCopy) or await copy.mark_recent_files()
         devices, disk_bytes = await copies.devices_in(copy.target), await used_bytes(copy.target)
         began_s = asyncio.get_running_loop().time()
-        snapshot = await restic.backup(copy.target, name, devices, progress, disk_bytes)
+        snapshot = await restic.backup(
+            copy.target,
+            name,
+            devices,
+            progress,
+            disk_bytes,
+            reads_all=bool(destination.reread_notes),
+            is_parent=is_parent,
+        )
         snapshot = replace(snapshot, skipped_devices=len(devices), disk_bytes=disk_bytes)
         # restic does not say how much it has read, but it is at least what it has added.
         read_bytes, duration_s = snapshot.added_bytes, asyncio.get_running_loop().time() - began_s

@@ -44,6 +44,9 @@ _LOCKED = "repository is already locked"
 _INCOMPLETE = 3
 #: From this amount of data on, restic yields the processor and the disk to containers.
 _YIELDS_FROM_BYTES = 1024**3
+#: restic takes unchanged files from the latest snapshot with the same host name. Only snapshots whose file times
+#: can be trusted get the second name. Those of release 0.7, which may have stale files, all have the first.
+_HOST, _PARENT_HOST = "pyswarm", "pyswarm-parent"
 
 
 class IncompleteSnapshot(ProgramFailed):
@@ -135,14 +138,30 @@ class VolumeRepository:
             raise FailedPrecondition(f"{problem}: {type(exc).__name__}") from None
 
     async def backup(
-        self, source: Path, tag: str, excluded: Sequence[Path], progress: Progress, size_bytes: int = 0
+        self,
+        source: Path,
+        tag: str,
+        excluded: Sequence[Path],
+        progress: Progress,
+        size_bytes: int = 0,
+        *,
+        reads_all: bool = False,
+        is_parent: bool = True,
     ) -> Snapshot:
         """Backs up the directory ``source`` without the ``excluded`` paths, and returns the new snapshot. The
         directory must not change meanwhile. ``size_bytes`` is its size, if that is known.
+
+        Unless it ``reads_all``, restic skips the files that have the same times as in the last snapshot that was
+        made with ``is_parent``.
         """
         # The directory is named from its parent, because "restic backup ." loses its own owner and mode.
         arguments = [source.name, *("--exclude=" + as_pattern(str(path)) for path in excluded)]
-        return await self.run_backup(arguments, tag, progress, cwd=source.parent, launcher=yielding(size_bytes))
+        if reads_all or not is_parent:
+            arguments.append("--force")
+        host = _PARENT_HOST if is_parent else _HOST
+        return await self.run_backup(
+            arguments, tag, progress, cwd=source.parent, launcher=yielding(size_bytes), host=host
+        )
 
     async def run_backup(
         self,
@@ -152,13 +171,14 @@ class VolumeRepository:
         *,
         cwd: Path,
         launcher: Sequence[str] = (),
+        host: str = _HOST,
         on_file: Callable[[str, bool], None] | None = None,
     ) -> Snapshot:
         """Runs ``restic backup`` with these arguments, and returns the new snapshot. ``on_file`` gets the path of
         each regular file in the snapshot, and whether restic has read the file. Raises IncompleteSnapshot or
         another ProgramFailed.
         """
-        options = ["--json", "--host", "pyswarm", "--tag", tag, *(["--verbose=2"] if on_file else [])]
+        options = ["--json", "--host", host, "--tag", tag, *(["--verbose=2"] if on_file else [])]
         summary, failure = _Message(), None
 
         async def attempt() -> None:

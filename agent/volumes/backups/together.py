@@ -63,6 +63,7 @@ async def copy_together(copies: Mapping[str, Copy], pause: Pause, errors: Errors
     await for_each(others, lambda copy: copy.first_pass(), made)
     if len(snapshots) <= 1:
         # Volumes that stay as they are show every moment, also that of a snapshot.
+        await for_each(snapshots, lambda copy: copy.before_pause(), set())
         await for_each(snapshots, lambda copy: copy.last_pass(), made)
         if all([await others[name].is_current() for name in made & others.keys()]):
             return made

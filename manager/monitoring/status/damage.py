@@ -14,6 +14,7 @@ from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.access.users.visibility import whole_view
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.backup_failures import failure_remedy
+from pyswarm.manager.monitoring.status.comparisons import comparison_problems
 from pyswarm.manager.monitoring.status.wording import sentence
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.keeping import redundancy
@@ -31,8 +32,9 @@ _WORDS = {
 def damage_problems(view: View) -> Iterator[Problem]:
     """Yields a warning for each volume with backups that are damaged, missing or suspected of damage. Also yields
     one for each reachable backup repository whose last verification could not be carried out, unless its newest
-    backup was verified since.
+    backup was verified since, and the warnings from comparisons with the live files.
     """
+    yield from comparison_problems(view)
     listed = records.listed(view)
     for uid, backups in records.by_volume(listed).items():
         if bad := [backup for backup in backups if not backup.is_good]:

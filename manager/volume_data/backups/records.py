@@ -19,8 +19,8 @@ from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.volume_data.operations.steps import DRILL, WaitForChange, completed, data_of, unfinished
 
 #: The kinds of operations that use repositories of backups.
-KINDS = ("backup", "restore", "replacement", "verification", "download", "pruning", "copy", DRILL)
-BACKUP, RESTORE, REPLACE, VERIFY, DOWNLOAD, PRUNE, COPY, _ = KINDS
+KINDS = ("backup", "restore", "replacement", "verification", "download", "pruning", "copy", "comparison", DRILL)
+BACKUP, RESTORE, REPLACE, VERIFY, DOWNLOAD, PRUNE, COPY, COMPARE, _ = KINDS
 #: The first step of a copy to a repository that has no backups yet.
 CREATING = "creating a repository"
 #: How long a node may be down before the backups on its disk count as lost. A reboot is no reason to make them all

@@ -38,6 +38,7 @@ from pyswarm.manager.resources.volume_records.dataset import Dataset, has_curren
 from pyswarm.manager.resources.volume_records.groups import Group, group_of, why_left_behind
 from pyswarm.manager.resources.volume_records.outdated import with_own_copy
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
+from pyswarm.manager.volume_data.backups.verifying.mismatches import restore_warnings
 from pyswarm.manager.volume_data.operations import move, steps, switchover
 from pyswarm.manager.volume_data.operations.handover import hand_over
 from pyswarm.manager.volume_data.operations.replicas import age_s, promote_order, promoted
@@ -149,6 +150,7 @@ def begin(tx: Transaction, object_id: str, token: str, later_ids: Container[str]
         for member in group.beside_first
         if member.id not in ids and member.id not in later_ids and not Dataset(member).is_missing_on_host
     )
+    warnings += restore_warnings(tx.view, {member.uid for member in volumes})
     tx.update(replace(op, is_committed=True, warnings=warnings))
     return tx.view.operations.find(op.id)
 

@@ -97,6 +97,7 @@ def begin(
     *,
     stops: tuple[str, ...] = (),
     preempt: bool = False,
+    warnings: tuple[str, ...] = (),
 ) -> Operation:
     """Stores a new operation, and returns it. The tasks of the volumes in ``stops`` are stopped before its first
     step.
@@ -118,7 +119,9 @@ def begin(
             tx.update(replace(ending, spec=replace(other.spec, volumes=())))
     if len(unfinished(tx.view)) >= MAX_RUNNING:
         raise LimitReached(f"{MAX_RUNNING} operations are running, which is the limit: try again later")
-    op = Operation(id=new_id(), spec=spec, step=step, data=msgspec.msgpack.encode(data), stops=stops)
+    op = Operation(
+        id=new_id(), spec=spec, step=step, data=msgspec.msgpack.encode(data), stops=stops, warnings=warnings
+    )
     tx.create(op)
     return tx.view.operations.find(op.id)
 

@@ -35,6 +35,7 @@ from pyswarm.manager.resources.volume_records.mounts import named_volumes, volum
 from pyswarm.manager.tasks.orchestrator.recovery_order import start_in_order
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.restoring import restore
+from pyswarm.manager.volume_data.backups.verifying.mismatches import restore_warnings
 from pyswarm.manager.volume_data.operations import failover, steps
 from pyswarm.manager.volume_data.operations.path_targets import making_room
 from pyswarm.manager.volume_data.operations.port_moves import set_port_host
@@ -136,7 +137,8 @@ def begin(tx: Transaction, plan: HostLossPlan, token: str) -> Operation:
     )
     # The node's id locks the node as a volume's id does the volume. A drain of it cannot succeed any more.
     spec = OperationSpec(kind=KIND, name=plan.hostname, volumes=(plan.node_id,))
-    op = steps.begin(tx, spec, state, _STEP, preempt=True)
+    uids = {volume.uid for volume in tx.view.volumes.values() if volume.node_id == plan.node_id}
+    op = steps.begin(tx, spec, state, _STEP, preempt=True, warnings=restore_warnings(tx.view, uids))
     tx.update(replace(op, result=" ".join(_service_names(tx.view, plan))))
     return tx.view.operations.find(op.id)
 

@@ -27,6 +27,8 @@ from pyswarm.common.types.backup import (
     BackupSetOrder,
     BackupSetResult,
     CheckOrder,
+    CompareOrder,
+    CompareResult,
     CopyOrder,
     CopyResult,
     PruneOrder,
@@ -407,6 +409,10 @@ class Job:
 
     def backup_check(self, order: CheckOrder) -> None:
         self._snapshots(order)
+
+    def backup_compare(self, order: CompareOrder) -> CompareResult:
+        self._reach(order.grant.repository.node_id)
+        return CompareResult()
 
     def backup_prune(self, order: PruneOrder) -> None:
         snapshots, holder = self._snapshots(order), self._reach(order.grant.repository.node_id)

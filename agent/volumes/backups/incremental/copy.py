@@ -92,6 +92,8 @@ class IncrementalCopy:
         """Has restic read much new data live, and then copies what still differs from the parent. Raises
         FailedPrecondition if that is more than the limit allows, or than the disk has room for.
         """
+        if notes := self._destination.reread_notes:
+            await self._step(Workspace.forget, [str(note) for note in notes])
         changes, has_read_busy, failure = await self._scan(), False, None
         if not self._options.is_large_data and 0 < self._options.max_size_bytes < changes.copy_bytes:
             raise TooManyChanges(

@@ -4,6 +4,7 @@ with the length of the input comes first.
 """
 
 import enum
+import filecmp
 import os
 import sys
 import time
@@ -34,8 +35,11 @@ from pyswarm.agent.volumes.backups.incremental.tree import (
     Source,
     devices_without_change_times,
     disk_bytes_of,
+    tolerating_changes,
 )
+from pyswarm.agent.volumes.backups.rereads import read_note
 from pyswarm.common.system.attributes import remove_acls
+from pyswarm.common.system.memory_mappings import devices_with_untimed_writes, mapped_files
 
 T = TypeVar("T")
 
@@ -111,13 +115,21 @@ class _State(msgspec.Struct):
 
 class Workspace(msgspec.Struct, frozen=True):
     """One backup of one volume. Each public method is a step, and the steps share their state through files in
-    ``directory``, which also has the temporary copy. Only the scan reads the list at ``list_path``, because a job
-    that the leader has given up may still replace it.
+    ``directory``, which also has the temporary copy. No step after the scan reads the list at ``list_path``,
+    because a job that the leader has given up may still replace it.
     """
 
     source: Source
     directory: str
     list_path: str
+
+    def forget(self, notes: list[str]) -> None:
+        """Takes the files in these notes (``rereads.py``) off the file list, so that they are read again."""
+        files = FileList.load(Path(self.list_path))
+        for note in notes:
+            for path in read_note(Path(note)):
+                files.stamps.pop(path, None)
+        files.save(Path(self.list_path))
 
     def scan(self, repository_id: str, deleted_ids: list[str]) -> Changes:
         """Lists the live files, and makes sure that any later write gives a file another stamp. Discards a file
@@ -140,6 +152,10 @@ class Workspace(msgspec.Struct, frozen=True):
             files = FileList()
         if files.boot_id != boot_id:
             files = files.after_reboot(boot_id)
+        mapped = _mapped_without_times(entries)
+        self._save("mapped", mapped)
+        for path in mapped & files.stamps.keys():
+            files.stamps[path] = in_doubt(files.stamps[path])
         self._save("list", files)
         lacking = files.lacks(entries)
         readable = self._readable_live(entries, lacking)
@@ -204,7 +220,10 @@ class Workspace(msgspec.Struct, frozen=True):
         """Returns whether no file has changed since the scan."""
         if self._load("state", _State).missed:
             return False
-        scanned, entries = self._load("scan", Entries), LiveTree(self.source).walk()
+        tree = LiveTree(self.source)
+        if not all(self._equals_copy(tree, path) for path in self._mapped()):
+            return False
+        scanned, entries = self._load("scan", Entries), tree.walk()
         is_same = all(entry.is_unchanged(scanned.get(path)) for path, entry in entries.items())
         return is_same and len(entries) == len(scanned)
 
@@ -214,7 +233,7 @@ class Workspace(msgspec.Struct, frozen=True):
         """
         scanned, state, tree = self._load("scan", Entries), self._load("state", _State), LiveTree(self.source)
         entries = tree.walk(is_still=True)
-        paths = outdated(scanned, entries, state.missed)
+        paths = outdated(scanned, entries, state.missed | self._mapped())
         state.removed = scanned.keys() - entries.keys()
         state.updated = {path: entries[path] for path in paths}
         state.read = {path for path in state.read.union(paths) - state.removed if entries[path].is_regular}
@@ -257,7 +276,7 @@ class Workspace(msgspec.Struct, frozen=True):
             return Verdict.SKIPPED
         if parent is not None:
             # A file that was written after the scan may have dirty pages, whose next write changes no time.
-            settled = set(_with_change_times(entries, regular)) - state.updated.keys()
+            settled = set(_with_change_times(entries, regular)) - state.updated.keys() - self._mapped()
             stamps = {path: entries[path].stamp for path in regular}
             stamps |= {path: in_doubt(stamps[path]) for path in stamps.keys() - settled}
             FileList(parent, stamps, _BOOT_ID.read_text()).save(Path(self.list_path))
@@ -280,6 +299,19 @@ class Workspace(msgspec.Struct, frozen=True):
         entries.update(state.updated)
         return entries, state
 
+    def _mapped(self) -> set[bytes]:
+        return self._load("mapped", set[bytes])
+
+    def _equals_copy(self, tree: LiveTree, path: bytes) -> bool:
+        """Returns whether a live file is a regular file with the content of its copy."""
+        with tolerating_changes():
+            handle, staged = tree.handle(path), bytes(self._path(TOP_NAME)) + b"/" + path
+            try:
+                return filecmp.cmp(b"/proc/self/fd/%d" % handle, staged, shallow=False)
+            finally:
+                os.close(handle)
+        return False
+
     def _file_list(self) -> FileList:
         return self._load("list", FileList)
 
@@ -292,7 +324,8 @@ class Workspace(msgspec.Struct, frozen=True):
         os.utime(probe, ns=(MIN_TIME_NS, MAX_TIME_NS))
         limits = probe.stat()
         kept_ns = range(limits.st_atime_ns + 1, limits.st_mtime_ns)
-        return [path for path in _with_change_times(entries, paths) if entries[path].mtime_ns in kept_ns]
+        unmapped = set(paths) - self._mapped()
+        return [path for path in _with_change_times(entries, unmapped) if entries[path].mtime_ns in kept_ns]
 
     def _path(self, name: str) -> Path:
         return Path(self.directory, name)
@@ -308,6 +341,12 @@ def _with_change_times(entries: Entries, paths: Iterable[bytes]) -> list[bytes]:
     """Returns those of the paths for which an unchanged stamp proves an unchanged content."""
     devices = devices_without_change_times()
     return [path for path in paths if entries[path].device not in devices]
+
+
+def _mapped_without_times(entries: Entries) -> set[bytes]:
+    """Returns the files that a process may be changing through a memory mapping while their stamps stay."""
+    mapped = mapped_files(devices_with_untimed_writes() & {entry.device for entry in entries.values()})
+    return {path for path, entry in entries.items() if entry.file_id in mapped} if mapped else set()
 
 
 def main() -> None:

@@ -14,6 +14,8 @@
 6. Backups by the swarm's default schedule, and those from before deployments, expire a week after their volume was
    removed, unless ``last_backups.py`` has exempted them. A backup that a deployment names gets another week for as
    long as a volume has taken the removed volume's place.
+
+A backup that ``is_held``, because live files have differed from it, never expires.
 """
 
 from collections.abc import Container, Iterator, Mapping, Sequence
@@ -88,7 +90,7 @@ def expired_backups(view: View) -> list[Backup]:
             kept |= _kept_at_own_interval(volume, records.existing(view, own), every_s)
             expired += [backup for backup in own if backup.original_id not in kept]
     held = held_backups(view)
-    return [backup for backup in expired if backup.original_id not in held]
+    return [backup for backup in expired if backup.original_id not in held and not backup.is_held]
 
 
 def past_deployments(view: View, now: datetime) -> list[Backup]:
@@ -99,7 +101,7 @@ def past_deployments(view: View, now: datetime) -> list[Backup]:
     backup set. Nothing expires while a command has locked a project, as a deployment may be waiting for the backup
     of a slower host before it names any.
     """
-    made = [backup for backup in records.listed(view) if backup.is_for_deployment]
+    made = [backup for backup in records.listed(view) if backup.is_for_deployment and not backup.is_held]
     if not made or any(abs(now - lock.expires_at) < _RECORDED_WITHIN for lock in view.project_locks.values()):
         return []
     existing = records.existing(view, records.listed(view))
@@ -200,7 +202,7 @@ def after_removals(
     for backup in view.backups.values():
         if not backup.expires_with_volume or backup.is_removed:
             continue
-        if backup.repository.volume_id in uids:
+        if backup.repository.volume_id in uids or backup.is_held:
             if backup.expires_at is not None:
                 yield replace(backup, expires_at=None)
         elif backup.expires_at is None:

@@ -43,6 +43,7 @@ from pyswarm.manager.resources.volume_records.ownership import NO_STACK, stacks_
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.backups import defaults, large, rates, records, sets
 from pyswarm.manager.volume_data.backups.making import unrecorded
+from pyswarm.manager.volume_data.backups.verifying import mismatches
 from pyswarm.manager.volume_data.backupstores import choose_repository, grant
 from pyswarm.manager.volume_data.operations import steps
 from pyswarm.manager.volume_data.operations.steps import Order, Run, WaitForChange
@@ -538,6 +539,9 @@ def _record(
         raise FailedPrecondition(f"{data.spec.hostname} has reported an earlier backup as the new one")
     if not tx.can_store(features.PATHS_IN_PLACE):
         snapshot = replace(snapshot, disk_bytes=0)
+    fingerprint = (data.survey or data.member_survey or Survey()).fingerprint
+    if mismatches.was_found_since(tx.view, data.repository.volume_id, op.created_at):
+        fingerprint = ""  # This backup may have the stale files too, so another has to follow.
     backup = Backup(
         id=data.backup_id or new_id(),
         snapshot=snapshot,
@@ -546,7 +550,7 @@ def _record(
         started_at=op.created_at,
         is_scheduled=data.is_scheduled,
         is_default=data.survey is not None,
-        fingerprint=(data.survey or data.member_survey or Survey()).fingerprint,
+        fingerprint=fingerprint,
         backup_set=backup_set,
         is_for_deployment=op.spec.is_for_deployment,
         is_large=large.is_large(tx.view, data.size_bytes) and large.is_supported(tx.view),

@@ -46,6 +46,7 @@ from pyswarm.manager.tasks.orchestrator.recovery_order import start_in_order
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.restoring import restore
 from pyswarm.manager.volume_data.backups.restoring.replacement_plan import ReplacementPlan, require_name_free
+from pyswarm.manager.volume_data.backups.verifying.mismatches import restore_warnings
 from pyswarm.manager.volume_data.operations import steps
 from pyswarm.manager.volume_data.operations.handover import hand_over
 from pyswarm.manager.volume_data.operations.path_targets import making_room
@@ -125,7 +126,8 @@ def begin(tx: Transaction, planned: ReplacementPlan) -> Operation:
     # An operation that waits for the lost node cannot succeed, and is interrupted. A failover or a recovery can
     # succeed.
     is_stuck = running is not None and is_gone(tx.view, volume.node_id) and not _is_rescue(running, volume)
-    return steps.begin(tx, spec, data, PREPARING, preempt=is_stuck)
+    warnings = restore_warnings(tx.view, [data.repository.volume_id])
+    return steps.begin(tx, spec, data, PREPARING, preempt=is_stuck, warnings=warnings)
 
 
 def time_in_name(at: datetime) -> str:

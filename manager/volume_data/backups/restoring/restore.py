@@ -27,6 +27,7 @@ from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.outdated import forget_given_up, given_up_on, with_passed_over_copies
 from pyswarm.manager.resources.volume_records.successors import as_restored
 from pyswarm.manager.volume_data.backups import large, rates, records
+from pyswarm.manager.volume_data.backups.verifying.mismatches import restore_warnings
 from pyswarm.manager.volume_data.backupstores import grant
 from pyswarm.manager.volume_data.operations import steps
 from pyswarm.manager.volume_data.operations.handover import hand_over
@@ -189,6 +190,7 @@ def _restored(tx: Transaction, op: Operation, data: _Data) -> Operation:
         tx.update(replace(volume, uid=lost.uid or new_id(), restore=RestoreState.NONE, outdated=outdated))
     if data.backup is not None:
         _note_rate(tx, op, data.backup)
+        op = replace(op, warnings=(*op.warnings, *restore_warnings(tx.view, [data.repository.volume_id])))
     return steps.completed(op, op.spec.name)
 
 

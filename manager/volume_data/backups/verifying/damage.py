@@ -3,6 +3,7 @@
 1. Backups in a restic repository share their data. So damage makes all of them *suspect*, until each has been
    read.
 2. The swarm runs one background verification at a time, and none for a volume whose backups an operation uses.
+   The comparison of live files with a backup (``compare.py``) counts as one.
 3. Suspect backups are read first. So are the backups at which an operation has failed with an error that points to
    damage.
 4. Otherwise each undamaged repository gets a routine check every day, which reads one part of its data.
@@ -84,10 +85,10 @@ def check_lock(repository: Repository) -> str:
 
 
 def attempts(view: View) -> dict[str, Operation]:
-    """Returns the latest background verification of each repository among the stored operations. The key is the
-    name under which the operation locks the repository (``check_lock``).
+    """Returns the latest background verification of each repository and the latest comparison of each volume,
+    among the stored operations. The key is the name that the operation locks, such as a ``check_lock``.
     """
-    of_kind = (op for op in view.operations.values() if op.spec.kind == records.VERIFY)
+    of_kind = (op for op in view.operations.values() if op.spec.kind in (records.VERIFY, records.COMPARE))
     return {lock: op for op in sorted(of_kind, key=lambda op: op.created_at) for lock in op.spec.volumes}
 
 
@@ -124,7 +125,7 @@ def due_check(view: View, now: datetime, doubted_ids: Container[str] = ()) -> Ba
         ]
     if suspects:
         return BackupCheck(max(suspects, key=lambda backup: backup.made_at))
-    if any(now < op.updated_at + _rest_after(op) for op in latest.values()):
+    if is_resting(latest, now):
         return None
     due = []
     for backups in idle:
@@ -143,16 +144,22 @@ def _idle_repositories(view: View, latest: Mapping[str, Operation], now: datetim
     idle = []
     for repository, backups in records.by_repository(records.listed(view)).items():
         is_available = records.is_reachable(view, repository) and repository.volume_id not in used_uids
-        if is_available and not _has_just_failed(latest.get(check_lock(repository)), now):
+        if is_available and not has_just_failed(latest.get(check_lock(repository)), now):
             idle.append(backups)
     return idle
+
+
+def is_resting(latest: Mapping[str, Operation], now: datetime) -> bool:
+    """Returns whether routine checks wait, because one of the ``latest`` is running or has ended too recently."""
+    return any(not op.state.ended or now < op.updated_at + _rest_after(op) for op in latest.values())
 
 
 def _rest_after(op: Operation) -> timedelta:
     return min((op.updated_at - op.created_at) * _IDLE_FACTOR, RETRY_AFTER)
 
 
-def _has_just_failed(attempt: Operation | None, now: datetime) -> bool:
+def has_just_failed(attempt: Operation | None, now: datetime) -> bool:
+    """Returns whether a check has failed or was cancelled too recently to be tried again."""
     if attempt is None or attempt.state is OperationState.COMPLETED:
         return False
     return now < attempt.updated_at + RETRY_AFTER
@@ -172,10 +179,10 @@ def _routine_checks(backups: Sequence[Backup]) -> Iterable[tuple[datetime, Backu
         ]
     checked = [backup.checked_at + CHECK_EVERY for backup in backups if backup.checked_at is not None]
     due_at = max(checked, default=backups[0].made_at + FIRST_CHECK_AFTER)
-    return [(due_at, BackupCheck(backups[-1], _part_count(backups)))]
+    return [(due_at, BackupCheck(backups[-1], part_count(backups)))]
 
 
-def _part_count(backups: Sequence[Backup]) -> int:
+def part_count(backups: Sequence[Backup]) -> int:
     """Returns into how many parts a repository with these backups is divided for its daily checks. The number is a
     power of two, so that it rarely changes before all parts have been read.
     """

@@ -1,5 +1,6 @@
 """The leader's loop that verifies backups in the background."""
 
+from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition, LimitReached
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
@@ -7,7 +8,7 @@ from pyswarm.common.types import timestamp
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.operation import Operation
 from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction, View
-from pyswarm.manager.volume_data.backups.verifying import damage, verify
+from pyswarm.manager.volume_data.backups.verifying import compare, damage, verify
 
 log = get_logger("backups")
 
@@ -15,8 +16,8 @@ CHECK_INTERVAL_S = 60.0
 
 
 class VerificationLoop(StoreLoop):
-    """Starts the background verifications of backups that are due, and marks the backups in damaged repositories
-    as suspect, so that each is read in full. ``node_id`` is the leader's own node.
+    """Starts the background verifications and comparisons of backups that are due, and marks the backups in
+    damaged repositories as suspect, so that each is read in full. ``node_id`` is the leader's own node.
     """
 
     name = "backup-verification"
@@ -47,9 +48,16 @@ class VerificationLoop(StoreLoop):
                     await self.store.update(damage.mark_suspects, reason="damaged backups")
                 if damage.due_check(self.store.view, timestamp(self.clock.now()), self._doubted_ids) is not None:
                     self._doubted_ids.discard(await self.store.update(self._begin_check, reason="verification"))
+                elif self._is_comparison_due():
+                    await self.store.update(compare.begin_due, reason="comparison")
             except (FailedPrecondition, LimitReached) as exc:
                 log.warning("the verification of backups has to wait", reason=str(exc))
         self.wake_in(self._check_at_s - self.clock.monotonic())
+
+    def _is_comparison_due(self) -> bool:
+        if not self.store.can_store(features.COMPARED_BACKUPS):
+            return False
+        return compare.due_comparison(self.store.view, timestamp(self.clock.now())) is not None
 
     def _begin_check(self, tx: Transaction) -> str:
         """Starts the verification that is due, and returns the ID of its backup. Returns an empty text if none is
