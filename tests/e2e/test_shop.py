@@ -67,7 +67,7 @@ def test_the_shop_keeps_its_orders_through_an_update_a_new_password_and_a_lost_h
 
         with step("drill the backups"), shop.taking_orders(hosts) as orders:
             shop.compose("backup", laptop=laptop)
-            assert "passed at the level 'checked'" in shop.compose("drill", laptop=laptop)
+            assert "started 3 of 3 services, 1 check passed." in shop.compose("drill", laptop=laptop)
         assert orders.failures == []
 
     with step("scrape every metric of the reference"):
