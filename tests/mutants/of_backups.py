@@ -13,6 +13,14 @@ _ROOM = "component/manager/volume_data/backups/test_room.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
+        "required-backup-not-stored",
+        "nothing is deployed before a required backup is stored",
+        "DeploymentBackup.take",
+        "uses_volumes or self._is_required",
+        "uses_volumes",
+        "component/manager/volume_data/test_project_data.py::test_nothing_is_deployed_without_a_required_backup",
+    ),
+    safeguard(
         "unmeasured-data-backed-up",
         "no automatic backup starts before the size of its data is known",
         "_why_left_out",
