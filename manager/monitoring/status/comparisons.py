@@ -11,8 +11,9 @@ from pyswarm.common.types.status import Problem, Severity
 from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.wording import sentence
+from pyswarm.manager.resources.volume_records import mismatches
 from pyswarm.manager.volume_data.backups import records
-from pyswarm.manager.volume_data.backups.verifying import compare, damage, mismatches
+from pyswarm.manager.volume_data.backups.verifying import compare, damage
 
 
 def comparison_problems(view: View) -> Iterator[Problem]:

@@ -36,9 +36,9 @@ from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.manager.resources.volume_records.copies import newest_copy, volume_ref
 from pyswarm.manager.resources.volume_records.dataset import Dataset, has_current_standby, is_gone
 from pyswarm.manager.resources.volume_records.groups import Group, group_of, why_left_behind
+from pyswarm.manager.resources.volume_records.mismatches import restore_warnings
 from pyswarm.manager.resources.volume_records.outdated import with_own_copy
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
-from pyswarm.manager.volume_data.backups.verifying.mismatches import restore_warnings
 from pyswarm.manager.volume_data.operations import move, steps, switchover
 from pyswarm.manager.volume_data.operations.handover import hand_over
 from pyswarm.manager.volume_data.operations.replicas import age_s, promote_order, promoted

@@ -31,11 +31,11 @@ from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import MAX_CHANGES, Transaction, View
 from pyswarm.manager.consensus.state.taskhistory import given_up
 from pyswarm.manager.resources.volume_records.dataset import is_gone
+from pyswarm.manager.resources.volume_records.mismatches import restore_warnings
 from pyswarm.manager.resources.volume_records.mounts import named_volumes, volume_id
 from pyswarm.manager.tasks.orchestrator.recovery_order import start_in_order
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.restoring import restore
-from pyswarm.manager.volume_data.backups.verifying.mismatches import restore_warnings
 from pyswarm.manager.volume_data.operations import failover, steps
 from pyswarm.manager.volume_data.operations.path_targets import making_room
 from pyswarm.manager.volume_data.operations.port_moves import set_port_host

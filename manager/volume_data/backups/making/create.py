@@ -38,12 +38,12 @@ from pyswarm.common.types.large_data import LargeBackups, PendingLargeData
 from pyswarm.common.types.operation import Operation, OperationSpec
 from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.resources.volume_records import mismatches
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.ownership import NO_STACK, stacks_in, stacks_label
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.backups import defaults, large, rates, records, sets
 from pyswarm.manager.volume_data.backups.making import unrecorded
-from pyswarm.manager.volume_data.backups.verifying import mismatches
 from pyswarm.manager.volume_data.backupstores import choose_repository, grant
 from pyswarm.manager.volume_data.operations import steps
 from pyswarm.manager.volume_data.operations.steps import Order, Run, WaitForChange

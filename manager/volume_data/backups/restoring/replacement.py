@@ -38,6 +38,7 @@ from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.claims import put_volume
 from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.resources.volume_records.marks import note_returned
+from pyswarm.manager.resources.volume_records.mismatches import restore_warnings
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.outdated import with_own_copy
 from pyswarm.manager.resources.volume_records.states import set_aside_of
@@ -46,7 +47,6 @@ from pyswarm.manager.tasks.orchestrator.recovery_order import start_in_order
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.restoring import restore
 from pyswarm.manager.volume_data.backups.restoring.replacement_plan import ReplacementPlan, require_name_free
-from pyswarm.manager.volume_data.backups.verifying.mismatches import restore_warnings
 from pyswarm.manager.volume_data.operations import steps
 from pyswarm.manager.volume_data.operations.handover import hand_over
 from pyswarm.manager.volume_data.operations.path_targets import making_room

@@ -23,11 +23,11 @@ from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.claims import with_history
 from pyswarm.manager.resources.volume_records.dataset import Dataset
+from pyswarm.manager.resources.volume_records.mismatches import restore_warnings
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.outdated import forget_given_up, given_up_on, with_passed_over_copies
 from pyswarm.manager.resources.volume_records.successors import as_restored
 from pyswarm.manager.volume_data.backups import large, rates, records
-from pyswarm.manager.volume_data.backups.verifying.mismatches import restore_warnings
 from pyswarm.manager.volume_data.backupstores import grant
 from pyswarm.manager.volume_data.operations import steps
 from pyswarm.manager.volume_data.operations.handover import hand_over

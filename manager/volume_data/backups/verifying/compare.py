@@ -3,7 +3,7 @@
 1. Each volume with a good backup is compared once a day, whether or not it seems to have changed. The parts are as
    large as those of a verification, and the two kinds of operations take turns (``damage.py``).
 2. After any difference, the volume no longer counts as unchanged, so its schedule makes the next backup.
-3. If a file differs although it seems unchanged, the backup is also held (``mismatches.py``).
+3. If a file differs although it seems unchanged, the backup is also held (``Backup.is_held``).
 4. The comparison of a fixed-size volume gives way to any other operation, which may have to unmount the volume.
 """
 
@@ -15,16 +15,16 @@ from msgspec.structs import replace
 
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by
-from pyswarm.common.text import one_line
+from pyswarm.common.text import escaped, one_line
 from pyswarm.common.types import Volume
-from pyswarm.common.types.backup import Backup, CompareOrder, CompareResult
+from pyswarm.common.types.backup import MAX_DIFFERING_PATHS, Backup, CompareOrder, CompareResult, Mismatch
 from pyswarm.common.types.backup_store import RepositoryAccess
 from pyswarm.common.types.operation import Operation, OperationSpec
 from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import MAX_CHANGES, Transaction, View
 from pyswarm.manager.resources.volume_records.dataset import DataCondition, Dataset
 from pyswarm.manager.volume_data.backups import records
-from pyswarm.manager.volume_data.backups.verifying import damage, mismatches
+from pyswarm.manager.volume_data.backups.verifying import damage
 from pyswarm.manager.volume_data.backupstores import grant
 from pyswarm.manager.volume_data.operations import steps
 from pyswarm.manager.volume_data.operations.steps import Order, Run, WaitForChange
@@ -131,6 +131,16 @@ def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
     return ()
 
 
+def _hold(tx: Transaction, backup: Backup, result: CompareResult) -> None:
+    """Adds the files that a comparison has found to all copies of the backup."""
+    known = backup.mismatch or Mismatch()
+    paths = tuple(dict.fromkeys((*known.paths, *map(escaped, result.paths))))
+    count = max(known.count, result.count, len(paths))
+    mismatch = Mismatch(paths=paths[:MAX_DIFFERING_PATHS], count=count, found_at=tx.now)
+    for copy in records.all_copies(tx.view, backup):
+        tx.update(replace(copy, mismatch=mismatch, unchanged_at=None))
+
+
 def _record(tx: Transaction, op: Operation, data: _Data, result: CompareResult) -> Operation:
     """Stores a comparison's result, and returns the operation at its end."""
     volume, uid = tx.view.volumes.get(data.volume_id), data.repository.volume_id
@@ -147,7 +157,7 @@ def _record(tx: Transaction, op: Operation, data: _Data, result: CompareResult) 
     if result.paths and backups:
         # Retention may have removed the compared backup meanwhile.
         kept = next((backup for backup in backups if backup.made_at >= data.backup.made_at), backups[-1])
-        mismatches.hold(tx, kept, result)
+        _hold(tx, kept, result)
     if result.error:
         return steps.aborted(op, one_line(result.error, _MAX_ERROR_CHARS))
     return steps.completed(op)

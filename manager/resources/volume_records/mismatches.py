@@ -1,4 +1,4 @@
-"""Stores which live files have differed from a backup, and tells users about them. Pure.
+"""Finds the backups from which live files have differed, and tells users about these files. Pure.
 
 Nobody can tell whether the backup has missed a write, or the live disk has damaged the file. So the next backup
 gets the live version, and the backup with the other version is held until a user removes it.
@@ -7,28 +7,14 @@ gets the live version, and the backup with the other version is held until a use
 from collections.abc import Container, Iterator
 from datetime import datetime
 
-from msgspec.structs import replace
-
-from pyswarm.common.text import escaped
-from pyswarm.common.types.backup import MAX_DIFFERING_PATHS, Backup, CompareResult, Mismatch
-from pyswarm.manager.consensus.state import Transaction, View
-from pyswarm.manager.volume_data.backups import records
-
-
-def hold(tx: Transaction, backup: Backup, result: CompareResult) -> None:
-    """Adds the files that a comparison has found to all copies of the backup."""
-    known = backup.mismatch or Mismatch()
-    paths = tuple(dict.fromkeys((*known.paths, *map(escaped, result.paths))))
-    count = max(known.count, result.count, len(paths))
-    mismatch = Mismatch(paths=paths[:MAX_DIFFERING_PATHS], count=count, found_at=tx.now)
-    for copy in records.all_copies(tx.view, backup):
-        tx.update(replace(copy, mismatch=mismatch, unchanged_at=None))
+from pyswarm.common.types.backup import Backup, Mismatch
+from pyswarm.manager.consensus.state import View
 
 
 def held(view: View) -> Iterator[tuple[Backup, Mismatch]]:
     """Yields one copy of each held backup, oldest first, with the files that have differed from it."""
-    backups = (backup for backup in view.backups.values() if backup.is_held and not backup.is_removed)
-    for backup in records.distinct(view, sorted(backups, key=lambda backup: backup.made_at)):
+    backups = {copy.original_id: copy for copy in view.backups.values() if copy.is_held and not copy.is_removed}
+    for backup in sorted(backups.values(), key=lambda backup: backup.made_at):
         if backup.mismatch is not None:
             yield backup, backup.mismatch
 
