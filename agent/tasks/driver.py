@@ -34,6 +34,7 @@ class TaskDriver:
         #: See ``TaskStatus.image_port``.
         self._image_port = 0
         self._traits: ContainerTraits | None = None
+        self._has_listened = False
 
     @property
     def task(self) -> Task:
@@ -49,7 +50,9 @@ class TaskDriver:
     def report(self) -> TaskReport:
         """The status report for the managers, with the container's MAC addresses that they do not know yet."""
         known = {attached.network_id: attached.mac for attached in self.task.networks}
-        status = msgspec.structs.replace(self.record.status, image_port=self._image_port, traits=self._traits)
+        status = msgspec.structs.replace(
+            self.record.status, image_port=self._image_port, traits=self._traits, has_listened=self._has_listened
+        )
         return TaskReport(status, {id_: mac for id_, mac in self._macs.items() if known.get(id_) != mac})
 
     @property

@@ -27,11 +27,18 @@ from pyswarm.agent.tasks.driver import TaskDriver
 from pyswarm.agent.tasks.early_checks import EarlyChecks, early_check_of
 from pyswarm.agent.tasks.image_volumes import ImageVolumes
 from pyswarm.agent.tasks.lost_networks import lost_networks
-from pyswarm.agent.tasks.port_readiness import AwaitedPorts, PortReadiness
+from pyswarm.agent.tasks.port_readiness import (
+    AwaitedPorts,
+    PortReadiness,
+    describe_closed,
+    open_among,
+    ports_to_await,
+    service_ports,
+)
 from pyswarm.agent.tasks.sidecars import NetworkState, health_wait_s, network_state
 from pyswarm.agent.tasks.traits import traits_of
 from pyswarm.agent.tasks.transitions import HEALTHY, STARTING, UNHEALTHY, Situation, StepKind, TaskStep
-from pyswarm.common.docker.update_order import awaited_ports
+from pyswarm.common.docker.update_order import has_watched_ports
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.backoff import Backoff
 from pyswarm.common.runtime.log import get_logger
@@ -51,6 +58,8 @@ EXIT_REPORT_S = 0.5
 #: a moment later the network of the next container.
 MAX_RECREATIONS = 3
 DEFAULT_HTTP_PORT = 80
+#: The first and the longest interval at which a running task is examined until it has listened.
+_FIRST_LISTEN_POLL_S, _LONGEST_LISTEN_POLL_S = 0.25, 5.0
 
 
 class TaskManager(TaskDriver):
@@ -83,6 +92,7 @@ class TaskManager(TaskDriver):
         self._readiness = PortReadiness(context.clock)
         self._early_checks = EarlyChecks(context.engine, context.clock, record.task)
         self._awaits_health_since_s: float | None = None
+        self._starting_since_s: float | None = None
         self._deferred_until_s: float | None = None
         limit_bytes = record.task.spec.pyswarm.disk_limit_bytes
         self._disk = DiskLimit(context.engine, context.clock, record.task.container_name, limit_bytes)
@@ -271,6 +281,8 @@ class TaskManager(TaskDriver):
                 watches.append(asyncio.ensure_future(self._disk.until_exceeded()))
             if ports := self._awaited_ports(seen):
                 watches.append(asyncio.ensure_future(self._inspect_once_ready(seen.pid, ports)))
+            if self.state is TaskState.RUNNING and self._is_listening_unrecorded:
+                watches.append(asyncio.ensure_future(self._report_listening(seen.pid)))
             if check := self._early_check(seen):
                 watches.append(asyncio.ensure_future(self._inspect_once_passed(seen, check)))
             if health_wait_left_s:
@@ -290,17 +302,32 @@ class TaskManager(TaskDriver):
 
     def _awaited_ports(self, container: ContainerInfo) -> AwaitedPorts | None:
         """Returns the ports on which the container has to listen before its task counts as running. Returns None
-        if there are no such ports, the container has a health check or does not run, or the task is not starting.
+        if there are no such ports, the container does not run or is not healthy, or the task is not starting.
         """
-        task = self.task
-        if self.state is not TaskState.STARTING or not container.running or container.health:
+        if self.state is not TaskState.STARTING or not container.running or container.health not in ("", HEALTHY):
             return None
-        numbers = {task.domain_port or self._image_port, *task.domain_target.ports.values()} - {0}
-        if task.domain_port is None:
-            numbers.clear()  # The service has no domain.
-        of_domains = frozenset(("tcp", number) for number in numbers)
-        ports = AwaitedPorts(of_domains, frozenset(awaited_ports(task)))
+        ports = ports_to_await(self.task, self._image_port, has_health_check=bool(container.health))
         return ports if any(ports) else None
+
+    @property
+    def _is_listening_unrecorded(self) -> bool:
+        """Whether the managers have to know if the task listens, and have not stored that it does."""
+        return has_watched_ports(self.task) and not self.task.status.has_listened
+
+    async def _note_listening(self, pid: int) -> None:
+        if not self._has_listened:
+            self._has_listened = bool(await open_among(pid, service_ports(self.task, self._image_port)))
+
+    async def _report_listening(self, pid: int) -> None:
+        """Tells the managers that the task listens, once it does. The report is repeated until the call is
+        cancelled, because the managers store it only once all of them are upgraded.
+        """
+        polls = Backoff(_FIRST_LISTEN_POLL_S, _LONGEST_LISTEN_POLL_S)
+        while True:
+            await self._context.clock.sleep(polls.next_s())
+            await self._note_listening(pid)
+            if self._has_listened:
+                self._context.on_status(self.task.id)
 
     async def _inspect_once_ready(self, pid: int, ports: AwaitedPorts) -> None:
         await self._readiness.until_ready(pid, ports)
@@ -308,6 +335,8 @@ class TaskManager(TaskDriver):
 
     def _early_check(self, container: ContainerInfo) -> HealthCheck | None:
         """Returns the health check that the agent has to run until its first success, or None."""
+        if self._shown is not None and self._shown.health == UNHEALTHY:
+            return None  # Only the engine's own check can revise the engine's verdict.
         is_awaited = self.state is TaskState.STARTING and container.health == STARTING and not container.paused
         return early_check_of(container, self.task) if is_awaited else None
 
@@ -322,6 +351,17 @@ class TaskManager(TaskDriver):
         if has_passed and container.health == STARTING and not container.paused:
             return msgspec.structs.replace(container, health=HEALTHY)
         return container
+
+    def _with_slow_start(self, container: ContainerInfo) -> ContainerInfo:
+        """Returns the container as still starting if it is unhealthy, and its task has time left to start. No
+        timer marks the end of that time, because ``Worker.audit`` has every starting task inspected.
+        """
+        if not (self.task.may_start_slowly and self.state is TaskState.STARTING and container.started):
+            return container
+        now_s = self._context.clock.monotonic()
+        if self._starting_since_s is None:
+            self._starting_since_s = now_s
+        return transitions.with_slow_start(container, now_s - self._starting_since_s)
 
     async def _defer(self) -> None:
         """Gives the managers time to end an unhealthy task: waits until the task changes, or ``DEFER_S`` have
@@ -557,11 +597,8 @@ class TaskManager(TaskDriver):
             await self._report_image_port()
             self._report_traits(container)
         status = await self._status_of(container)
-        if container is not None and (ports := self._awaited_ports(container)):
-            missing = await self._readiness.missing(container.pid, ports)
-            if missing:
-                _, port_number = min(missing)
-                status = transitions.awaiting_port(self.record.status, port_number, container)
+        if container is not None and container.running and self.state is TaskState.STARTING:
+            status = await self._status_of_start(status, container)
         if lost := self.lost_networks(container):
             status = transitions.disconnected(status, lost, self._now())
         elif container is not None and status.state is TaskState.RUNNING and self.state is TaskState.STARTING:
@@ -569,8 +606,24 @@ class TaskManager(TaskDriver):
             await self._context.networks.let_in(self.task, container)
         if container is not None:
             self._note_macs(container)
-        self._seen = container
+        self._seen = None if container is None else self._with_slow_start(container)
         self._set(status)
+
+    async def _status_of_start(self, observed: TaskStatus, container: ContainerInfo) -> TaskStatus:
+        """Returns the status of a starting task whose container runs: a status that says which port or health
+        check is awaited, or else the ``observed`` status.
+        """
+        if observed.unhealthy:
+            return observed
+        if observed.state is TaskState.STARTING:
+            return transitions.awaiting_health(observed, container) if self.task.may_start_slowly else observed
+        ports = self._awaited_ports(container)
+        if ports and (missing := await self._readiness.missing(container.pid, ports)):
+            port, is_overdue = await describe_closed(container.pid, missing), self._readiness.has_timed_out
+            return transitions.awaiting_port(self.record.status, port, container, is_overdue=is_overdue)
+        if self._is_listening_unrecorded:
+            await self._note_listening(container.pid)
+        return observed
 
     async def _status_of(self, container: ContainerInfo | None) -> TaskStatus:
         """Returns the task's status that follows from its container's state. Only a container that ended by itself
@@ -582,6 +635,8 @@ class TaskManager(TaskDriver):
         if container is not None and container.running:
             return transitions.observed(self.record.status, container, name, self._now())
         status = transitions.without_exit_mark(self.record.status)
+        if container is not None:
+            container = self._with_slow_start(container)
         if container is not None and transitions.needs_cause(status, container):
             cause = await self._context.engine.interruption(name)
         if container is None or not cause:

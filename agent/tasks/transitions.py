@@ -10,6 +10,7 @@ STARTING and RUNNING, and then one of the final states. The rules for such a tas
   the task whose network namespace it shares, if any, is up.
 - A container with a health check counts as RUNNING once it has been healthy, which an early check
   (``early_checks.py``) may find before the engine does.
+- A task that may start slowly does not count as unhealthy while it is STARTING, for up to ``SLOW_START_S``.
 - A task that becomes unhealthy or loses a network is stopped. If it was RUNNING, it stays marked as unhealthy, and
   the managers first get time to take it out of load balancing.
 - A RUNNING task whose process has ended without a word from the engine is marked as unhealthy too, so that it gets
@@ -30,6 +31,8 @@ from enum import StrEnum
 import msgspec
 
 from pyswarm.agent.engine import ContainerInfo
+from pyswarm.common.services.start_times import SLOW_START_S
+from pyswarm.common.services.start_waits import AWAITS_HEALTH, AWAITS_PORT, NOT_HEALTHY, NOT_LISTENING
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import ContainerStatus, TaskState, TaskStatus
 from pyswarm.common.values.sizes import human_bytes
@@ -223,10 +226,35 @@ def noted(status: TaskStatus, note: str) -> TaskStatus:
     return msgspec.structs.replace(status, message=f"{status.message.partition(NOTE)[0]}{NOTE}{note}")
 
 
-def awaiting_port(status: TaskStatus, port: int, container: ContainerInfo) -> TaskStatus:
-    """Returns the status of a starting task whose container does not listen on ``port`` yet."""
-    message = f"waiting for it to listen on port {port}{_note_of(status)}"
-    return msgspec.structs.replace(status, message=message, container_status=_container_status(container))
+def awaiting_port(status: TaskStatus, port: str, container: ContainerInfo, *, is_overdue: bool) -> TaskStatus:
+    """Returns the status of a starting task whose container does not listen on the described ``port`` yet."""
+    return msgspec.structs.replace(
+        status,
+        message=AWAITS_PORT + port + _note_of(status),
+        err=NOT_LISTENING + port if is_overdue else "",
+        container_status=_container_status(container),
+    )
+
+
+def awaiting_health(status: TaskStatus, container: ContainerInfo) -> TaskStatus:
+    """Returns the status of a task that is starting slowly, with the last output of its health check. The status
+    has an error once the engine calls the container unhealthy.
+    """
+    message, error = _MESSAGES[TaskState.STARTING], NOT_HEALTHY
+    if container.complaint:
+        output = excerpt(container.complaint).replace(NOTE, ", ")
+        message, error = f'{AWAITS_HEALTH}"{output}"', f'{error}: the health check printed "{output}"'
+    return msgspec.structs.replace(
+        status, message=message + _note_of(status), err=error if container.health == UNHEALTHY else ""
+    )
+
+
+def with_slow_start(container: ContainerInfo, starting_s: float) -> ContainerInfo:
+    """Returns the container of a task that may start slowly, and has been starting for ``starting_s``, without the
+    verdict "unhealthy" if that comes too soon. The engine goes on checking, and revises its verdict at a success.
+    """
+    is_excused = container.health == UNHEALTHY and starting_s < SLOW_START_S
+    return msgspec.structs.replace(container, health=STARTING) if is_excused else container
 
 
 def awaiting_network(status: TaskStatus, owner: str) -> TaskStatus:

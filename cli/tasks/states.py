@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from pyswarm.common.services.start_waits import AWAITS_PORT
 from pyswarm.common.services.stop_reasons import NOT_RESTARTED
 
 if TYPE_CHECKING:
@@ -153,6 +154,11 @@ def is_starting(task: Task) -> bool:
     manager may be holding such a task back.
     """
     return state_of(task) in ("assigned", "accepted", "preparing", "starting")
+
+
+def awaits_port(task: Task) -> bool:
+    """Returns whether the task's container runs, and its node waits for it to listen."""
+    return state_of(task) == "starting" and task["Status"].get("Message", "").startswith(AWAITS_PORT)
 
 
 def waits_for(task: Task) -> str:

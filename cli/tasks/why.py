@@ -5,6 +5,7 @@ from itertools import groupby
 from typing import Any
 
 from pyswarm.cli.shared.units import go_duration, parse_time
+from pyswarm.common.text import escaped
 
 
 def why_lines(found: Any, asked: str, now: datetime) -> list[str]:
@@ -16,6 +17,9 @@ def why_lines(found: Any, asked: str, now: datetime) -> list[str]:
     """
     tasks, text = found.get("Tasks") or [], found.get("Text", "")
     lines = [f"{found.get('ServiceName', '')}: {text}"] if text else []
+    if problem := found.get("Problem"):
+        lines += [escaped(problem["Title"]), *cause_lines(problem), *log_lines(problem["Log"])]
+        lines += [escaped(f"  $ {command}") for command in problem["Commands"]]
     if not tasks and not lines:
         lines.append(f"{asked}: no task waits")
     for task in tasks:
@@ -24,6 +28,16 @@ def why_lines(found: Any, asked: str, now: datetime) -> list[str]:
     if found.get("More"):
         lines.append(f"and {found['More']} more tasks")
     return lines + _copies(found.get("Copies") or []) + _domains(found.get("Domains") or [], now)
+
+
+def cause_lines(problem: Any) -> list[str]:
+    """Returns the cause, the detail and the remedy of a problem of the status, as indented lines."""
+    return [escaped(f"  {label}: {problem[label]}") for label in ("Cause", "Detail", "Remedy") if problem[label]]
+
+
+def log_lines(log: list[str]) -> list[str]:
+    """Returns the last lines of a task's log under a heading, or nothing if the log is empty."""
+    return ["  The end of the task's log:", *(f"  | {line}" for line in log)] if log else []
 
 
 def _domains(domains: list[Any], now: datetime) -> list[str]:

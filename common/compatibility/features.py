@@ -166,3 +166,5 @@ VOLUME_KEEPER: Final = 8
 COMPARED_BACKUPS: Final = 8
 #: The result of a drill says how many volumes and checks it has not tested.
 DRILL_COUNTS: Final = 8
+#: Tasks record whether they have listened, what their start has to prove, and the failures before them.
+START_TERMS: Final = 8

@@ -82,6 +82,17 @@ def is_server(task: Task) -> bool:
     return task.status.traits is not None and task.status.traits.has_checked_port
 
 
+def has_watched_ports(task: Task) -> bool:
+    """Returns whether it matters from one release to the next that the task listens: it belongs to a Compose
+    service with a domain or a declared port. Jobs are left out, and so are services with sidecars, because a
+    socket may belong to a sidecar that is updated only after the service.
+    """
+    labels = task.service_labels
+    if PROJECT_LABEL not in labels or HAS_SIDECARS_LABEL in labels or task.job_iteration is not None:
+        return False
+    return task.domain_port is not None or bool(declared_ports(task.ports, labels))
+
+
 def declared_ports(published: Iterable[PortConfig], labels: Mapping[str, str]) -> set[Port]:
     """Returns a service's container ports, each as protocol and number: the targets of the ``published`` ports,
     and the ports of the Compose file's ``expose``, which are in the service's ``labels``. Of a range, only the

@@ -4,8 +4,10 @@ from datetime import timedelta
 from typing import Final
 
 #: After this time a task without a health check counts as running although it does not listen on its ports,
-#: because a port may be wrong or unused.
+#: because a port may be wrong or unused. A task with ``must_listen`` goes on waiting, and reports an error.
 LISTEN_TIMEOUT_S: Final = 60.0
+#: For how long a task with ``may_start_slowly`` that has never been healthy is not stopped for its health check.
+SLOW_START_S: Final = 600.0
 #: How long a task may take to get its image, wait for other services and become ready, before that is a problem.
 START_GRACE: Final = timedelta(minutes=5)
 #: For how long a service waits for more than ``depends_on`` asks, such as the health of a started dependency.

@@ -113,6 +113,8 @@ class TaskStatus(Object, frozen=True):
     #: The paths of its mounts that are a ``VOLUME`` of its image, once a project's container has started. Managers
     #: record these with the volumes, not in the status.
     declared_paths: Annotated[tuple[str, ...] | None, Since(6)] = None
+    #: Whether the task of a Compose project was ever seen to listen on one of its service's ports.
+    has_listened: Annotated[bool, Since(8)] = False
 
     @property
     def has_process(self) -> bool:
@@ -165,6 +167,15 @@ class TaskEvent(Object, frozen=True):
     detail: str = ""
     #: The service's ``spec_version`` at that time.
     spec_version: int = 0
+
+
+class PastFailure(Object, frozen=True):
+    """What a later task of the same slot remembers of a task that has ended by itself."""
+
+    task_id: str = ""
+    node_id: str = ""
+    created_at: datetime = EPOCH
+    status: TaskStatus = TaskStatus()
 
 
 class Task(Object, frozen=True):
@@ -227,6 +238,12 @@ class Task(Object, frozen=True):
     network_container: Annotated[str, Since(4)] = ""
     #: The recorded paths that contain the task's mounts, from ``Service.paths``.
     paths: Annotated[tuple[str, ...], Since(5)] = ()
+    #: Whether the task is ready only once it listens on one of its service's ports, however long that takes.
+    must_listen: Annotated[bool, Since(8)] = False
+    #: Whether the task gets ``SLOW_START_S`` to become healthy, even if its health check gives up sooner.
+    may_start_slowly: Annotated[bool, Since(8)] = False
+    #: The last tasks of its slot that have failed in a row before it, the newest first.
+    past_failures: Annotated[tuple[PastFailure, ...], Since(8)] = ()
 
     @property
     def network_task_id(self) -> str:

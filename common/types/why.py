@@ -4,6 +4,7 @@ from datetime import datetime
 
 from pyswarm.common.types.base import EPOCH, Object
 from pyswarm.common.types.domain_status import DomainStatus
+from pyswarm.common.types.status import Problem
 
 
 class Rejection(Object, frozen=True):
@@ -61,6 +62,8 @@ class ServiceDiagnosis(Object, frozen=True):
     #: The volumes of the slots whose data may be in more than one place, or on a node that has left the swarm.
     copies: tuple[VolumeCopy, ...] = ()
     domains: tuple[DomainStatus, ...] = ()
+    #: What the status says about the service's failing tasks or its failed update.
+    problem: Problem | None = None
 
 
 class ServiceStatus(Object, frozen=True):

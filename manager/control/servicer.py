@@ -186,7 +186,7 @@ class ControlServicer:
             VolumeBackups(store, volumes, queries),
             VolumeRemoval(store, clock, queries, volumes),
             VolumeUpdates(store, clock, queries, volumes),
-            WhyControl(store, raft, clock, volume_copies, domains, status.losses),
+            WhyControl(store, raft, clock, volume_copies, domains, status),
             ZoneControl(store, raft, clock),
         )
         self._owners = {call: HANDLERS[call].owner_among(controls) for call in CALLS}

@@ -17,7 +17,8 @@ from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.task_names import tasks_in
 from pyswarm.manager.control.volumes.copies import VolumeCopies
-from pyswarm.manager.monitoring.status.host_losses import HostLosses
+from pyswarm.manager.monitoring.status.collector import StatusCollector
+from pyswarm.manager.monitoring.status.services import failure_problem
 from pyswarm.manager.monitoring.status.synchronous import service_notes
 from pyswarm.manager.tasks.orchestrator.why import last_failures, why_service, why_slot
 from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot
@@ -44,9 +45,9 @@ class WhyControl:
         clock: Clock,
         copies: VolumeCopies,
         domains: DomainControl,
-        losses: HostLosses,
+        status: StatusCollector,
     ) -> None:
-        self._losses = losses
+        self._status = status
         self._store = store
         self._raft = raft
         self._clock = clock
@@ -56,7 +57,8 @@ class WhyControl:
     @handles(calls.WHY)
     async def why(self, request: pb.WhyRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Returns a diagnosis of each slot of a service whose newest task is paused, or does not run although it
-        should, and of the service's volumes and domains. Slots beyond ``MAX_EXPLAINED`` are only counted.
+        should, and of the service's volumes and domains. Slots beyond ``MAX_EXPLAINED`` are only counted. Failures
+        are explained as in the status, also while the newest task runs.
 
         The request's ``slot`` limits this to one slot or, for a global service, to one node, and leaves out the
         domains. Raises NotFound for an unknown service or node, and if the requested slot or node has no task of
@@ -89,6 +91,9 @@ class WhyControl:
             else:
                 more += 1
         advice = [*service_notes(view, service.id), *await self._advice_on_lost_hosts(view, service)]
+        problem = failure_problem(view, service, {task.slot_key for task in asked}, now)
+        if problem is not None:
+            (problem,) = await self._status.tails.add_to([problem])
         diagnosis = ServiceDiagnosis(
             service_id=service.id,
             service_name=service.spec.name,
@@ -97,6 +102,7 @@ class WhyControl:
             text="; ".join(filter(None, [why_service(service, view.nodes.values()), *advice])),
             copies=tuple(await self._copies.of(service, asked[0].slot if slot else None)),
             domains=() if slot else await self._domains.diagnose(service),
+            problem=problem,
         )
         return object_reply(advice_for_user(require_caller(self._store.view, ORIGIN.get()), diagnosis))
 
@@ -106,7 +112,7 @@ class WhyControl:
         """
         if not any(node.status.is_away for node in view.nodes.values()):
             return []
-        plans = (visible_part(plan, view) for plan in await self._losses.recent() if plan.is_down)
+        plans = (visible_part(plan, view) for plan in await self._status.losses.recent() if plan.is_down)
         return [service_advice(view, plan, service.id) for plan in plans]
 
 

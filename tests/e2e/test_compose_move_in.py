@@ -1,6 +1,7 @@
 """A project moves in from real Docker Compose, under writes, with every kind of mount."""
 
 import json
+import re
 import signal
 import sys
 from pathlib import Path
@@ -82,11 +83,14 @@ def test_the_data_is_backed_up_and_outlasts_down_and_a_new_build(cluster: Cluste
         server.wait_for_rows(SERVER, cluster.wait_running("again_db", 1)[0].container, rows)
 
 
-def run_killed(server: ComposeServer, journal: Path) -> tuple[int, str]:
+def run_killed(server: ComposeServer, journal: Path, *options: str) -> tuple[int, str]:
     """Repeats the move, which is killed after each of its steps. Returns the exit code and output of the last."""
     journal.touch()
     client = (sys.executable, killed_client.__file__, str(journal))
-    while (done := server.compose(*MOVE_IN, client=client)).returncode in (-signal.SIGKILL, 128 + signal.SIGKILL):
+    while (done := server.compose(*MOVE_IN, *options, client=client)).returncode in (
+        -signal.SIGKILL,
+        128 + signal.SIGKILL,
+    ):
         writers = server.data_users()
         assert len(writers) <= 1, journal.read_text()
     return done.returncode, done.stdout
@@ -124,13 +128,14 @@ def test_the_old_project_runs_again_if_ours_is_not_healthy(
         rows = server.rows(SERVER, old["db"]["Id"])
 
         if is_killed:
-            code, said = run_killed(server, tmp_path / "journal")
+            code, said = run_killed(server, tmp_path / "journal", "--wait-timeout=15")
         else:
-            code, said = (done := server.compose(*MOVE_IN)).returncode, done.stdout
+            code, said = (done := server.compose(*MOVE_IN, "--wait-timeout=15")).returncode, done.stdout
 
         assert code == 1, said
         assert "runs with Docker Compose on h2 as before" in said, said
-        assert f"service {name}_web failed" in said
+        assert "is not up after 15s" in said
+        assert re.search(r"Nothing serves .* press Ctrl-C and run: .* down\n", said), said
         for service, now in server.old_containers().items():
             assert (now["Id"], now["State"]["Running"]) == (old[service]["Id"], True)
             assert now["HostConfig"]["RestartPolicy"] == old[service]["HostConfig"]["RestartPolicy"]

@@ -77,7 +77,7 @@ def interrupt_the_way_back(server: ComposeServer, journal: Path) -> None:
     """Kills the move when it begins to replace a container, and then kills ``down`` after each of its steps."""
     journal.touch()
     client = ("env", "KILL_FROM=/rename", sys.executable, killed_client.__file__, str(journal))
-    assert server.compose(*MOVE_IN, client=client).returncode in KILLED
+    assert server.compose(*MOVE_IN, "--wait-timeout=15", client=client).returncode in KILLED
     assert "'down' has to finish it first" in server.compose(*MOVE_IN).stdout
     while (done := server.compose("down", client=client)).returncode in KILLED:
         assert len(server.data_users()) <= 1
@@ -111,7 +111,7 @@ def test_a_failed_move_restores_every_setting(swarm: Cluster, tmp_path: Path, is
         if is_interrupted:
             interrupt_the_way_back(server, tmp_path / "journal")
         else:
-            said = server.compose(*MOVE_IN).stdout
+            said = server.compose(*MOVE_IN, "--wait-timeout=15").stdout
             assert "restored-db-1, restored-sidecar-1: is created again if the move fails" in said
             assert "runs with Docker Compose on h2 as before" in said, said
 

@@ -199,9 +199,10 @@ def test_a_failing_health_check(operator: Operator) -> None:
     operator.update("shop_web", check, *timing, "--update-failure-action=pause")
     commands = operator.sees(
         "failing-health-check",
-        "Service shop_web has a paused update: a new task fails its health check",
+        "Service shop_web is not healthy yet",
         cause="The requested URL returned error: 404",
         step="pyswarm service rollback shop_web",
+        exit_code=0,
     )
     operator.repairs(commands[-1])
 

@@ -34,7 +34,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "status-blames-a-dependency-for-everything",
         "only a failure of the application is listed under another problem",
         "_RootCauses._root_of_slot",
-        "if not explain_trouble(self._view, health.service, trouble).is_in_application:",
+        "if trouble.failures and not explain_trouble(self._view, health.service, trouble).is_in_application:",
         "if False:",
         _CAUSES,
     ),

@@ -12,9 +12,10 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.compose.project import project_name
 from pyswarm.cli.commands.compose.selection import Selection, plan_options, selected
 from pyswarm.cli.parsing.base import command, pass_client, refused, together
-from pyswarm.cli.parsing.typed_command import typed_command, typed_up
+from pyswarm.cli.parsing.typed_command import typed_command, typed_compose, typed_up
 from pyswarm.cli.shared.errors import UsageError
 from pyswarm.cli.shared.output import warn
+from pyswarm.common.command_lines import command_line
 
 if TYPE_CHECKING:
     from pyswarm.cli.deploy.history.lock import HeldProjectLock
@@ -132,9 +133,16 @@ def up(
         names = sorted({spec["Name"] for spec in translation.stack.services} - choices.left_out)
         snapshot = plan.before
         if waits:
+            way_back = recorder.way_back if choices.takeover is None else _way_back_from_move
             with recorder.waiting():
                 snapshot = wait_until_up(
-                    client, project.name, names, plan.before, is_changed=not plan.is_empty, timeout_s=wait_timeout
+                    client,
+                    project.name,
+                    names,
+                    plan.before,
+                    is_changed=not plan.is_empty,
+                    timeout_s=wait_timeout,
+                    way_back=way_back,
                 )
         else:
             warn(None, lost_host_warnings(client, snapshot, names))
@@ -146,6 +154,11 @@ def up(
     deployed = [with_moves(spec, plan.moves.get(spec["Name"], ())) for spec in specs]
     print_protection(client, deployed)
     warn_if_untrusted(client, deployed)
+
+
+def _way_back_from_move() -> str:
+    """Returns the command that gives a project back to Docker Compose while its move is unfinished."""
+    return command_line(typed_compose(), "down")
 
 
 def _data_answer(*, keep_data: bool, start_empty: bool) -> Literal["keep", "empty", ""]:

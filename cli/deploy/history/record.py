@@ -73,6 +73,14 @@ class Recorder:
             raise
         self._finish("healthy")
 
+    def way_back(self) -> str:
+        """Returns the command that undoes the unfinished deployment, or "" if no such command is known."""
+        with suppress(CliError):
+            history = deployments(self._client, self._lock.project)
+            if any(_rollback_hints(self._lock.project, history)):
+                return command_line("pyswarm compose", option("-p", self._lock.project), "rollback")
+        return ""
+
     def _finish(self, state: str) -> None:
         """Sends the deployment's state, such as ``healthy``, to the managers if ``begin`` has added the deployment
         to the history. A failed request only causes a warning.
@@ -91,11 +99,11 @@ class Recorder:
         """Reports the state of a failed deployment, and prints how to roll back. Errors of these requests are
         ignored, as the deployment's own error matters more.
         """
-        if self._has_begun:
-            with suppress(CliError):
+        with suppress(CliError):
+            if self._has_begun:
                 self._send(state)
-                for line in _rollback_hints(self._lock.project, deployments(self._client, self._lock.project)):
-                    note(line)
+            for line in _rollback_hints(self._lock.project, deployments(self._client, self._lock.project)):
+                note(line)
 
 
 def _rollback_hints(project: str, history: list[Any]) -> Iterator[str]:

@@ -58,7 +58,7 @@ from pyswarm.cli.deploy.storage.placement.gather import complete_volumes
 from pyswarm.cli.deploy.storage.placement.place import place_data
 from pyswarm.cli.deploy.storage.settings import VolumeChange, before_conversions, update_volumes, volume_changes
 from pyswarm.cli.deploy.traefik.routes import connect_others, with_routes
-from pyswarm.cli.deploy.waiting.health import halted, is_complete_job
+from pyswarm.cli.deploy.waiting.health import awaits_former_ports, halted, is_complete_job
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.specs.mode import mode_of
 from pyswarm.cli.specs.registry_auth import registry_auth
@@ -483,6 +483,7 @@ class Planner:
         if self._choices.with_registry_auth and not is_complete_job(service, before):
             reasons.append("registry credentials")
         why = "--force-recreate" if name in self._choices.forced else halted(service, before) or rerun
+        why = why or awaits_former_ports(service, before, request.spec.get("Labels", {}))
         # A forced update would run a scheduled job now.
         if why and not ((is_scheduled(service) and has_schedule(service["Spec"])) or has_schedule(request.spec)):
             reasons.append(f"restart: {why}")

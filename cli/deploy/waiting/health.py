@@ -7,10 +7,11 @@ or stopped. A slot is one replica, which successive tasks fill. A service has fa
 - it was removed or stopped,
 - its update is paused, or has begun to roll back since the deployment,
 - a task has failed, and the restart policy gives its slot no other task,
+- a new task has not listened for ``LISTEN_WAIT_S``, and the user has set no timeout,
 - the tasks of one slot were rejected ``MAX_REJECTIONS`` times,
 - a slot still crashes ``CRASH_TIMEOUT_S`` after its first crash and after the other services have started, or
   ``MAX_CRASH_TIMEOUT_S`` after its first crash, or
-- a task has failed its health check while no other service was starting.
+- a task has failed its health check while no other service was starting, or after the time for a slow start.
 
 For the last three rules, tasks that had ended before the deployment do not count. The project is stuck if a
 service is blocked (for example, its tasks are pending or wait for another service), and for ``BLOCKED_TIMEOUT_S``
@@ -20,8 +21,9 @@ no watched service has been starting or restarting, and no task has been stoppin
 from __future__ import annotations
 
 import enum
+import math
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -30,9 +32,11 @@ from pyswarm.cli.shared.units import parse_time
 from pyswarm.cli.specs.mode import completions_of, is_job, mode_of
 from pyswarm.cli.specs.schedule import has_schedule, is_scheduled, schedule_status
 from pyswarm.cli.tasks.states import (
+    awaits_port,
     extras_of,
     has_ended,
     has_failed,
+    has_process,
     is_being_removed,
     is_complete,
     is_live,
@@ -49,6 +53,7 @@ from pyswarm.cli.tasks.states import (
     state_of,
     waits_for,
 )
+from pyswarm.common.docker.labels import EXPOSE_LABEL
 from pyswarm.common.services.readiness import (
     CLIENT_STABLE_AFTER_FAILURE_S,
     CLIENT_STABLE_S,
@@ -58,6 +63,7 @@ from pyswarm.common.services.readiness import (
     readiness_of,
     wanted_global_slots,
 )
+from pyswarm.common.services.start_waits import AWAITS_HEALTH, AWAITS_PORT, is_overdue
 from pyswarm.common.services.stop_reasons import HELD, NOT_RESTARTED
 
 if TYPE_CHECKING:
@@ -72,6 +78,8 @@ MAX_CRASH_TIMEOUT_S = 120.0
 BLOCKED_TIMEOUT_S = 15.0
 #: How many rejected tasks of one slot make the service fail. The second attempt may be on another node.
 MAX_REJECTIONS = 2
+#: How long a new task may take to listen, if its predecessor has listened.
+LISTEN_WAIT_S = 180.0
 
 _PAUSED = {"paused": "its update is paused", "rollback_paused": "its rollback is paused"}
 
@@ -90,12 +98,14 @@ class Phase(enum.Enum):
 
 class ServiceProgress(NamedTuple):
     """A service's phase, such as ``STARTING`` or ``FAILED``, and a line that describes its progress. ``task`` is
-    the task whose log may explain a failure.
+    the task whose log may explain a failure. ``is_down`` says that a new container runs but is not ready,
+    and that no other task serves meanwhile.
     """
 
     phase: Phase
     text: str
     task: Task | None = None
+    is_down: bool = False
 
 
 class ProjectHealth:
@@ -103,11 +113,14 @@ class ProjectHealth:
     successive snapshots of the project's services and tasks.
 
     Tasks that have already failed in the snapshot ``before`` the deployment do not count, unless the managers
-    refuse to restart them.
+    refuse to restart them. ``has_timeout`` says that the user has chosen how long to wait.
     """
 
-    def __init__(self, names: Iterable[str], before: ProjectSnapshot, now: datetime) -> None:
-        self._services = {name: _ServiceHealth(name, before, now) for name in names}
+    def __init__(
+        self, names: Iterable[str], before: ProjectSnapshot, now: datetime, *, has_timeout: bool = False
+    ) -> None:
+        listen_wait_s = math.inf if has_timeout else LISTEN_WAIT_S
+        self._services = {name: _ServiceHealth(name, before, now, listen_wait_s) for name in names}
         self._moved_at = now
         self.statuses: dict[str, ServiceProgress] = {}
 
@@ -154,6 +167,15 @@ def halted(service: Service, snapshot: ProjectSnapshot) -> str:
     return f"{_name(task, snapshot)} has failed" if task else ""
 
 
+def awaits_former_ports(service: Service, snapshot: ProjectSnapshot, labels: Mapping[str, str]) -> str:
+    """Returns why the service needs new tasks if a task waits to listen while the new ``labels`` change the
+    service's ``expose``, or else "". A change of labels alone would not reach that task.
+    """
+    is_changed = service["Spec"].get("Labels", {}).get(EXPOSE_LABEL) != labels.get(EXPOSE_LABEL)
+    is_waiting = any(map(awaits_port, snapshot.current_tasks(service)))
+    return "a task waits for its former ports" if is_changed and is_waiting else ""
+
+
 def is_complete_job(service: Service, snapshot: ProjectSnapshot) -> bool:
     """Returns whether the service is a job (``replicated-job`` or ``global-job``) whose present run has
     completed.
@@ -177,8 +199,12 @@ class _ServiceHealth:
     ``STARTING`` or ``FAILED``, from each snapshot of the project.
     """
 
-    def __init__(self, name: str, before: ProjectSnapshot, now: datetime) -> None:
+    def __init__(self, name: str, before: ProjectSnapshot, now: datetime, listen_wait_s: float) -> None:
         self._name = name
+        self._listen_wait_s = listen_wait_s
+        self._awaits_port_since: dict[str, datetime] = {}
+        #: The IDs of the tasks that were seen to start more slowly than they should.
+        self._overdue: set[str] = set()
         service = before.services.get(name)
         tasks = before.tasks_of(service) if service else []
         self._earlier_update = _update_of(service or {}).get("StartedAt")
@@ -214,7 +240,22 @@ class _ServiceHealth:
         for task in snapshot.tasks_of(service):
             if task["ID"] not in self._counted and _counts_as_failure(task, service):
                 self._count(task, now)
-        return self._failure(service, snapshot) or self._progress(service, snapshot, now)
+            if is_overdue(obstacle_of(task)):
+                self._overdue.add(task["ID"])
+        failure = self._failure(service, snapshot) or self._failure_to_listen(service, snapshot, now)
+        return failure or self._progress(service, snapshot, now)
+
+    def _failure_to_listen(
+        self, service: Service, snapshot: ProjectSnapshot, now: datetime
+    ) -> ServiceProgress | None:
+        """Returns the progress of a service whose new task has not listened in time, or else None."""
+        for task in snapshot.current_tasks(service):
+            if is_wanted(task) and awaits_port(task):
+                waited_s = (now - self._awaits_port_since.setdefault(task["ID"], now)).total_seconds()
+                if waited_s >= self._listen_wait_s:
+                    text = f"{_name(task, snapshot)} does not listen after {self._listen_wait_s:.0f}s"
+                    return ServiceProgress(Phase.FAILED, text, task)
+        return None
 
     def _count(self, task: Task, now: datetime) -> None:
         """Notes a newly failed task, and marks the service as failed for good if the tasks of that replica were
@@ -233,7 +274,7 @@ class _ServiceHealth:
             (now - max(first, self._excused_at)).total_seconds() >= CRASH_TIMEOUT_S
             or (now - first).total_seconds() >= MAX_CRASH_TIMEOUT_S
             # A health check has had its retries already.
-            or ("unhealthy" in _error(task) and self._excused_at < now)
+            or ("unhealthy" in _error(task) and (self._excused_at < now or task["ID"] in self._overdue))
         )
 
     def _failure(self, service: Service, snapshot: ProjectSnapshot) -> ServiceProgress | None:
@@ -287,7 +328,9 @@ class _ServiceHealth:
         if readiness is Readiness.VERIFYING:
             return ServiceProgress(self._moving_phase, f"{count}, verifying")
         waiting = [task for task in live if task not in serving]
-        return self._incomplete_progress(service, waiting, count, is_updating=slots.is_updating)
+        progress = self._incomplete_progress(service, waiting, count, is_updating=slots.is_updating)
+        is_served = job or bool(serving) or any(map(is_running, outdated))
+        return progress._replace(is_down=not is_served and any(map(has_process, waiting)))
 
     def _incomplete_progress(
         self, service: Service, waiting: list[Task], count: str, *, is_updating: bool
@@ -300,7 +343,7 @@ class _ServiceHealth:
         """
         job = is_job(mode_of(service["Spec"]))
         if moving := next((task for task in waiting if _makes_progress(task, job)), None):
-            if self._last_failed:
+            if self._last_failed and not is_overdue(obstacle_of(moving)):
                 text = f"{count}, restarting after: {_error(self._last_failed)}"
                 return ServiceProgress(Phase.RESTARTING, text, self._last_failed)
             return ServiceProgress(Phase.STARTING, f"{count}, {_activity(moving)}", moving)
@@ -385,7 +428,10 @@ def _makes_progress(task: Task, job: bool) -> bool:
 
 def _activity(task: Task) -> str:
     """Returns the words for what a task that makes progress is doing, such as "preparing the image"."""
-    if state_of(task) == "starting" and has_health_check(task):
+    message = task["Status"].get("Message", "").partition("; ")[0]
+    if message.startswith((AWAITS_PORT, AWAITS_HEALTH)):
+        return message
+    if state_of(task) == "starting" and (has_health_check(task) or is_overdue(obstacle_of(task))):
         return "waiting for the health check"
     return {"preparing": "preparing the image", "running": "running"}.get(state_of(task), "starting")
 

@@ -14,14 +14,16 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.outages import read_with_retries
 from pyswarm.cli.deploy.current.dependencies import dependencies_of, with_dependencies
 from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot, poll_snapshot, snapshot_of, take_snapshot
-from pyswarm.cli.deploy.waiting.health import Phase, ProjectHealth
+from pyswarm.cli.deploy.waiting.health import Phase, ProjectHealth, ServiceProgress
 from pyswarm.cli.shared.errors import CliError, Detached
 from pyswarm.cli.shared.output import fail_with, note
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.tasks.log_stream import LogLines, received
 from pyswarm.cli.tasks.progress.convergence import Display
-from pyswarm.cli.tasks.states import is_stopped
-from pyswarm.cli.tasks.why import why_lines
+from pyswarm.cli.tasks.states import awaits_port, is_stopped, obstacle_of
+from pyswarm.cli.tasks.why import cause_lines, log_lines, why_lines
+from pyswarm.common.services.start_waits import is_overdue
+from pyswarm.common.text import abridged
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service, Task
@@ -44,17 +46,20 @@ def wait_until_up(
     *,
     is_changed: bool,
     timeout_s: int | None = None,
+    way_back: Callable[[], str] = str,
 ) -> ProjectSnapshot:
     """Shows the progress of the services ``names``, and returns a snapshot of the stack once all are up.
 
     ``before`` is the stack's state before the deployment, and ``is_changed`` says whether the deployment has
     changed anything. Prints the reason and raises CliError if a service fails, is stuck or is not up within
-    ``timeout_s``. Raises Detached for Ctrl-C.
+    ``timeout_s``. Raises Detached for Ctrl-C. ``way_back`` returns the command that undoes the deployment, if
+    there is one, which is shown while a service is down.
     """
     display = Display(quiet=False)
     # Lines that have scrolled out of the terminal cannot be updated.
     display.is_terminal &= len(names) < shutil.get_terminal_size().lines - 1
-    health, began_s = ProjectHealth(names, before, datetime.now(UTC)), time.monotonic()
+    health = ProjectHealth(names, before, datetime.now(UTC), has_timeout=bool(timeout_s))
+    began_s, notices = time.monotonic(), _DowntimeNotices(display, way_back)
 
     def poll() -> ProjectSnapshot:
         asked_s = time.monotonic()
@@ -80,6 +85,7 @@ def wait_until_up(
                 fail_with(_report(client, health, _causes(late, snapshot), "cannot start"))
             if timeout_s and time.monotonic() - began_s >= timeout_s:
                 fail_with(_report(client, health, _causes(late, snapshot), f"is not up after {timeout_s}s"))
+            notices.show(health.statuses)
             time.sleep(_POLL_S)
             snapshot = poll()
     except KeyboardInterrupt:
@@ -87,6 +93,30 @@ def wait_until_up(
             "The services go on starting. 'pyswarm compose ps' shows them, and 'compose down' removes them."
         )
         raise Detached from None
+
+
+class _DowntimeNotices:
+    """Says that nothing serves a service, and names the way back. So that a large project gets few lines, it says
+    so for the first services that are down, and later only for a service whose start is overdue.
+    """
+
+    def __init__(self, display: Display, way_back: Callable[[], str]) -> None:
+        self._display = display
+        self._way_back = way_back
+        self._named: set[str] = set()
+
+    def show(self, statuses: dict[str, ServiceProgress]) -> None:
+        """Prints the notice if one is due."""
+        names = []
+        for name, status in statuses.items():
+            is_late = status.task is not None and is_overdue(obstacle_of(status.task))
+            if status.is_down and name not in self._named and (is_late or not self._named):
+                names.append(name)
+        self._named.update(names)
+        if names and (command := self._way_back()):
+            self._display.say(
+                f"Nothing serves {abridged(names)} during this start. To go back, press Ctrl-C and run: {command}"
+            )
 
 
 def wait_until_settled(client: Client, names: list[str]) -> list[str]:
@@ -173,7 +203,7 @@ def lacks_credentials(error: str) -> bool:
 
 
 def _report(client: Client, health: ProjectHealth, names: list[str], what: str) -> list[str]:
-    """Returns the error lines for the services ``names``, each with the leader's reasons or the end of a task's
+    """Returns the error lines for the services ``names``, each with the leader's reasons and the end of a task's
     log. ``what`` says what went wrong, such as "failed".
     """
     lines = []
@@ -183,29 +213,38 @@ def _report(client: Client, health: ProjectHealth, names: list[str], what: str) 
         if lacks_credentials(status.text):
             lines.append("  If the image is private, run 'pyswarm login', or use --with-registry-auth.")
         try:
-            lines += _why(client, name) if status.phase is Phase.BLOCKED else _last_log_lines(client, status.task)
+            lines += _details(client, name, status)
         except CliError as exc:
             lines.append(f"  No details: {exc}")
+        if status.task is not None and awaits_port(status.task):
+            lines.append("  The task keeps running. To wait longer, run 'up' again with --wait-timeout SECONDS.")
     return lines
 
 
-def _why(client: Client, name: str) -> list[str]:
-    """Returns the leader's reasons why the service's tasks do not run, as indented lines."""
+def _details(client: Client, name: str, status: ServiceProgress) -> Iterator[str]:
+    """Yields the leader's reasons why the service's tasks do not run, and the end of a log, as indented lines."""
     found = client.get(f"/pyswarm/services/{quote(name, safe='')}/why")
-    return [f"  {line}" for line in why_lines(found, name, datetime.now(UTC))]
-
-
-def _last_log_lines(client: Client, task: Task | None) -> Iterator[str]:
-    """Yields a heading and the last lines of a task's log; nothing unless the task is starting, runs, has exited
-    or has failed.
-    """
-    if task is None or task["Status"]["State"] not in ("starting", "running", "complete", "failed"):
+    if status.phase is Phase.BLOCKED:
+        yield from (f"  {line}" for line in why_lines(found, name, datetime.now(UTC)))
         return
+    if problem := found.get("Problem"):
+        yield from cause_lines(problem)
+    try:
+        yield from log_lines(_last_log_lines(client, status.task))
+    except CliError:
+        if not problem:
+            raise
+        # The leader may still have a few lines of a task that is gone.
+        yield from log_lines(problem["Log"])
+
+
+def _last_log_lines(client: Client, task: Task | None) -> list[str]:
+    """Returns the last lines of a task's log; none unless the task is starting, runs, has exited or has failed."""
+    if task is None or task["Status"]["State"] not in ("starting", "running", "complete", "failed"):
+        return []
     query = {"stdout": "1", "stderr": "1", "tail": str(_LOG_LINES)}
     with closing(Client(client.host)) as reader:
         data = b"".join(received(reader, reader.stream(f"/tasks/{task['ID']}/logs", query)))
     if not task["Spec"]["ContainerSpec"].get("TTY"):
         data = b"".join(text for _, text in LogLines(None, timestamps=False).of(data))
-    if lines := data.decode(errors="replace").splitlines()[-_LOG_LINES:]:
-        yield "  The end of the task's log:"
-        yield from (f"  | {line}" for line in lines)
+    return data.decode(errors="replace").splitlines()[-_LOG_LINES:]

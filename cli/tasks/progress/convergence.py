@@ -69,6 +69,8 @@ class Display:
 
     def say(self, text: str) -> None:
         """Prints a line that is not updated."""
+        if self.is_terminal:
+            self._lines.clear()  # The lines above have moved, so they can no longer be updated in place.
         if not self._quiet:
             print(escaped(text), flush=True)
 

@@ -287,13 +287,15 @@ def _alert(key: str, problem: Problem, earlier: Alert | None, view: View) -> Ale
 
 
 def _announcement(alert: Alert, problem: Problem, now: datetime) -> Notification:
+    # The causes of other kinds of problems may quote a program's output.
+    cause = problem.cause if problem.kind == "service" else ""
     return Notification(
         event="problem",
         id=alert.id,
         severity=problem.severity,
         time=problem.since or now,
         title=problem.title,
-        text=_FLAPPING if alert.is_flapping else "",
+        text=f"{cause} {_FLAPPING}".lstrip() if alert.is_flapping else cause,
         remedy=lasting_remedy(problem),
         last_resort=problem.last_resort,
         commands=problem.commands,

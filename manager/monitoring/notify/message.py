@@ -130,7 +130,7 @@ def _text(ordered: Sequence[Notification], sender: str, *, in_full: int, listed:
     if in_full < len(ordered):
         footer += f" {_SEE_THE_REST}"
     elif any(notification.event == "problem" for notification in ordered):
-        footer += " 'pyswarm status' shows the cause."
+        footer += " 'pyswarm status' shows the details."
     return "\n\n".join([*paragraphs, footer])
 
 

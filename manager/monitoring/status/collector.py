@@ -108,7 +108,7 @@ class StatusCollector:
         self._refused_hosts = refused_hosts
         self._progress_of = progress_of
         self._observer = NodeObserver(store, queries, clock)
-        self._tails = LogTails(read_logs)
+        self.tails = LogTails(read_logs)
         self._lock = asyncio.Lock()
         #: The cached statuses, by the stacks to which the caller is limited and by the reason why the leader gave
         #: no status (None for the leader's own status).
@@ -135,7 +135,7 @@ class StatusCollector:
                     self.domains.forget()
                     self._first_seen, self._promotions = {}, {}
         finally:
-            await self._tails.stop()
+            await self.tails.stop()
 
     def has_leader(self) -> bool:
         """Returns whether this manager leads or can reach the leader, and notes since when there has been no
@@ -164,7 +164,7 @@ class StatusCollector:
         """
         await self.losses.refresh_paths()
         status = await self._shared(caller, None)
-        return replace(status, problems=await self._tails.add_to(status.problems))
+        return replace(status, problems=await self.tails.add_to(status.problems))
 
     async def without_logs(self) -> SwarmStatus:
         """Returns the status of the whole swarm as the leader knows it, without reading the log of any task."""

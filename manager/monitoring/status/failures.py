@@ -1,9 +1,11 @@
-"""Explains why a task has failed, and what helps. Pure."""
+"""Explains why a task has failed or is not ready, and what helps. Pure."""
 
 import re
 from typing import NamedTuple
 
 from pyswarm.common.command_lines import command_line, option
+from pyswarm.common.services.start_times import SLOW_START_S
+from pyswarm.common.services.start_waits import NOT_LISTENING
 from pyswarm.common.types import Service, Task, TaskState
 from pyswarm.common.values.sizes import human_bytes
 from pyswarm.manager.monitoring.status.wording import sentence
@@ -52,14 +54,13 @@ def explain_failure(service: Service, task: Task, host: str, *, is_repeated: boo
     if _OUT_OF_MEMORY in error:
         return _out_of_memory(name, task, host)
     if _UNHEALTHY in error:
-        printed = _HEALTH_OUTPUT.search(error)
         return Explanation(
             "fails its health check",
-            f"The health check failed on {host}, so the task was stopped.",
+            f"The health check failed on {host}, so the task was stopped.{_exit_code(task)}",
             "Fix the application or its health check. If the application starts slowly, "
             "raise --health-start-period.",
             (logs,),
-            f"The check printed: {printed[1].strip()}" if printed else "",
+            _check_output(error),
             is_in_application=True,
         )
     if error.startswith(_EVICTED):
@@ -70,6 +71,7 @@ def explain_failure(service: Service, task: Task, host: str, *, is_repeated: boo
         )
     if status.was_interrupted:
         cause = f"The container was stopped on {host}: {status.message.removeprefix(status.INTERRUPTED)}."
+        cause += _exit_code(task)
         return Explanation(
             "was interrupted", cause, "Wait for the new task, and find out who stopped the container.", (tasks,)
         )
@@ -96,6 +98,38 @@ def explain_failure(service: Service, task: Task, host: str, *, is_repeated: boo
     )
 
 
+def explain_unready(task: Task, host: str) -> Explanation:
+    """Returns why a task whose container runs on ``host`` is overdue to become ready, and a remedy."""
+    error, logs = task.status.err, command_line("pyswarm service logs --tail 50", task.service_name)
+    if error.startswith(NOT_LISTENING):
+        return Explanation(
+            "has a new task that does not listen",
+            f"The new task on {host} {error}. The previous release listened.",
+            "The task gets traffic once it listens on 0.0.0.0. If it is not meant to listen, deploy the service "
+            "without its ports, expose and domains.",
+            (logs,),
+        )
+    return Explanation(
+        "is not healthy yet",
+        f"The health check has not passed on {host} since the task started.",
+        f"Wait, or fix the application or its health check. A start that takes over {SLOW_START_S / 60:.0f} "
+        "minutes needs a longer start_period.",
+        (logs,),
+        _check_output(error),
+    )
+
+
+def _check_output(error: str) -> str:
+    printed = _HEALTH_OUTPUT.search(error)
+    return f"The check printed: {printed[1].strip()}" if printed else ""
+
+
+def _exit_code(task: Task) -> str:
+    """Returns a sentence with the task's exit code to append to a cause, or "" if the code is 0 or unknown."""
+    container = task.status.container_status
+    return f" Its exit code was {container.exit_code}." if container is not None and container.exit_code else ""
+
+
 def _out_of_memory(name: str, task: Task, host: str) -> Explanation:
     limit_bytes = task.spec.resources.limits.memory_bytes
     if limit_bytes:
@@ -107,5 +141,8 @@ def _out_of_memory(name: str, task: Task, host: str) -> Explanation:
         remedy = "Reserve the memory that the service needs, so that it is placed on a node with enough."
         memory = option("--reserve-memory", "SIZE")
     return Explanation(
-        "runs out of memory", cause, remedy, (command_line("pyswarm service update", memory, name),)
+        "runs out of memory",
+        cause + _exit_code(task),
+        remedy,
+        (command_line("pyswarm service update", memory, name),),
     )

@@ -359,11 +359,12 @@ class _RootCauses:
             return root
         if trouble.symptom is Symptom.UNPLACED:
             return fitting
-        if trouble.symptom is not Symptom.FAILING:
+        if trouble.symptom not in (Symptom.FAILING, Symptom.UNREADY):
             return dependency if task.waiting_for else ""
-        if not explain_trouble(self._view, health.service, trouble).is_in_application:
+        if trouble.failures and not explain_trouble(self._view, health.service, trouble).is_in_application:
             return ""
-        tunnel = self._tunnels.get(trouble.failures[0].node_id, "") if task.spec.networks else ""
+        affected = next(iter(trouble.failures), task)
+        tunnel = self._tunnels.get(affected.node_id, "") if task.spec.networks else ""
         return self._full.get(slot) or dependency or tunnel
 
     def _problem_of_fitting_nodes(self, health: ServiceHealth) -> str:

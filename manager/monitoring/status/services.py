@@ -1,6 +1,6 @@
 """Examines the tasks of a service, and describes the service's problem for the status. Pure."""
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from datetime import datetime, timedelta
 from typing import NamedTuple
 
@@ -21,7 +21,7 @@ from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.access.users.isolation import find_dependency
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.consensus.state.statuses import status_of
-from pyswarm.manager.monitoring.status.failures import Explanation, explain_failure
+from pyswarm.manager.monitoring.status.failures import Explanation, explain_failure, explain_unready
 from pyswarm.manager.monitoring.status.open_ports import ignored_label
 from pyswarm.manager.monitoring.status.slots import (
     PLACEMENT_GRACE,
@@ -36,6 +36,7 @@ from pyswarm.manager.monitoring.status.wording import sentence
 from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
 from pyswarm.manager.tasks.orchestrator.details import ended_unasked
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
+from pyswarm.manager.tasks.orchestrator.past_failures import deleted_failures
 from pyswarm.manager.tasks.orchestrator.why import why_no_node, why_slot
 
 #: For how long an automatic rollback is reported, unless the service is updated sooner.
@@ -98,7 +99,8 @@ def service_problem(
         trouble = (acute or health.troubles)[0]
         severity = Severity.ERROR if acute and trouble.symptom < Symptom.SLOW else Severity.WARNING
         # Visitors do not care why a start takes so long.
-        is_site_down = bool(service.endpoint.domains) and not health.counts.running_tasks
+        is_missed = bool(service.endpoint.domains) or trouble.symptom is Symptom.UNREADY
+        is_site_down = is_missed and not health.counts.running_tasks
         if rollback.is_halted(service) or is_site_down or _lacks_replacement(view, health, now):
             severity = Severity.ERROR
         explanation = _explain(view, service, trouble, placement, now)
@@ -113,12 +115,27 @@ def service_problem(
     return _update_problem(view, service, now)
 
 
+def failure_problem(view: View, service: Service, slots: Container[int | str], now: datetime) -> Problem | None:
+    """Returns what the status says about the tasks in ``slots`` that fail or do not become ready, or about the
+    service's failed update. Returns None if there is no such problem.
+    """
+    health = examine(view, service, now)
+    if not health.troubles:
+        return _update_problem(view, service, now)
+    troubles = [
+        trouble
+        for trouble in health.troubles
+        if trouble.symptom in (Symptom.FAILING, Symptom.UNREADY) and trouble.task.slot_key in slots
+    ]
+    return service_problem(view, health._replace(troubles=troubles), None, now) if troubles else None
+
+
 def _lacks_replacement(view: View, health: ServiceHealth, now: datetime) -> bool:
     """Returns whether a replica (slot) that has run before has no running task, and its next task is stuck."""
     if health.service.spec.mode.is_job:
         return False
     for trouble in health.troubles:
-        if trouble.symptom is not Symptom.SLOW or not _is_stuck(trouble.task, now):
+        if trouble.symptom not in (Symptom.SLOW, Symptom.UNREADY) or not _is_stuck(trouble.task, now):
             continue
         tasks = view.tasks.by_slot(health.service.id, trouble.task.slot_key)
         has_run = trouble.task.restarts > 0 or any(task.status.running_since is not None for task in tasks)
@@ -189,6 +206,8 @@ def _explain(
     task, why = trouble.task, command_line("pyswarm service why", service.spec.name)
     if trouble.symptom is Symptom.FAILING:
         return explain_trouble(view, service, trouble)
+    if trouble.symptom is Symptom.UNREADY:
+        return explain_unready(task, view.nodes.display_name(task.node_id))
     if trouble.symptom is Symptom.UNPLACED:
         return _explain_unplaced(service, task, placement)
     if trouble.symptom is Symptom.PAUSED:
@@ -336,17 +355,38 @@ def _update_problem(view: View, service: Service, now: datetime) -> Problem | No
         task
         for task in view.tasks.by_service(service.id)
         if task.created_at <= update.started_at and without_volumes(task.spec) != service.spec.task_template
-    )
+    ) or _deleted_crash(view, service, update.started_at)
     if failed is None:
         tasks = command_line("pyswarm service ps --no-trunc", name)
-        explanation = Explanation(
-            "was rolled back", sentence(update.message), "Fix the update, and repeat it.", (tasks,)
-        )
+        explanation = _explain_update("was rolled back", update, "Fix the update, and repeat it.", (tasks,))
     else:
         explanation = _explain_task_failure(view, service, failed, is_repeated=False)
         explanation = explanation._replace(what=f"was rolled back: the new version {explanation.what}")
     explanation = explanation._replace(cause=f"{explanation.cause} The previous version runs.")
     return _problem(service, explanation, update.started_at, failed, Severity.WARNING)
+
+
+def _deleted_crash(view: View, service: Service, rolled_back_at: datetime) -> Task | None:
+    """Returns a stand-in for a deleted task whose application failed just before the rollback, or None. Other
+    failures cannot be explained without the task's spec.
+    """
+    tasks = view.tasks.by_service(service.id)
+    for task in tasks:
+        for failed in deleted_failures(task, tasks, limit=1):
+            is_last = failed.created_at <= rolled_back_at <= task.created_at
+            if is_last and _explain_task_failure(view, service, failed, is_repeated=False).is_in_application:
+                return failed
+    return None
+
+
+def _explain_update(what: str, update: UpdateStatus, remedy: str, commands: tuple[str, ...]) -> Explanation:
+    """Returns an explanation from the update's message. What the message quotes of a task that made no progress
+    becomes the detail, because a cause is sent in notifications.
+    """
+    cause, detail = update.message, ""
+    if rollback.NO_PROGRESS in cause:
+        cause, _, detail = cause.partition("; ")
+    return Explanation(what, sentence(cause), remedy, commands, detail)
 
 
 def _halted_problem(view: View, service: Service, update: UpdateStatus) -> Problem:
@@ -360,9 +400,7 @@ def _halted_problem(view: View, service: Service, update: UpdateStatus) -> Probl
     tasks = view.tasks.by_service(service.id)
     failed = _last_failed(task for task in tasks if without_volumes(task.spec) == service.spec.task_template)
     if failed is None:
-        explanation = Explanation(
-            what, sentence(update.message), "Start the update again, or undo it.", tuple(commands)
-        )
+        explanation = _explain_update(what, update, "Start the update again, or undo it.", tuple(commands))
     else:
         explanation = _explain_task_failure(view, service, failed, is_repeated=False)
         explanation = explanation._replace(

@@ -5,6 +5,7 @@ A slot is a numbered replica, such as ``web.3``, that successive tasks fill. As 
 - its tasks fail, until a new task runs. After repeated failures, the new task must also have run for a while;
 - the scheduler has found no node for its task for some seconds;
 - its task is paused;
+- its task's container runs, and is overdue to listen or to pass its health check;
 - its task has long waited for an image while no task of the service runs, or is slow to start for another reason;
 - it belongs to a scheduled job, and still runs well after the next run was due.
 
@@ -20,6 +21,7 @@ from typing import NamedTuple
 
 from pyswarm.common.docker.image_volumes import without_volumes
 from pyswarm.common.services.start_times import START_GRACE
+from pyswarm.common.services.start_waits import is_overdue
 from pyswarm.common.services.stop_reasons import HELD, NOT_RESTARTED
 from pyswarm.common.types import Service, Task, TaskState
 from pyswarm.manager.consensus.state import View
@@ -27,6 +29,7 @@ from pyswarm.manager.resources.domains.tasks import is_stopped
 from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.tasks.orchestrator.details import ended_unasked
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean
+from pyswarm.manager.tasks.orchestrator.past_failures import deleted_failures
 from pyswarm.manager.tasks.orchestrator.schedule import next_run_of
 
 #: A task may lack a node for a moment, for example until a node has reported that another task has ended.
@@ -55,7 +58,9 @@ class Symptom(IntEnum):
     #: No task of the service runs, and this one waits for its image.
     NO_IMAGE = 4
     SLOW = 5
-    OVERDUE = 6
+    #: The container runs, but does not listen or has not been healthy yet.
+    UNREADY = 6
+    OVERDUE = 7
 
 
 class SlotTrouble(NamedTuple):
@@ -192,6 +197,8 @@ def _trouble(
     failures = _consecutive_failures(view, service, task)
     if failures and not (task.is_serving and _has_recovered(task, failures, now)):
         return SlotTrouble(Symptom.FAILING, task, ended_at(failures[-1]), failures)
+    if is_overdue(status.err):
+        return SlotTrouble(Symptom.UNREADY, task, task.created_at)
     # The node's clock may be behind, so the time of the task's state alone is not enough.
     preparing_since = max(task.created_at, status.timestamp)
     if image_grace is not None and _waits_for_image(task) and now - preparing_since > image_grace:
@@ -220,7 +227,9 @@ def _consecutive_failures(view: View, service: Service, task: Task) -> list[Task
 
     The list is empty if ``task`` has ended and was replaced already, or no longer matches the service's spec.
     """
-    in_slot = view.tasks.by_slot(service.id, task.slot_key)
+    in_slot = list(view.tasks.by_slot(service.id, task.slot_key))
+    # Only the failures that have counted as restarts had the task's spec.
+    in_slot += deleted_failures(task, in_slot, limit=task.restarts)
     earlier = sorted(
         (
             other

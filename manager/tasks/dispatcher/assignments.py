@@ -24,7 +24,14 @@ from pyswarm.manager.tasks.dispatcher.proxy_assignments import ProxyAssignments
 
 def relevant(task: Task) -> tuple[object, ...]:
     """Returns the fields of a task whose change makes it necessary to send the task to its node's agent again."""
-    return (task.desired_state, task.networks, task.spec, task.domain_port, task.domain_target)
+    return (
+        task.desired_state,
+        task.networks,
+        task.spec,
+        task.domain_port,
+        task.domain_target,
+        task.status.has_listened,
+    )
 
 
 def needed_files(task: Task) -> frozenset[FileKey]:

@@ -59,6 +59,7 @@ def next_status(task: Task, reported: TaskStatus, at: datetime) -> TaskStatus | 
     # An agent that has restarted reports before it has inspected the image again.
     port, traits = reported.image_port or known.image_port, reported.traits or known.traits
     reported = replace(reported, image_port=port, traits=traits, image_volumes={}, declared_paths=None)
+    reported = replace(reported, has_listened=reported.has_listened or known.has_listened)
     status = replace(reported, running_since=since, ended_at=ended)
     unchanged = replace(status, timestamp=known.timestamp, running_since=known.running_since) == known
     return None if unchanged else status
@@ -131,6 +132,14 @@ class StatusWriter:
             await self._write(items[start : start + MAX_CHANGES], refused)
         return refused
 
+    def _storable(self, status: TaskStatus) -> TaskStatus:
+        """Returns the status without the facts that a manager of an earlier release could not store."""
+        if status.traits is not None and not self._store.can_store(features.CONTAINER_TRAITS):
+            status = replace(status, traits=None)
+        if status.has_listened and not self._store.can_store(features.START_TERMS):
+            status = replace(status, has_listened=False)
+        return status
+
     async def _write(self, items: list[tuple[str, StatusReport]], refused: Refused) -> None:
         """Writes task status reports, given as pairs of task ID and report, in one transaction. If the transaction
         is refused, for example because it is too large, each half is written in the same way.
@@ -147,11 +156,9 @@ class StatusWriter:
                     if outdated := record_written(tx, task, heard.status.image_volumes):
                         replace_outdated(tx, outdated)
                     task = tx.view.tasks.find(task_id)
-                reported = heard.status
+                reported = self._storable(heard.status)
                 if reported.declared_paths is not None and self._store.can_store(features.DECLARED_MOUNTS):
                     record_declared(tx, task, reported.declared_paths)
-                if reported.traits is not None and not self._store.can_store(features.CONTAINER_TRAITS):
-                    reported = replace(reported, traits=None)
                 status = next_status(task, reported, tx.now) or task.status
                 networks = networks_with(tx.view, task, heard.macs)
                 if status is task.status and networks == task.networks:

@@ -45,8 +45,10 @@ from pyswarm.manager.tasks.orchestrator.actions import (
     TaskAction,
     WaitFor,
 )
+from pyswarm.manager.tasks.orchestrator.past_failures import failures_up_to
 from pyswarm.manager.tasks.orchestrator.plan_domain_port import domain_port_of
 from pyswarm.manager.tasks.orchestrator.rollback import note_version, roll_back
+from pyswarm.manager.tasks.orchestrator.start_terms import may_start_slowly, must_listen
 
 
 async def commit_steps(store: Store, steps: Sequence[Step], reason: str) -> Sequence[Step]:
@@ -232,12 +234,26 @@ def _new_task(tx: Transaction, service: Service, action: CreateTask) -> Task:
         replaces=action.replaces,
         history=(made,),
     )
+    if tx.can_store(features.START_TERMS):
+        task = _with_start_terms(tx.view, service, task)
     if service.pull_auth.value:
         task = replace(task, pull_auth=RegistryAuth(value=service.pull_auth.value))
     return (
         with_history_event(task, TaskEvent(at=tx.now, event=HELD, why=action.held_for))
         if action.held_for
         else task
+    )
+
+
+def _with_start_terms(view: View, service: Service, task: Task) -> Task:
+    """Returns a new task with the terms of its start, and with the failures that came before it."""
+    in_slot = view.tasks.by_slot(service.id, task.slot_key)
+    earlier = sorted(in_slot, key=lambda other: other.created_at, reverse=True)
+    return replace(
+        task,
+        must_listen=must_listen(view, service, task, earlier),
+        may_start_slowly=may_start_slowly(service, task),
+        past_failures=failures_up_to(earlier[0]) if earlier else (),
     )
 
 

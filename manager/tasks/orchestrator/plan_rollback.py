@@ -222,10 +222,16 @@ def when_failed(service: Service, cause: str) -> act.SetUpdateStatus | act.RollB
     """
     if _state(service) == ROLLBACK_STARTED:
         return _halt(service, ROLLBACK_PAUSED, f"rollback paused{cause}")
-    goes_back = config_of(service).failure_action == "rollback" or only_brings_versions(service)
-    if goes_back and service.previous_spec is not None:
+    if goes_back_on_failure(service):
         return act.RollBack(f"update rolled back{cause}")
     return _halt(service, PAUSED, f"update paused{cause}")
+
+
+def goes_back_on_failure(service: Service) -> bool:
+    """Returns whether a failure of the service's present update would roll the service back."""
+    if is_going_back(service) or service.previous_spec is None:
+        return False
+    return config_of(service).failure_action == "rollback" or only_brings_versions(service)
 
 
 def _halt(service: Service, state: str, message: str) -> act.SetUpdateStatus:

@@ -45,7 +45,7 @@ def look_at_a_failing_service(swarm: CreatedSwarm, page: Runbook) -> None:
     crash = ("busybox:latest", "sh", "-c", "echo no database; exit 3")
     pyswarm(swarm, "service", "create", "-d", "--name", "web", "--network", "app", *crash)
     assert "web" in page.wait("pyswarm status", exit_code=1)
-    assert "exit (3)" in page.run("pyswarm service why")
+    assert "exit code 3" in page.run("pyswarm service why")
     assert "non-zero exit (3)" in page.run("pyswarm service ps")
     assert "no database" in page.run("pyswarm service logs")
     assert "UpdateConfig:" in page.run("pyswarm service inspect")

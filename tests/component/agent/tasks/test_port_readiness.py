@@ -4,6 +4,7 @@ import os
 import socket
 from pathlib import Path
 
+import pytest
 from msgspec.structs import replace
 from support.agents import a_task, until
 from support.fake_engine import FakeEngine
@@ -89,3 +90,23 @@ async def test_only_a_task_that_takes_over_waits_for_an_exposed_port(tmp_path: P
             assert dict(b.reports.batch())[second.id].status.has_process
             server.listen()
             await b.reaches(second, S.RUNNING)
+
+
+@pytest.mark.parametrize("health", ["", "healthy"])
+async def test_a_task_that_must_listen_waits_beyond_the_timeout(tmp_path: Path, health: str) -> None:
+    engine = FakeEngine()
+    engine.pids, engine.health["web.1"] = iter([os.getpid()]), health
+    with socket.create_server(("127.0.0.1", 0)) as on_loopback:
+        port = on_loopback.getsockname()[1]
+        labels = {PROJECT_LABEL: "shop", EXPOSE_LABEL: str(port)}
+        task = replace(a_task(NODE), service_labels=labels, must_listen=True)
+        async with bench(tmp_path, engine, assigned=[task]) as b:
+            await b.reaches(task, S.STARTING)
+            await until(lambda: "only on loopback" in b.worker.statuses[task.id].message, "it waits")
+            await b.clock.advance(LISTEN_TIMEOUT_S)
+            await b.worker.audit()
+            await until(lambda: "does not listen" in b.worker.statuses[task.id].err, "it is overdue")
+            on_loopback.close()
+            with socket.create_server(("", port)):
+                await b.reaches(task, S.RUNNING)
+            assert dict(b.reports.batch())[task.id].status.has_listened

@@ -148,6 +148,9 @@ def test_new_fields_of_tasks_are_where_their_table_looks_for_them() -> None:
     for name in ("image_key", "replaces", "domain_port"):
         del hints[name]
         assert LiveTaskTable()._format_of(replace(Task(id="t"), **{name: "x"})) == 3
+    for name in ("must_listen", "may_start_slowly", "past_failures"):
+        del hints[name]
+        assert LiveTaskTable()._format_of(replace(Task(id="t"), **{name: "x"})) == 8
     del hints["build_architecture"], hints["paths"]
     assert LiveTaskTable()._format_of(Task(id="t", paths=("/srv/a",))) == 5
     assert LiveTaskTable()._format_of(Task(id="t", build_architecture="arm64")) == 5

@@ -45,12 +45,12 @@ FAILING = Problem(
     kind="service",
     name="web",
     title="web fails",
-    cause="quoted",
+    cause="Its command ended with exit code 3.",
     detail="quoted",
     log=("quoted",),
     remedy="",
 )
-DOWN = replace(FAILING, id="node/n", kind="node", name="h1", title="h1 is down")
+DOWN = replace(FAILING, id="node/n", kind="node", name="h1", title="h1 is down", cause="quoted")
 DISK = replace(DOWN, id="node/n/disk", severity=Severity.WARNING, title="disk")
 
 
@@ -74,6 +74,12 @@ class Leader:
             assert alerts.decide(self.timers, self.stored, status, self.view, self.now_s) == self.stored
         assert b"quoted" not in msgspec.json.encode(self.stored)
         return [f"{each.event}: {each.title}" for each in self.stored.queued_for("ops")]
+
+
+def test_the_cause_of_a_services_problem_is_sent() -> None:
+    leader = Leader()
+    leader.sees(300, FAILING)
+    assert [sent.text for sent in leader.stored.queued_for("ops")] == [FAILING.cause]
 
 
 @pytest.mark.parametrize("problem", [FAILING, DISK])

@@ -107,6 +107,26 @@ def test_an_unhealthy_task_gets_no_second_attempt() -> None:
     assert phase(ProjectHealth(["web"], snapshot(), START), 90, sick) is Phase.FAILED
 
 
+@pytest.mark.parametrize(("has_timeout", "last"), [(False, Phase.FAILED), (True, Phase.STARTING)])
+def test_a_task_that_does_not_listen_gets_three_minutes_or_the_users_timeout(
+    has_timeout: bool, last: Phase
+) -> None:
+    health = ProjectHealth(["web"], snapshot(), START, has_timeout=has_timeout)
+    silent = task("web", "starting", Message="waiting for it to listen on port 80")
+    assert [phase(health, seconds, silent) for seconds in (1, 180, 181)] == [Phase.STARTING, Phase.STARTING, last]
+
+
+@pytest.mark.parametrize(("old_state", "is_down"), [("running", False), ("shutdown", True)])
+def test_a_slow_start_shows_its_check_and_whether_anything_serves(old_state: str, is_down: bool) -> None:
+    message = 'waiting, as the health check printed "busy"'
+    old, new = task("web", old_state), task("web", "starting", 1, Message=message, ContainerStatus={"PID": 7})
+    health, during = ProjectHealth(["web"], snapshot(old), START), snapshot(old, new)
+    during.up_to_date.remove(old["ID"])
+    health.observe(during, at(1))
+    assert health.statuses["web"].text.endswith(message)
+    assert health.statuses["web"].is_down is is_down
+
+
 def test_a_pending_task_is_stuck_only_when_nothing_else_moves() -> None:
     health, pending = ProjectHealth(["web"], snapshot(), START), task("web", "pending", Err="no suitable node")
     assert phase(health, 60, pending, task("removed", "running", desired="remove")) is Phase.BLOCKED

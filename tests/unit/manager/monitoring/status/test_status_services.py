@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 from support.status_world import (
     DAY_S,
+    NOW,
     ago,
     crashing,
     failed,
@@ -15,12 +16,15 @@ from support.status_world import (
     task,
     titles,
     unplaced,
+    view_of,
 )
 
 from pyswarm.common.types import Domain, Endpoint, HealthConfig, TaskState, TaskStatus, UpdateStatus
 from pyswarm.common.types.service import GlobalService, ServiceMode
 from pyswarm.common.types.status import Severity
 from pyswarm.manager.monitoring.status.report import MAX_PROBLEMS
+from pyswarm.manager.monitoring.status.services import failure_problem
+from pyswarm.manager.tasks.orchestrator.past_failures import failures_up_to
 
 WEB = service("web")
 
@@ -178,3 +182,35 @@ def test_warnings_are_the_first_to_be_omitted() -> None:
     status = status_of(WEB, slow, *broken)
     assert (len(status.problems), status.omitted) == (MAX_PROBLEMS, 3)
     assert {each.severity for each in status.problems} == {Severity.ERROR}
+
+
+def test_a_crash_loop_is_explained_while_a_task_runs_and_the_failed_tasks_are_deleted() -> None:
+    first = failed(WEB, age_s=20)
+    second = replace(failed(WEB, age_s=10, on="h2"), past_failures=failures_up_to(first))
+    newest = running(WEB, age_s=1, restarts=2, past_failures=failures_up_to(second))
+    (problem,) = status_of(WEB, first, second, newest).problems
+    assert "exit code 3 on h2" in problem.cause
+    assert status_of(WEB, newest).problems == (problem,)
+    assert failure_problem(view_of(WEB, newest), WEB, {1}, NOW) == problem
+    assert failure_problem(view_of(WEB, newest), WEB, {2}, NOW) is None
+
+
+def test_a_rollback_keeps_the_exit_code_of_a_deleted_task() -> None:
+    web = replace(WEB, update_status=UpdateStatus(state="rollback_completed", started_at=ago(50)))
+    restored = running(web, age_s=49, past_failures=failures_up_to(failed(web, age_s=60)))
+    assert "exit code 3" in status_of(web, restored).problems[0].cause
+
+
+@pytest.mark.parametrize("err", ["does not listen on port 80", 'not healthy yet: the health check printed "busy"'])
+def test_an_overdue_start_is_an_error_only_if_nothing_serves(err: str) -> None:
+    new = task(WEB, TaskStatus(state=TaskState.STARTING, err=err, timestamp=ago(70)), age_s=70)
+    (alone,), (beside,) = status_of(WEB, new).problems, status_of(WEB, running(WEB), new).problems
+    assert (alone.severity, beside.severity) == (Severity.ERROR, Severity.WARNING)
+    assert "busy" not in alone.cause
+
+
+def test_the_cause_of_a_missed_deadline_quotes_no_output() -> None:
+    message = 'update paused: no task came up for 10m0s; web.1: the health check printed "busy"'
+    web = replace(WEB, update_status=UpdateStatus(state="paused", started_at=ago(700), message=message))
+    (problem,) = status_of(web, running(web)).problems
+    assert ("busy" in problem.cause, "busy" in problem.detail) == (False, True)
