@@ -19,6 +19,7 @@ from pyswarm.common.types import (
     ServiceSpec,
     ServiceStatus,
     Task,
+    TaskStatus,
     UpdateConfig,
 )
 from pyswarm.gateway.docker_json import views
@@ -266,27 +267,12 @@ def service_status(obj: ServiceStatus) -> Json:
 def task(obj: Task, networks: Mapping[str, Network]) -> Json:
     """Returns a task as Docker's JSON. ``networks`` has the networks that the task may be attached to, by ID."""
     spec = ServiceSpec(task_template=obj.spec)
-    status: Json = {
-        "Timestamp": msgspec.to_builtins(obj.status.timestamp),
-        "State": obj.status.state.value,
-        "Message": obj.status.message,
-        "PortStatus": _ports(obj.status.port_status),
-    }
-    if obj.status.err:
-        status["Err"] = obj.status.err
-    if obj.status.container_status is not None:
-        container = obj.status.container_status
-        status["ContainerStatus"] = {
-            "ContainerID": container.container_id,
-            "PID": container.pid,
-            "ExitCode": container.exit_code,
-        }
     view: Json = {
         **head(obj),
         "Labels": {},
         "Spec": _task_template(spec),
         "ServiceID": obj.service_id,
-        "Status": status,
+        "Status": _task_status(obj.status),
         "DesiredState": obj.desired_state.value,
     }
     # As with Docker, zeros are left out, and thus the first slot of a job.
@@ -308,9 +294,28 @@ def task(obj: Task, networks: Mapping[str, Network]) -> Json:
     return view | {EXTRAS: _explanation(obj)}
 
 
+def _task_status(obj: TaskStatus) -> Json:
+    status: Json = {
+        "Timestamp": msgspec.to_builtins(obj.timestamp),
+        "State": obj.state.value,
+        "Message": obj.message,
+        "PortStatus": _ports(obj.port_status),
+    }
+    if obj.err:
+        status["Err"] = obj.err
+    if obj.container_status is not None:
+        container = obj.container_status
+        status["ContainerStatus"] = {
+            "ContainerID": container.container_id,
+            "PID": container.pid,
+            "ExitCode": container.exit_code,
+        }
+    return status
+
+
 def _explanation(obj: Task) -> Json:
     """Returns the JSON of a task's fields that Docker does not have: its name, the version of its service's spec,
-    why it exists or was stopped, what it waits for, and its history.
+    why it exists or was stopped, what it waits for, its history, and the failure before it.
     """
     view: Json = {"Name": obj.name, "SpecVersion": obj.spec_version}
     for name, text in (
@@ -322,4 +327,7 @@ def _explanation(obj: Task) -> Json:
             view[name] = text
     if obj.history:
         view["History"] = [plain(event) for event in obj.history]
+    if obj.past_failures:
+        past = obj.past_failures[0]
+        view["PastFailure"] = {"ID": past.task_id, "NodeID": past.node_id, "Status": _task_status(past.status)}
     return view

@@ -147,6 +147,8 @@ class TaskExtras(TypedDict, total=False):
     StopReason: str
     WaitingFor: str
     History: list[TaskEvent]
+    #: The ID, node and status of the failed task that this task follows.
+    PastFailure: Task
 
 
 class TaskEvent(TypedDict, total=False):

@@ -23,7 +23,7 @@ from __future__ import annotations
 import enum
 import math
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -208,7 +208,7 @@ class _ServiceHealth:
         service = before.services.get(name)
         tasks = before.tasks_of(service) if service else []
         self._earlier_update = _update_of(service or {}).get("StartedAt")
-        self._counted = {task["ID"] for task in tasks if has_ended(task)}
+        self._counted = {task["ID"] for task in _with_past_failures(tasks) if has_ended(task)}
         # The hosts' clocks may differ from this one, so they are trusted only for tasks that ran before.
         self._running_since = {
             task["ID"]: min(now, parse_time(task["Status"]["Timestamp"])) for task in tasks if is_running(task)
@@ -237,7 +237,7 @@ class _ServiceHealth:
             )
         if others_start:
             self._excused_at = now
-        for task in snapshot.tasks_of(service):
+        for task in _with_past_failures(snapshot.tasks_of(service)):
             if task["ID"] not in self._counted and _counts_as_failure(task, service):
                 self._count(task, now)
             if is_overdue(obstacle_of(task)):
@@ -365,6 +365,17 @@ class _ServiceHealth:
         ``now``.
         """
         return (now - self._running_since.setdefault(task["ID"], now)).total_seconds()
+
+
+def _with_past_failures(tasks: list[Task]) -> Iterator[Task]:
+    """Yields the tasks, each after a stand-in for the failed task that it follows if that task is deleted. With a
+    short task history, a task can fail and be deleted between two snapshots.
+    """
+    stored_ids = {task["ID"] for task in tasks}
+    for task in tasks:
+        if (past := extras_of(task).get("PastFailure")) and past["ID"] not in stored_ids:
+            yield task | past
+        yield task
 
 
 def _completed_slots(service: Service, snapshot: ProjectSnapshot) -> set[str]:

@@ -102,6 +102,15 @@ def test_a_crash_loop_ends_the_wait_even_if_another_service_keeps_starting() -> 
     assert phase(health, 125, *crashes(2), task("db", "starting")) is Phase.FAILED
 
 
+def test_a_crash_counts_although_its_task_was_deleted_unseen() -> None:
+    restarted = task("web", "ready", 1, "ready")
+    restarted["Pyswarm"]["PastFailure"] = {"ID": "web0", "Status": {"State": "failed", "Err": "non-zero exit (3)"}}
+    health = ProjectHealth(["web"], snapshot(), START)
+    assert phase(health, 1, restarted) is Phase.RESTARTING
+    assert health.statuses["web"].text.endswith("non-zero exit (3)")
+    assert phase(ProjectHealth(["web"], snapshot(restarted), START), 1, restarted) is Phase.STARTING
+
+
 def test_an_unhealthy_task_gets_no_second_attempt() -> None:
     sick = task("web", "failed", Err="dockerexec: unhealthy container")
     assert phase(ProjectHealth(["web"], snapshot(), START), 90, sick) is Phase.FAILED
