@@ -62,6 +62,7 @@ from pyswarm.manager.volume_data.backups.verifying import verify
 from pyswarm.manager.volume_data.backupstores import ensure_recovery_key, require_store
 from pyswarm.manager.volume_data.operations.restorability import PathReports, room_for, why_not_restorable
 from pyswarm.manager.volume_data.operations.steps import require_upgraded
+from pyswarm.manager.volume_data.returned_volumes import node_to_return_to
 from pyswarm.manager.volume_data.synchronous.refusals import check_new
 from pyswarm.proto.control import calls
 from pyswarm.proto.queries import LIST_TRASH
@@ -208,6 +209,8 @@ class VolumeBackups:
                 if backup is not None:
                     _require_mount_free(view, name, backup, node)
                     spec = with_former_mount(view.volumes.values(), spec, backup.spec)
+                if not request.node:
+                    node = view.nodes.find(node_to_return_to(view, Volume(id="", spec=spec, node_id=node.id)))
             source = backup or gateway_end(view, context.entry_node_id)
             return restore.begin(tx, source, spec, settings, node), node.id
 

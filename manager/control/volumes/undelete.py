@@ -3,7 +3,7 @@
 1. A volume whose place is free (``volume_records/undeleted.py``) comes back under its name, with its record.
 2. Any other volume needs ``replace``. It comes back as a copy that is set aside, and a further request swaps its
    data into the present volume as a restore does. A copy on another host or of another kind goes by way of a
-   backup, which the client makes in between.
+   backup, which the client makes in between. So does the volume of an image whose replica is tied to another host.
 3. Nothing changes unless all volumes of a request are found, and have a place.
 4. The record that has an entry's data names the entry, so that a repeated request skips what is done. A name
    without an ID does not say which entry is meant, so a request with such a name fails if all is done.
@@ -48,7 +48,7 @@ from pyswarm.manager.volume_data.backups.restoring import replacement
 from pyswarm.manager.volume_data.backups.restoring.replacement_plan import plan_replacement
 from pyswarm.manager.volume_data.operations.steps import require_idle
 from pyswarm.manager.volume_data.projects import choice, data, restore
-from pyswarm.manager.volume_data.returned_volumes import give_to_tasks
+from pyswarm.manager.volume_data.returned_volumes import give_to_tasks, node_to_return_to
 from pyswarm.proto.control import calls
 from pyswarm.proto.queries import LIST_VOLUMES, UNDELETE_VOLUME
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -65,6 +65,8 @@ class _Wanted(NamedTuple):
     record: Volume | None = None
     #: The volume in its place, as ``HOST/NAME``. Empty if the place is free.
     occupant: str = ""
+    #: The record that has yet to be stored for the occupant, if that stands for an unwritten volume of an image.
+    successor: Volume | None = None
 
     @property
     def is_done(self) -> bool:
@@ -123,6 +125,10 @@ class UndeleteControl:
         view = self._store.view
         if (occupant := undeleted.occupant_of(view, entry, is_listed=bool(listed))) is not None:
             return item._replace(occupant=volume_ref(view, occupant))
+        deleted = undeleted.former_record(view, entry)
+        if (node_id := node_to_return_to(view, deleted)) != entry.node_id:
+            successor = undeleted.empty_successor(view, deleted, node_id)
+            return item._replace(occupant=volume_ref(view, successor), successor=successor)
         return item._replace(occupant=on_host(view.nodes.ref_of(entry.node_id), entry.name) if listed else "")
 
     async def _require_in_place(self, entry: TrashEntry, record: Volume) -> None:
@@ -151,6 +157,11 @@ class UndeleteControl:
             return
         if not asked.replace:
             command = quoted_command("pyswarm volume undelete --replace", *(entry_ref(w.entry) for w in wanted))
+            if all(item.successor is not None for item in taken):
+                raise AlreadyExists(
+                    f"nothing was undeleted, as the service of {taken[0].entry.name} is on another host now: "
+                    f"{command} takes the data there"
+                )
             raise AlreadyExists(
                 f"nothing was undeleted, as other data is in its place "
                 f"({abridged([item.occupant for item in taken])}): {command} swaps the deleted data in, and keeps "
@@ -158,7 +169,7 @@ class UndeleteControl:
             )
         await self._store.require_readers(features.DATA_IDENTITY)
         for item in taken:
-            volume = await self._record_of(item.occupant)
+            volume = item.successor or await self._record_of(item.occupant)
             require_idle(self._store.view, volume.id)
             plan_replacement(self._store.view, volume, StreamEnd(), {})
 
@@ -174,9 +185,9 @@ class UndeleteControl:
         """Has the node undelete the volume or its copy, unless it has done that."""
         entry, record, is_new = item.entry, item.record, False
         if record is None and item.occupant:
-            occupant = await self._record_of(item.occupant)
+            occupant = item.successor or await self._record_of(item.occupant)
             record = await self._store.update(
-                lambda tx: _record_copy(tx, entry, occupant, now), reason="volume undelete"
+                lambda tx: _record_copy(tx, item, occupant, now), reason="volume undelete"
             )
             is_new = True
         elif record is None:
@@ -225,17 +236,25 @@ def _find(view: View, trash: TrashListing, text: str) -> _Wanted:
     raise trash.not_found(text)
 
 
-def _record_volume(tx: Transaction, entry: TrashEntry) -> bool:
-    if (occupant := undeleted.occupant_of(tx.view, entry, is_listed=False)) is not None:
+def _require_free_place(view: View, entry: TrashEntry) -> None:
+    if (occupant := undeleted.occupant_of(view, entry, is_listed=False)) is not None:
         command = quoted_command("pyswarm volume undelete --replace", entry_ref(entry))
-        raise AlreadyExists(f"{volume_ref(tx.view, occupant)} has taken the place of {entry.name}: run {command}")
+        raise AlreadyExists(f"{volume_ref(view, occupant)} has taken the place of {entry.name}: run {command}")
+
+
+def _record_volume(tx: Transaction, entry: TrashEntry) -> bool:
+    _require_free_place(tx.view, entry)
     return undeleted.record_as_missing(tx, entry)
 
 
-def _record_copy(tx: Transaction, entry: TrashEntry, occupant: Volume, now: datetime) -> Volume:
+def _record_copy(tx: Transaction, item: _Wanted, occupant: Volume, now: datetime) -> Volume:
     """Stores the record of the copy whose data is to replace that of ``occupant``. A copy that can be swapped in
     directly then has the replaced data, and is named for that.
     """
+    entry = item.entry
+    if item.successor is not None:
+        _require_free_place(tx.view, entry)
+        tx.create(item.successor)
     is_swapped = _can_swap(occupant, entry.node_id, entry.size_bytes, entry.file_system)
     infix = KEPT_INFIX if is_swapped else "-undeleted-"
     name = occupant.spec.name[:_MAX_STEM_CHARS] + infix + replacement.time_in_name(now)

@@ -22,7 +22,7 @@ from pyswarm.manager.resources.volume_records.claims import release_volume, volu
 from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.locations import follows_by_name
 from pyswarm.manager.resources.volume_records.mounts import volume_id
-from pyswarm.manager.resources.volume_records.predecessors import successor_of
+from pyswarm.manager.resources.volume_records.predecessors import in_place_of, successor_of
 from pyswarm.manager.resources.volume_records.removed import is_entry_of, removed_with, undelete_record
 from pyswarm.manager.resources.volume_records.successors import succeeds
 
@@ -36,7 +36,7 @@ def occupant_of(view: View, entry: TrashEntry, *, is_listed: bool) -> Volume | N
     here = view.volumes.get(volume_id(entry.node_id, entry.name))
     if here is not None and is_entry_of(entry, here) and not Dataset(here).is_partial:
         return here if is_listed else None
-    deleted = _former_record(view, entry)
+    deleted = former_record(view, entry)
     named = volumes_named(view, entry.name)
     candidates = (
         [successor_of(view, entry.uid)],
@@ -48,7 +48,7 @@ def occupant_of(view: View, entry: TrashEntry, *, is_listed: bool) -> Volume | N
     return next((volume for found in candidates for volume in found if volume is not None), None)
 
 
-def _former_record(view: View, entry: TrashEntry) -> Volume:
+def former_record(view: View, entry: TrashEntry) -> Volume:
     """Returns the record that the deleted volume had, or else as much of it as the entry shows."""
     removed = removed_with(view, entry.uid)
     if removed is not None and removed.record is not None:
@@ -97,6 +97,21 @@ def _is_only_one_of_project(view: View, volume: Volume, deleted: Volume) -> bool
     return False
 
 
+def empty_successor(view: View, deleted: Volume, node_id: str) -> Volume:
+    """Returns a record, which is not stored, for a volume that takes a deleted volume's place on another node."""
+    successor = Volume(
+        id=volume_id(node_id, deleted.spec.name),
+        spec=deleted.spec,
+        node_id=node_id,
+        uid=new_id(),
+        claims=tuple(_of_present_service(view, claim) for claim in deleted.claims),
+        settings=deleted.settings,
+        provenance=Dataset(deleted).owners.provenance(view),
+    )
+    removed = removed_with(view, deleted.uid)
+    return successor if removed is None else in_place_of(view, successor, [removed])
+
+
 def record_as_missing(tx: Transaction, entry: TrashEntry) -> bool:
     """Stores the record of a deleted volume whose place is free, as missing until its node has undeleted it.
     Returns whether the record is new.
@@ -106,7 +121,7 @@ def record_as_missing(tx: Transaction, entry: TrashEntry) -> bool:
         return False
     volume = present or undelete_record(tx, entry.uid, entry.node_id, entry.labels)
     if volume is None:
-        former = _former_record(tx.view, entry)
+        former = former_record(tx.view, entry)
         tx.create(replace(former, set_aside=entry.set_aside if tx.can_store(features.DATA_IDENTITY) else None))
         volume = tx.view.volumes.find(former.id)
     entry_id = entry.id if tx.can_store(features.DATA_IDENTITY) else ""
