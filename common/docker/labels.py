@@ -114,3 +114,7 @@ def has_label(labels: Mapping[str, str], wanted: str) -> bool:
     """Returns whether ``labels`` match a filter of the form ``KEY`` or ``KEY=VALUE``."""
     key, has_value, value = wanted.partition("=")
     return key in labels and (not has_value or labels[key] == value)
+
+
+#: On the volume of a project's writable directory: that directory, in a form such as ``./data``.
+SOURCE_LABEL = "pyswarm.compose.source"

@@ -15,7 +15,7 @@ from pyswarm.cli.commands.stack.rm import remove_stack, wait_for_tasks
 from pyswarm.cli.deploy.applying.stopping import stop_before_removal
 from pyswarm.cli.deploy.current.deployed import deployed_services
 from pyswarm.cli.deploy.history.lock import project_lock, project_path
-from pyswarm.cli.deploy.storage.removal import external_volumes, remove_volumes
+from pyswarm.cli.deploy.storage.removal import external_volumes, own_volumes, remove_volumes, warn_of_unlabelled
 from pyswarm.cli.parsing.base import command, pass_client, refused
 from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.output import emit_lines, fail_with
@@ -73,12 +73,14 @@ def down(client: Client, services: tuple[str, ...], timeout: int | None, volumes
         _leave_images(client, name, list(present.values()))
         remove_project(client, name, timeout, keeps_images=True)
         return
-    external = external_volumes(_project_if_readable(), present.values())
+    declared = _project_if_readable()
+    external = external_volumes(declared, present.values())
     # Data that comes back from the trash or from a backup must not meet a newer image.
     remove_project(client, name, timeout, keeps_images=True)
     if lock.token:
         client.delete(project_path(name, "deployments"))
     is_in_swarm = bool(present) or (move is not None and move.is_finished)
+    warn_of_unlabelled(client, own_volumes(declared, present.values()))
     fail_with(remove_volumes(client, name, external=external, is_in_swarm=is_in_swarm))
 
 

@@ -5,18 +5,18 @@ from __future__ import annotations
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
-from urllib.parse import quote
 
 import click
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.outages import read_with_retries
+from pyswarm.cli.commands.volume.copy_backups import back_up_copies
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.output import Row, emit, list_rows, note, truncated_id, warn
 from pyswarm.cli.shared.units import ago, human_bytes, human_duration, parse_time
 from pyswarm.cli.tasks.progress.operation import follow
 from pyswarm.common.command_lines import command_line, quoted_command
-from pyswarm.common.volumes.names import on_host, split_ref
+from pyswarm.common.volumes.names import on_host
 from pyswarm.common.volumes.trash_refs import trash_ref
 
 if TYPE_CHECKING:
@@ -89,14 +89,14 @@ def _swap(client: Client, refs: Sequence[str], answer: Any) -> None:
     if project:
         click.get_current_context().with_resource(project_lock(client, project, "volume undelete"))
     swapped = [volume for volume in answer["Volumes"] if volume.get("Copy")]
-    backups = {volume["Copy"]: _back_up(client, volume["Copy"]) for volume in swapped if volume.get("NeedsBackup")}
+    backups = back_up_copies(client, (volume["Copy"] for volume in swapped if volume.get("NeedsBackup")))
     begun = ask_until_begun(client, _ROUTE, {"Volumes": refs, "Replace": True, "Swap": True, "Backups": backups})
     if not begun.get("OperationID"):
         return  # Another command has swapped the data meanwhile.
     time = follow(client, read_with_retries(lambda: operation(client, begun["OperationID"]), note))["Result"]
     for volume in swapped:
         if volume["Copy"] in backups:
-            note(f"The former data of {volume['Volume']} is kept beside it, under a name that ends with {time}.")
+            note(f"Any former data of {volume['Volume']} is kept beside it, under a name that ends with {time}.")
         else:
             way_back = quoted_command("pyswarm volume restore --replace", volume["Copy"], volume["Volume"])
             note(f"The former data of {volume['Volume']} is kept as {volume['Copy']}: {way_back} brings it back")
@@ -106,10 +106,3 @@ def _swap(client: Client, refs: Sequence[str], answer: Any) -> None:
         note(f"  {command_line('pyswarm backup rm', *map(truncated_id, backups.values()))}")
     if project:
         wait_until_restarted(client, project)
-
-
-def _back_up(client: Client, ref: str) -> str:
-    """Backs up a copy that no container uses, waits for the end, and returns the backup's ID."""
-    node, name = split_ref(ref)
-    started = client.post(f"/pyswarm/volumes/{quote(name, safe='')}/backup", node=node)
-    return str(follow(client, started)["Result"])

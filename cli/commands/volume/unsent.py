@@ -5,13 +5,13 @@ after a failover, with the writes that never reached the new host.
 from collections.abc import Sequence
 from datetime import UTC
 from typing import Any
-from urllib.parse import quote
 
 import click
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.outages import read_with_retries
 from pyswarm.cli.api.rights import rights_of
+from pyswarm.cli.commands.volume.copy_backups import back_up_copies
 from pyswarm.cli.deploy.history.lock import project_lock
 from pyswarm.cli.deploy.project_data.requests import ask_until_begun, operation
 from pyswarm.cli.deploy.project_data.restore import show_replaced, show_stop, wait_until_restarted
@@ -51,7 +51,7 @@ def restore_unsent(client: Client, refs: tuple[str, ...], force: bool) -> None:
     if not force and not is_confirmed(client):
         raise CliError("nothing was restored")
     copies = [part["Unsent"] for part in plan["Parts"]]
-    backup_ids = [_back_up(client, ref) for ref in copies]
+    backup_ids = list(back_up_copies(client, copies).values())
     (operation_id,) = ask_until_begun(client, _ROUTE, {"Copies": copies, "Backups": backup_ids})["Operations"]
     time = follow(client, read_with_retries(lambda: operation(client, operation_id), note))["Result"]
     if project:
@@ -78,18 +78,6 @@ def _show_plan(parts: Sequence[Any]) -> None:
 
 def _date(text: str) -> str:
     return f"{parse_time(text).astimezone(UTC):%Y-%m-%d %H:%M} UTC"
-
-
-def _back_up(client: Client, ref: str) -> str:
-    """Backs up a volume or host path, waits for the end, and returns the backup's ID.
-
-    The request does not allow pausing containers, so a backup that needs a pause fails if a running container can
-    still write to the data. The separate backups of several volumes show one moment only if nothing writes to the
-    volumes meanwhile.
-    """
-    node, name = split_ref(ref)
-    started = client.post(f"/pyswarm/volumes/{quote(name, safe='')}/backup", node=node)
-    return str(follow(client, started)["Result"])
 
 
 def _show_removal(parts: Sequence[Any], backup_ids: Sequence[str], rights: Rights) -> None:

@@ -2,26 +2,28 @@
 
 The managers list the volumes with the project's label, and ``common/services/volume_removal.py`` says which of
 them stay. A volume that the project's files call external stays too, even if they have not been deployed yet.
+A volume that was there before the project lacks the label. It stays, and the user is told so.
 """
 
 from __future__ import annotations
 
 import json
+import re
 import time
 from collections.abc import Collection, Iterable
+from fnmatch import fnmatchcase
 from http import HTTPStatus
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import filters_of
-from pyswarm.cli.composefile.cluster.mounts.storage import SOURCE_LABEL
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.deploy.storage.trash import as_info, must_keep, showing_undo, shown, warn_unless_kept
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import emit_lines, warn
 from pyswarm.common.command_lines import quoted_command
-from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.labels import SOURCE_LABEL, STACK_LABEL
 from pyswarm.common.errors import InUse, VolumeInUse
 from pyswarm.common.services.volume_removal import kept_by_project
 from pyswarm.common.volumes.names import on_host
@@ -41,6 +43,25 @@ def external_volumes(project: Project | None, services: Iterable[Service]) -> se
     In a deployed service, an external volume is recognized by a mount without the stack's label. So the result
     also has the sources of other such mounts, such as the paths of bind mounts.
     """
+    labelled, unlabelled = _mount_sources(services)
+    return _declared(project, is_external=True) | (unlabelled - labelled)
+
+
+def own_volumes(project: Project | None, services: Iterable[Service]) -> set[str]:
+    """Returns the names of the volumes that the Compose files or the deployed services call the project's own. A
+    name may have a template.
+    """
+    labelled, _ = _mount_sources(services)
+    return (_declared(project, is_external=False) | labelled) - _declared(project, is_external=True) - {""}
+
+
+def _declared(project: Project | None, *, is_external: bool) -> set[str]:
+    declared = project.model.get("volumes", {}).values() if project is not None else ()
+    return {volume["name"] for volume in declared if bool(volume.get("external")) is is_external}
+
+
+def _mount_sources(services: Iterable[Service]) -> tuple[set[str], set[str]]:
+    """Returns the sources of the services' mounts that have a stack's label, and those of the other mounts."""
     labelled: set[str] = set()
     unlabelled: set[str] = set()
     for service in services:
@@ -50,8 +71,25 @@ def external_volumes(project: Project | None, services: Iterable[Service]) -> se
                 labelled.add(mount.get("Source", ""))
             else:
                 unlabelled.add(mount.get("Source", ""))
-    declared = project.model.get("volumes", {}).values() if project is not None else ()
-    return {volume["name"] for volume in declared if volume.get("external")} | (unlabelled - labelled)
+    return labelled, unlabelled
+
+
+def warn_of_unlabelled(client: Client, names: Collection[str]) -> None:
+    """Says that those of the swarm's volumes with these names stay that have the label of no project."""
+    if not names:
+        return
+    patterns = [re.sub(r"\{\{.*?\}\}", "*", name) for name in names]
+    filters = {"name": sorted({pattern.partition("*")[0] for pattern in patterns})}
+    for volume in client.get("/pyswarm/volumes", filters=json.dumps(filters))["Volumes"]:
+        # Only a volume of which the managers have a record is listed with settings.
+        is_unlabelled = "Settings" in volume["Pyswarm"] and STACK_LABEL not in (volume.get("Labels") or {})
+        if is_unlabelled and any(fnmatchcase(volume["Name"], pattern) for pattern in patterns):
+            _warn_that_it_stays(volume, "the project has not created it")
+
+
+def _warn_that_it_stays(volume: Volume, reason: str) -> None:
+    removal = quoted_command("pyswarm volume rm", shown(volume))
+    warn(None, [f"Volume {shown(volume)} stays, because {reason}. To delete it, run {removal}"])
 
 
 def remove_volumes(
@@ -80,8 +118,7 @@ def remove_volumes(
     for volume in sorted(volumes, key=lambda volume: (volume["Name"], volume["Pyswarm"]["Hostname"])):
         directory = (volume.get("Labels") or {}).get(SOURCE_LABEL, "")
         if reason := kept_by_project(as_info(volume), project, directory=directory, is_in_swarm=is_in_swarm):
-            removal = quoted_command("pyswarm volume rm", shown(volume))
-            warn(None, [f"Volume {shown(volume)} stays, because {reason}. To delete it, run {removal}"])
+            _warn_that_it_stays(volume, reason)
         else:
             removable.append(volume)
     warn_unless_kept(removable)

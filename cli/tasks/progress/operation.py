@@ -2,6 +2,7 @@
 
 import math
 import time
+from collections.abc import Container
 from typing import Any
 
 from pyswarm.cli.api.client import Client
@@ -18,30 +19,33 @@ _LINE_INTERVAL_S = 5.0
 _UNFINISHED = ("running", "aborting")
 
 
-def follow(client: Client, operation: Any, *, detach: bool = False, quiet: bool = False) -> Any:
+def follow(
+    client: Client, operation: Any, *, detach: bool = False, quiet: bool = False, warned: Container[str] = ()
+) -> Any:
     """Shows the progress and warnings of an operation (long work on volumes, such as a backup), and returns its
     final description from the API once it has completed. Raises CliError if it fails or is cancelled, and Detached
     after Ctrl-C.
 
-    With ``detach``, only the operation's ID is printed and None is returned.
+    With ``detach``, only the operation's ID is printed and None is returned. The warnings in ``warned`` are not
+    shown again.
     """
     if detach:
         emit(operation["ID"])
         return None
-    ended = wait_ended(client, operation, quiet=quiet)
+    ended = wait_ended(client, operation, quiet=quiet, warned=warned)
     if ended["State"] != "completed":
         reason = f"failed: {ended['Error']}" if ended["Error"] else "was cancelled"
         raise CliError(f"the {ended['Kind']} of {ended['Name']} {reason}")
     return ended
 
 
-def wait_ended(client: Client, operation: Any, *, quiet: bool = False) -> Any:
+def wait_ended(client: Client, operation: Any, *, quiet: bool = False, warned: Container[str] = ()) -> Any:
     """Shows the progress and warnings of an operation (long work on volumes, such as a backup), and returns its
     final description from the API once it has ended in any way. After Ctrl-C it raises Detached, and the operation
     goes on.
     """
     try:
-        return show_until_ended(client, operation, quiet=quiet)
+        return show_until_ended(client, operation, quiet=quiet, warned=warned)
     except KeyboardInterrupt:
         display, short_id = Display(quiet), truncated_id(operation["ID"])
         display.say("Operation continuing in background.")
@@ -52,7 +56,7 @@ def wait_ended(client: Client, operation: Any, *, quiet: bool = False) -> Any:
         raise Detached from None
 
 
-def show_until_ended(client: Client, operation: Any, *, quiet: bool = False) -> Any:
+def show_until_ended(client: Client, operation: Any, *, quiet: bool = False, warned: Container[str] = ()) -> Any:
     """Does the same as ``wait_ended``, but leaves it to the caller to handle Ctrl-C."""
     display, title = Display(quiet), f"{operation['Kind']} of {operation['Name']}"
     path = f"/pyswarm/operations/{operation['ID']}"
@@ -65,7 +69,7 @@ def show_until_ended(client: Client, operation: Any, *, quiet: bool = False) -> 
         time.sleep(_POLL_S)
         operation = read_with_retries(lambda: client.get(path), lambda text: display.set("manager", text))
     display.set(title, operation["State"])
-    warn(operation)
+    warn({"Warnings": [text for text in operation.get("Warnings") or () if text not in warned]})
     return operation
 
 

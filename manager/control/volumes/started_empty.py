@@ -11,7 +11,7 @@ from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.image_volumes import keeps_image_volumes, mounted_paths
-from pyswarm.common.docker.labels import PROJECT_LABEL
+from pyswarm.common.docker.labels import PROJECT_LABEL, SOURCE_LABEL
 from pyswarm.common.docker.templates import has_template
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
@@ -79,7 +79,9 @@ async def empty_start_warnings(
             )
         if way_back := "; ".join(filter(None, ways)):
             volume = _described(record)
-            warnings.setdefault(volume, f"{volume} starts empty, as it was removed: {way_back}")
+            is_seeded = any(_is_newly_seeded(other, record) for other in view.volumes.named(removed.name))
+            how = "with only the files of its directory" if is_seeded else "empty"
+            warnings.setdefault(volume, f"{volume} starts {how}, as it was removed: {way_back}")
     return list(warnings.values())
 
 
@@ -124,9 +126,16 @@ def _has_other_volume(view: View, record: Volume, service_name: str, slot: int |
     if record.spec.image_mount is not None:
         return any(volume.spec.image_mount == record.spec.image_mount for volume in view.volumes.values())
     for volume in view.volumes.named(record.spec.name):
+        if _is_newly_seeded(volume, record):
+            continue
         if slot is None or any((c.service_name, c.slot) == (service_name, slot) for c in volume.claims):
             return True
     return False
+
+
+def _is_newly_seeded(volume: Volume, removed: Volume) -> bool:
+    """Returns whether ``compose up`` has filled the volume from a ``./directory``, and no task has used it yet."""
+    return SOURCE_LABEL in volume.spec.labels and not volume.claims and volume.uid != removed.uid
 
 
 def _described(record: Volume) -> str:

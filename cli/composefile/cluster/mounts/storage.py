@@ -13,8 +13,6 @@ from pyswarm.cli.composefile.syntax.value import ComposeError
 from pyswarm.common.docker.recorded_paths import is_below
 from pyswarm.common.services.colocation import find_group
 
-#: The label of a volume that stands for a directory of the client. Its value is the directory's portable path.
-SOURCE_LABEL = "pyswarm.compose.source"
 #: The label of such a volume that has ``Directory.inner`` as JSON, from the time when the volume was filled.
 INNER_LABEL = "pyswarm.compose.inner"
 

@@ -24,7 +24,7 @@ from pyswarm.cli.composefile.cluster.mounts.host_paths import (
 )
 from pyswarm.cli.composefile.cluster.mounts.paths import ClientPaths, derived_name
 from pyswarm.cli.composefile.cluster.mounts.secrets import Sent, SentPaths, TooLargeToSend
-from pyswarm.cli.composefile.cluster.mounts.storage import SOURCE_LABEL, Absent, Directory, ProjectStorage, merged
+from pyswarm.cli.composefile.cluster.mounts.storage import Absent, Directory, ProjectStorage, merged
 from pyswarm.cli.composefile.cluster.mounts.walk import DIRECTORY_MODE, FILE_MODE
 from pyswarm.cli.composefile.cluster.notices import Notices
 from pyswarm.cli.composefile.cluster.sidecars import owner_of
@@ -33,6 +33,7 @@ from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.composefile.syntax.value import InvalidValue
 from pyswarm.common.command_lines import option
 from pyswarm.common.docker.file_limits import SECRETS_FOLDER
+from pyswarm.common.docker.labels import SOURCE_LABEL
 from pyswarm.common.docker.recorded_paths import is_below, is_within
 
 

@@ -16,14 +16,14 @@ from urllib.parse import quote
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import failed
-from pyswarm.cli.composefile.cluster.mounts.storage import INNER_LABEL, SOURCE_LABEL, Directory
+from pyswarm.cli.composefile.cluster.mounts.storage import INNER_LABEL, Directory
 from pyswarm.cli.composefile.cluster.mounts.walk import DIRECTORY_MODE, Found, walk
 from pyswarm.cli.deploy.storage.placement.decide import Seed
 from pyswarm.cli.deploy.storage.transfer import again_if_cut_off, upload
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import emit
 from pyswarm.cli.tasks.progress.operation import wait_ended
-from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.labels import SOURCE_LABEL, STACK_LABEL
 from pyswarm.common.values.sizes import human_size
 from pyswarm.common.volumes.file_digests import EXPECTED_NAME
 

@@ -7,13 +7,13 @@ from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING
 
 from pyswarm.cli.composefile.cluster.mounts.directories import is_directory
-from pyswarm.cli.composefile.cluster.mounts.storage import INNER_LABEL, SOURCE_LABEL, Directory, ProjectStorage
+from pyswarm.cli.composefile.cluster.mounts.storage import INNER_LABEL, Directory, ProjectStorage
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.convert.stack import Stack
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.escaped_braces import unescaped
-from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.labels import SOURCE_LABEL, STACK_LABEL
 from pyswarm.common.docker.recorded_paths import is_below, is_within
 from pyswarm.common.docker.secret_archives import archive_of
 

@@ -10,10 +10,10 @@ import pytest
 from support.mounted_project import files, template_of, translated
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.composefile.cluster.mounts.storage import INNER_LABEL, SOURCE_LABEL
+from pyswarm.cli.composefile.cluster.mounts.storage import INNER_LABEL
 from pyswarm.cli.deploy.storage.placement.place import Placed, place_data
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.common.docker.labels import HOST_LABEL, STACK_LABEL
+from pyswarm.common.docker.labels import HOST_LABEL, SOURCE_LABEL, STACK_LABEL
 
 
 class Swarm:
