@@ -24,14 +24,14 @@ from pyswarm.agent.engine import Engine, NoSuchContainer
 from pyswarm.agent.volumes.jobs import Job, Jobs
 from pyswarm.agent.volumes.local.deletion_plan import Why
 from pyswarm.agent.volumes.local.host import HostVolumes
-from pyswarm.agent.volumes.local.marks import Mark, VolumeData, is_empty
+from pyswarm.agent.volumes.local.marks import Mark, VolumeData, is_empty, make_link_absolute, rename_data
 from pyswarm.agent.volumes.local.replicas import remove_drbd_files
 from pyswarm.agent.volumes.paths.swaps import PathSwaps
 from pyswarm.agent.volumes.replication.records import Records, ReplicaRecord
 from pyswarm.common.docker.labels import RESTORE_LABEL
 from pyswarm.common.errors import FailedPrecondition, NotFound, PyswarmError, VolumeInUse
 from pyswarm.common.runtime.log import get_logger
-from pyswarm.common.system.durable import exchange_durably, rename_durably
+from pyswarm.common.system.durable import exchange_durably
 from pyswarm.common.types.copies import SetAside, SetAsideReason
 from pyswarm.common.types.replacement import FormerData, Swap
 from pyswarm.common.volumes.names import is_path
@@ -129,6 +129,7 @@ class Replacements:
             elif swap.is_staged:
                 await self._mark_kept(swap)
             old, new = await self._existing(swap, swap.name), await self._existing(swap, swap.kept)
+            make_link_absolute(old)
             try:
                 # This does not run in a thread, which could outlive a cancelled job and undo the exchange of the
                 # repeated job.
@@ -168,7 +169,7 @@ class Replacements:
         if not swap.is_sized:
             await self._engine.create_volume(new_name, {}, labels)
         source, target = await self._existing(swap, name), await self._existing(swap, new_name)
-        rename_durably(source, target)
+        rename_data(source, target)
 
     async def _discard(self, job: Job[Swap]) -> None:
         swap = job.request

@@ -168,3 +168,5 @@ COMPARED_BACKUPS: Final = 8
 DRILL_COUNTS: Final = 8
 #: Tasks record whether they have listened, what their start has to prove, and the failures before them.
 START_TERMS: Final = 8
+#: The record of a path has the disks that are mounted inside it, and its unsent copy remembers all its disks.
+PATH_DISKS: Final = 8

@@ -230,8 +230,9 @@ class BackupOrder(Object, frozen=True):
     max_pause_s: float = 0.0
     #: Whether the node answers with a ``BackupResult`` instead of a ``Snapshot``.
     reports_pause: bool = False
-    #: If the volume is a path of the host: its ``Volume.mount_point``.
+    #: If the volume is a path of the host: its ``Volume.mount_point`` and ``Volume.inner_disks``.
     mount_point: str = ""
+    inner_disks: tuple[str, ...] = ()
     #: The most data of which the node makes a temporary copy; 0 is no limit. The copy has only the files that have
     #: changed, except on a node of release 0.6.
     max_size_bytes: int = 0
@@ -250,8 +251,9 @@ class BackupSetOrder(Object, frozen=True):
     fingerprints: dict[str, str] = {}
     #: Whether the operation's previous job has copied the volumes. Only those copies may then be stored.
     is_captured: bool = False
-    #: For volumes that are paths of the host: their ``Volume.mount_point``.
+    #: For volumes that are paths of the host: their ``Volume.mount_point`` and ``Volume.inner_disks``.
     mount_points: dict[str, str] = {}
+    inner_disks: dict[str, tuple[str, ...]] = {}
     #: For each volume, the most data of which the node makes a temporary copy.
     max_sizes_bytes: dict[str, int] = {}
     #: The volumes of which the node may read more than that. It refuses to read more of any other.
@@ -307,8 +309,9 @@ class CompareOrder(Object, frozen=True):
     age_s: float = 0.0
     part: int = 0
     parts: int = 1
-    #: If the volume is a path of the host: its ``Volume.mount_point``.
+    #: If the volume is a path of the host: its ``Volume.mount_point`` and ``Volume.inner_disks``.
     mount_point: str = ""
+    inner_disks: tuple[str, ...] = ()
 
 
 class CompareResult(Object, frozen=True):

@@ -40,6 +40,16 @@ class PathInfo(Object, frozen=True):
     real_path: str = ""
     #: Takes the place of ``refusal`` if those links are accepted.
     real_path_refusal: str = ""
+    #: The mount points of the disks inside the path that are meant to stay mounted. None if the node cannot tell.
+    inner_disks: tuple[str, ...] | None = None
+
+    def absent_disk(self, mount_point: str, inner_disks: tuple[str, ...]) -> str:
+        """Returns the first of a path's recorded mount points that this report lacks, or an empty text."""
+        if mount_point not in ("", self.mount_point):
+            return mount_point
+        if self.inner_disks is None:
+            return ""
+        return next((disk for disk in inner_disks if disk not in self.inner_disks), "")
 
 
 class PathDetails(Object, frozen=True):

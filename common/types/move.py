@@ -26,8 +26,9 @@ class MovedVolume(Object, frozen=True):
     size_bytes: ByteCount = 0
     file_system: str = ""
     used_bytes: ByteCount = 0
-    #: If the volume is a path of the host: its ``Volume.mount_point``, which only the source node checks.
+    #: If the volume is a path of the host: its disks, as in ``Volume``. Only the source node checks them.
     mount_point: str = ""
+    inner_disks: tuple[str, ...] = ()
     #: Set if the volume is a copy that is set aside, which it remains on the target node.
     set_aside: SetAside | None = None
 

@@ -69,6 +69,8 @@ class ReplicaOrder(Object, frozen=True):
     set_uids: tuple[str, ...] = ()
     #: What a copy is marked with if the order sets it aside. Without it, the node notes what it knows itself.
     set_aside: SetAside | None = None
+    #: An empty path is set aside only if it is on the file system with this mount point.
+    keeps_empty_on: str = ""
 
 
 class Replica(Object, frozen=True):

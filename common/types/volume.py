@@ -156,6 +156,10 @@ class OutdatedCopy(Object, frozen=True):
     is_unsent: Annotated[bool, Since(6)] = False
     #: What the copy is marked with when its node sets it aside. None if the copy became outdated before format 7.
     set_aside: Annotated[SetAside | None, Since(7)] = None
+    #: For unsent data of a path: the disks that it was on, as in ``Volume``. They tell a directory that is empty
+    #: from one whose disk is not mounted.
+    mount_point: Annotated[str, Since(8)] = ""
+    inner_disks: Annotated[tuple[str, ...], Since(8)] = ()
 
 
 class RemovedStandby(Object, frozen=True):
@@ -229,6 +233,10 @@ class Volume(Object, frozen=True):
     #: For a path: the mount point of the file system on which its node has it. On another file system, the path
     #: counts as missing.
     mount_point: Annotated[str, Since(5)] = ""
+    #: For a path: the mount points of the disks inside it. Without one of them, the path counts as missing too.
+    inner_disks: Annotated[tuple[str, ...], Since(8)] = ()
+    #: While a path is missing: the first of its ``inner_disks`` that is not mounted, if any.
+    absent_inner_disk: Annotated[str, Since(8)] = ""
     #: For a path: where its symbolic links are accepted to lead, or the path itself if no link is accepted. Empty
     #: until its node has reported.
     real_path: Annotated[str, Since(6)] = ""
@@ -297,7 +305,7 @@ class TaskVolume(Object, frozen=True):
     name: str = ""
     size_bytes: int = 0
     file_system: str = "btrfs"
-    #: As ``Volume.has_data``. ``is_labelled`` and ``mount_point`` are the volume's too.
+    #: As ``Volume.has_data``. ``is_labelled``, ``mount_point`` and ``inner_disks`` are the volume's too.
     has_data: bool = False
     is_labelled: Annotated[bool, Since(4)] = False
     #: The volume's identity and epoch, which it gets in ``EPOCH_LABEL``. They are set only if the volume is yet to
@@ -307,6 +315,7 @@ class TaskVolume(Object, frozen=True):
     #: Whether the task gets the volume only through DRBD, once this node is the volume's primary.
     is_synchronous: Annotated[bool, Since(4)] = False
     mount_point: Annotated[str, Since(5)] = ""
+    inner_disks: Annotated[tuple[str, ...], Since(8)] = ()
 
 
 class VolumeUsage(Object, frozen=True):

@@ -55,6 +55,32 @@ async def test_a_volume_comes_back_with_its_labels_owner_and_mode(host: TrashHos
     assert (host.row_in_container("data"), await host.deleted()) == ("kept", [])
 
 
+@pytest.mark.parametrize("why", [Why.NAMED, Why.PURGED])
+async def test_a_disk_that_is_mounted_as_a_volume_keeps_its_files(host: TrashHost, why: Why) -> None:
+    await host.make("data", "hidden")
+    directory = await host.volumes.directory("data")
+    await run_program("mount", "-t", "tmpfs", "tmpfs", directory)
+    try:
+        (directory / "photo").touch()
+        with pytest.raises(FailedPrecondition, match=f"unmount {directory}"):
+            await host.volumes.remove("data", why=why)
+        assert (directory / "photo").exists()
+    finally:
+        await run_program("umount", directory)
+    await host.volumes.remove("data", why=why)
+
+
+async def test_a_volume_behind_a_link_comes_back_as_that_link(host: TrashHost, tmp_path: Path) -> None:
+    await host.make("data", "kept")
+    directory, target = await host.volumes.directory("data"), tmp_path / "larger-disk"
+    await run_program("mv", directory, target)
+    await run_program("ln", "--symbolic", "--relative", target, directory)
+    await host.volumes.remove("data")
+    await host.undelete()
+    assert (host.row_in_container("data"), directory.resolve()) == ("kept", target)
+    await host.volumes.remove("data")
+
+
 @both_kinds
 async def test_no_undeletion_touches_a_volume_that_has_the_name(host: TrashHost, size_bytes: int) -> None:
     await host.make("data", "old", size_bytes)

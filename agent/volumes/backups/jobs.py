@@ -125,6 +125,7 @@ class BackupJobs:
             grants={order.volume: order.grant},
             max_pause_s=order.max_pause_s,
             mount_points={order.volume: order.mount_point},
+            inner_disks={order.volume: order.inner_disks},
             max_sizes_bytes={order.volume: order.max_size_bytes},
             large_data=(order.volume,) if order.is_large_data else (),
         )

@@ -147,7 +147,7 @@ class BackupSources:
         self, names: Set[str], options: Mapping[str, CopyOptions], order: BackupSetOrder
     ) -> AsyncIterator[Frozen]:
         """Copies all named volumes at one moment, yields the copies, and deletes them after the block."""
-        max_pause_s, mount_points = order.max_pause_s, order.mount_points
+        max_pause_s, mount_points, inner_disks = order.max_pause_s, order.mount_points, order.inner_disks
         pause_s = 0.0
         #: By volume, the names under which containers may mount it. For a path, these include the target of its
         #: links.
@@ -169,7 +169,7 @@ class BackupSources:
             begun = {}
             for name in sorted(names):
                 with noting(errors, name):
-                    files = await self._volumes.files(name, mount_points.get(name, ""))
+                    files = await self._volumes.files(name, mount_points.get(name, ""), inner_disks.get(name, ()))
                     aliases[name] = {name, str(files.path)} if files.is_host_path else {name}
                     begun[name] = await self._copy_of(name, files, options[name], cleanup)
             made = await copy_together(begun, pause, errors)
@@ -179,7 +179,7 @@ class BackupSources:
                         await copies.require_no_subvolumes(begun[name].target)
                     elif is_path(name):
                         # Its disk may have been unmounted during the copy.
-                        await self._volumes.files(name, mount_points.get(name, ""))
+                        await self._volumes.files(name, mount_points.get(name, ""), inner_disks.get(name, ()))
             yield Frozen({name: begun[name] for name in made - errors.keys()}, set(), errors, pause_s)
 
     async def _copy_of(

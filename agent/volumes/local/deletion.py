@@ -114,6 +114,7 @@ class Deletions:
             sheltered=self._files(found.sheltered, why),
             image=self._files(found.image, why),
             has_image=found.has_image,
+            is_mount_point=found.plain is not None and os.path.ismount(found.plain.directory),
             is_used=listed is not None and bool(listed.used_by),
             is_name_taken=found.sheltered is not None
             and listed is not None
@@ -148,6 +149,11 @@ def _error_for(refusal: DeletionRefusal, name: str, listed: VolumeInfo | None) -
             return FailedPrecondition(name_taken_by_other(name, os.uname().nodename))
         case DeletionRefusal.TRASH_CANNOT_KEEP:
             return FailedPrecondition(trash_cannot_keep(name, os.uname().nodename))
+        case DeletionRefusal.MOUNT_POINT:
+            directory = listed.mountpoint if listed is not None else name
+            return FailedPrecondition(
+                f"volume {name} is a disk: unmount {directory} on {os.uname().nodename} first"
+            )
         case DeletionRefusal.IN_USE:
             users = listed.used_by if listed is not None else ()
             return VolumeInUse(f"remove {name}: volume is in use - [{', '.join(users)}]")

@@ -6,6 +6,7 @@
 3. What is redundant is deleted, unless it is set aside.
 4. Nothing happens to a volume that a container uses, or to a copy whose name another volume has taken.
 5. An incomplete volume with a size never goes into the trash.
+6. A volume whose directory is a mount point stays. The engine would delete its files, and then fail to remove it.
 """
 
 import enum
@@ -77,6 +78,8 @@ class DeletionFacts(NamedTuple):
     is_used: bool
     #: Whether the engine has other files under the name of the sheltered copy.
     is_name_taken: bool
+    #: Whether a disk is mounted at the directory of the engine's volume.
+    is_mount_point: bool = False
 
 
 class DeletionRefusal(enum.Enum):
@@ -86,6 +89,7 @@ class DeletionRefusal(enum.Enum):
     NAME_TAKEN = enum.auto()
     TRASH_CANNOT_KEEP = enum.auto()
     IN_USE = enum.auto()
+    MOUNT_POINT = enum.auto()
 
 
 class Disposal(enum.Enum):
@@ -111,6 +115,8 @@ def plan_deletion(why: Why, parts: Part, facts: DeletionFacts) -> DeletionPlan |
         return DeletionRefusal.SET_ASIDE
     if facts.is_name_taken:
         return DeletionRefusal.NAME_TAKEN
+    if facts.is_mount_point:
+        return DeletionRefusal.MOUNT_POINT
     if why is Why.PROMISED and not all(files.fits_trash for files in found):
         return DeletionRefusal.TRASH_CANNOT_KEEP
     engine = _disposal(why, facts.plain, is_meant=Part.ENGINE in parts)

@@ -38,7 +38,7 @@ async def used_bytes(directory: Path, excluded: Iterable[Path] = ()) -> int:
     """Returns the disk space that a directory takes, without the ``excluded`` paths. Files that vanish meanwhile
     are left out.
     """
-    script = 'du --summarize --block-size=1 "$@" -- "$0" 2>/dev/null; true'
+    script = 'du --summarize --dereference-args --block-size=1 "$@" -- "$0" 2>/dev/null; true'
     options = [f"--exclude={path}" for path in excluded]
     return int((await output_of(["sh", "-c", script, directory, *options])).partition(b"\t")[0] or 0)
 

@@ -219,13 +219,13 @@ class HostVolumes:
             raise FailedPrecondition(f"the files of volume {name} are kept by its driver, not by the engine")
         return Path(found[0].mountpoint)
 
-    async def files(self, name: str, mount_point: str = "") -> Files:
+    async def files(self, name: str, mount_point: str = "", inner_disks: tuple[str, ...] = ()) -> Files:
         """Returns where the files of a volume or a host path are, and which directories a copy leaves out. For a
         volume with the driver option ``o: bind``, these are the files of the bound path. If ``name`` is a path, it
-        has to be on the file system that is mounted at ``mount_point``, unless that is empty.
+        has to be on the file system at ``mount_point``, unless that is empty, and to contain the ``inner_disks``.
         """
         if is_path(name):
-            return await self.paths.files(name, mount_point)
+            return await self.paths.files(name, mount_point, inner_disks)
         found = await self.all(name)
         if found and found[0].driver == "local" and (path := bound_path(found[0].options)):
             return await self.paths.files(path)

@@ -11,7 +11,7 @@ import msgspec
 
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.ids import new_id
-from pyswarm.common.system.durable import write_durably
+from pyswarm.common.system.durable import rename_durably, write_durably
 from pyswarm.common.types import VolumeInfo
 from pyswarm.common.types.copies import SetAside
 
@@ -57,8 +57,10 @@ class VolumeData(NamedTuple):
         write_durably(self._mark_file, msgspec.json.encode(named) + b"\n")
 
     def can_move_into(self, directory: Path) -> bool:
-        """Returns whether the data can be renamed into ``directory``, which need not exist yet."""
-        if os.path.islink(self.directory) or not os.path.isdir(self.directory) or os.path.ismount(self.directory):
+        """Returns whether the data can be renamed into ``directory``, which need not exist yet. Of data
+        behind a symbolic link, only the link is renamed.
+        """
+        if not os.path.isdir(self.directory) or os.path.ismount(self.directory):
             return False
         # Two mounts of one file system have the same device. But the kernel refuses a rename between mounts before
         # it looks for the file, so renaming a file that does not exist is an exact test.
@@ -77,6 +79,22 @@ def plain_data(volume: VolumeInfo) -> VolumeData | None:
     if volume.driver != "local" or "device" in volume.options or not volume.mountpoint:
         return None
     return VolumeData(volume.name, Path(volume.mountpoint))
+
+
+def make_link_absolute(directory: Path) -> None:
+    """Rewrites a relative symbolic link that stands for a volume's directory, so that the link can be moved."""
+    if directory.is_symlink() and not directory.readlink().is_absolute():
+        absolute = directory.with_name(new_id())
+        absolute.symlink_to(directory.resolve())
+        rename_durably(absolute, directory)
+
+
+def rename_data(source: Path, target: Path) -> None:
+    """Renames a volume's directory, or the link that stands for it, to a place that is missing or empty."""
+    make_link_absolute(source)
+    if source.is_symlink() and target.is_dir():
+        target.rmdir()  # Only a directory can be renamed over a directory.
+    rename_durably(source, target)
 
 
 def is_empty(directory: Path) -> bool:

@@ -13,12 +13,11 @@ from collections.abc import Awaitable, Callable, Sequence
 from pyswarm.agent.engine import Engine
 from pyswarm.agent.volumes.local.deletion import Deletions
 from pyswarm.agent.volumes.local.deletion_plan import Part, Why
-from pyswarm.agent.volumes.local.marks import Mark, VolumeData, is_empty, plain_data
+from pyswarm.agent.volumes.local.marks import Mark, VolumeData, is_empty, plain_data, rename_data
 from pyswarm.agent.volumes.local.shelter import Shelter
 from pyswarm.agent.volumes.local.store import VolumeStore, as_failed_precondition
 from pyswarm.common.docker.labels import STACK_LABEL, VOLUME_LABEL
 from pyswarm.common.errors import FailedPrecondition
-from pyswarm.common.system.durable import rename_durably
 from pyswarm.common.types import VolumeInfo, timestamp
 from pyswarm.common.types.copies import SetAside, SetAsideReason, TrashEntry, Undeletion
 from pyswarm.common.volumes.removal_messages import name_taken_by_other
@@ -97,7 +96,7 @@ class SetAsideCopies:
                 if kept is None:
                     raise FailedPrecondition(f"another kind of volume has the name {new_name}: remove it first")
                 kept.write_mark(Mark(set_aside=mark))
-                rename_durably(data.directory, kept.directory)
+                rename_data(data.directory, kept.directory)
                 await self._deletions.delete(data.name, Why.REDUNDANT, Part.ENGINE)
         return new_name
 

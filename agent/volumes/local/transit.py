@@ -22,7 +22,14 @@ from msgspec.structs import replace
 from pyswarm.agent.engine import Engine, EngineUnavailable
 from pyswarm.agent.volumes.local.ballast import NO_ROOM, with_room
 from pyswarm.agent.volumes.local.file_systems import VolumePaths
-from pyswarm.agent.volumes.local.marks import Mark, VolumeData, is_empty, plain_data
+from pyswarm.agent.volumes.local.marks import (
+    Mark,
+    VolumeData,
+    is_empty,
+    make_link_absolute,
+    plain_data,
+    rename_data,
+)
 from pyswarm.agent.volumes.local.replicas import remove_drbd_files
 from pyswarm.agent.volumes.local.shelter import Shelter, bind_options
 from pyswarm.agent.volumes.local.store import VolumeStore
@@ -74,6 +81,7 @@ class Transit:
         volume with a size has to be unmounted.
         """
         entry = replace(entry, id=secrets.token_hex(6), deleted_at=timestamp(self._store.clock.now()))
+        make_link_absolute(data.directory)
         is_engines = not data.is_sized and data != self._shelter.data(data.name)
         record = Record(
             entry=entry,
@@ -164,7 +172,7 @@ class Transit:
         else:
             target = await self._empty_volume(name, parcel.record.options, labels)
             target.write_mark(mark)
-        rename_durably(parcel.data, target.directory)
+        rename_data(parcel.data, target.directory)
 
     async def _empty_volume(self, name: str, options: dict[str, str], labels: dict[str, str]) -> VolumeData:
         """Creates a plain volume, unless an interrupted attempt has, and returns the place for its files."""

@@ -108,7 +108,7 @@ class Mover:
             directory = await self._volumes.directory(moved.name)
             await self._require_unused(await self._volume_info(moved.name), tasks_may_run=tasks_may_run)
             return Files(directory)
-        files = await self._paths.files(moved.name, moved.mount_point)
+        files = await self._paths.files(moved.name, moved.mount_point, moved.inner_disks)
         if files.shares:
             raise FailedPrecondition(
                 f"{moved.name} contains the network file system {files.shares[0]}: unmount it"
@@ -186,7 +186,9 @@ class Mover:
                 # The engine keeps a volume for as long as the containers of earlier tasks exist.
                 for container_id in info.used_by:
                     await self._engine.remove(container_id)
-                await self._volumes.remove(moved.name, force=True, why=Why.after_copy(info))
+                # The engine refuses to delete files behind a link, but the trash takes the link.
+                why = Why.NAMED if os.path.islink(info.mountpoint) else Why.after_copy(info)
+                await self._volumes.remove(moved.name, force=True, why=why)
 
     # --- the target ---
 

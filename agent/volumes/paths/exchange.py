@@ -6,7 +6,7 @@ The work happens in ``EXCHANGE_DIRECTORY`` (``.pyswarm-exchange``), and the form
 
 1. The entries with the present data move into ``EXCHANGE_DIRECTORY/old-NAME``.
 2. The directory with the new data becomes ``EXCHANGE_DIRECTORY/new``. This rename commits the exchange.
-3. ``old-NAME`` becomes ``KEPT_DIRECTORY/NAME``, or is removed if it has no data.
+3. ``old-NAME`` becomes ``KEPT_DIRECTORY/NAME``, or is removed if it has no data, unless ``keeps_empty``.
 4. The entries of ``new`` move into the mount point, which gets the owner, mode and ACLs of ``new``.
 5. ``new`` and ``EXCHANGE_DIRECTORY`` are removed, and both are empty by then.
 
@@ -57,7 +57,7 @@ class Exchange:
                     copy_attributes(top, old)
                     self._move(outgoing, top, old)
                 if source is None:
-                    self._keep_old(top, work)
+                    self._keep_old(top, work, keeps_empty=True)
                 else:
                     rename_durably(source, work / _NEW)
         self.settle()
@@ -110,9 +110,9 @@ class Exchange:
             )
         return outgoing
 
-    def _keep_old(self, top: Path, work: Path) -> None:
+    def _keep_old(self, top: Path, work: Path, *, keeps_empty: bool = False) -> None:
         """Moves the directory with the mount point's former entries from the work directory ``work`` into
-        ``.pyswarm-kept`` in the mount point ``top``, or removes it if it has no data.
+        ``.pyswarm-kept`` in the mount point ``top``, or removes it if it has no data, unless ``keeps_empty``.
         """
         for name in _old_directories(work):
             with opened_in(work, name) as old, os.scandir(old) as entries:
@@ -120,7 +120,7 @@ class Exchange:
                 if not has_data:
                     with suppress(FileNotFoundError):
                         (old / LOST_AND_FOUND).rmdir()
-            if not has_data:
+            if not (has_data or keeps_empty):
                 (work / name).rmdir()
                 continue
             with suppress(FileExistsError):

@@ -131,13 +131,13 @@ class HostPaths:
             return found._replace(free_bytes=max(free_bytes - floor_bytes, 0))
         return found
 
-    async def files(self, path: str, mount_point: str = "") -> Files:
+    async def files(self, path: str, mount_point: str = "", inner_disks: tuple[str, ...] = ()) -> Files:
         """Returns where the files of a host path are, for a backup or a move. Raises FailedPrecondition if the
         swarm refuses to copy such a path, for example a system directory or a socket, or if its data is missing or
-        no longer on the file system that is mounted at ``mount_point``.
+        no longer on the file system that is mounted at ``mount_point``, or lacks one of the ``inner_disks``.
         """
         seen = await self._seen(path)
-        if reason := seen.info.left_out or seen.why_missing(mount_point):
+        if reason := seen.info.left_out or seen.why_missing(mount_point, inner_disks):
             raise FailedPrecondition(f"{path} cannot be copied, as it {reason}")
         return seen.files
 
@@ -151,7 +151,7 @@ class HostPaths:
             await self.require_unused(volume.name, tasks_may_run=False)
             await self.settle_exchange(str(seen.files.path))
             seen = await self._seen(volume.name)
-        reason = seen.why_missing(volume.mount_point) if volume.has_data else seen.gap
+        reason = seen.why_missing(volume.mount_point, volume.inner_disks) if volume.has_data else seen.gap
         if reason:
             raise FailedPrecondition(
                 f"{volume.name} {reason}: mount its disk or put it back, or see 'pyswarm status'"
@@ -346,10 +346,13 @@ class HostPaths:
         """Returns whether anything is at the path. A path whose file system does not answer counts as existing."""
         return (await self._seen(path)).info.state is not PathState.MISSING
 
-    async def set_aside(self, path: str, suffix: str) -> str:
+    async def set_aside(self, path: str, suffix: str, keeps_empty_on: str = "") -> str:
         """Renames a host path whose data is outdated to ``PATH-SUFFIX``, with a number if that is taken, and
-        returns the new path. Returns an empty string if the path has no data. A mount point cannot be renamed, so
-        its entries move into a directory of such a name below ``.pyswarm-kept`` inside it.
+        returns the new path. A mount point cannot be renamed, so its entries move into a directory of such a name
+        below ``.pyswarm-kept`` inside it.
+
+        Returns an empty string if nothing was renamed. An empty path is renamed only if it is on the file system
+        at ``keeps_empty_on``, and no container is in the way.
 
         Raises FailedPrecondition if the path may not be written. If the path has data, raises VolumeInUse while a
         running task mounts it, or a container that is not a task's, even a stopped one.
@@ -357,8 +360,14 @@ class HostPaths:
         await self.require_writable(path, replaces=True)
         await self.settle_exchange(path)
         seen = await self._seen(path)
-        if seen.info.state is not PathState.DATA:
-            return ""
+        if seen.info.state is PathState.DATA:
+            return await self._move_aside(path, suffix, seen)
+        if seen.info.state is PathState.EMPTY and seen.info.mount_point == keeps_empty_on:
+            with suppress(VolumeInUse):
+                return await self._move_aside(path, suffix, seen)
+        return ""
+
+    async def _move_aside(self, path: str, suffix: str, seen: Seen) -> str:
         await self.require_unused(path, tasks_may_run=False)
         for user in await self._engine.mount_users():
             # At its next start, a stopped container would get an empty directory.

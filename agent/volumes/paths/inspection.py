@@ -34,6 +34,10 @@ from pyswarm.common.types.hosts import NO_ANSWER, PathInfo, PathState
 from pyswarm.common.types.replacement import KEPT_DIRECTORY
 
 _NO_LOGIN = ("nologin", "false")
+#: The types of local file systems whose source is not a device.
+_POOL_TYPES = ("zfs", "fuse.mergerfs", "virtiofs")
+#: The types of read-only images, which come and go and have none of a task's writes.
+_IMAGE_TYPES = ("iso9660", "udf", "squashfs")
 
 
 class PathProbe(NamedTuple):
@@ -68,6 +72,8 @@ class HostTables(NamedTuple):
     #: The directories of the engine and of pyswarm, and those of the accounts that can log in.
     own: Sequence[str]
     homes: Sequence[str]
+    #: The directories of automounters, and the mount points that fstab lists with ``noauto``.
+    on_demand: Sequence[str] = ()
 
 
 class Seen(NamedTuple):
@@ -87,14 +93,16 @@ class Seen(NamedTuple):
         """Whether the path, with its links resolved, is a mount point."""
         return self.info.mount_point == str(self.files.path)
 
-    def why_missing(self, mount_point: str) -> str:
+    def why_missing(self, mount_point: str, inner_disks: tuple[str, ...]) -> str:
         """Returns why the host path seems to lack the data that the swarm expects there, as a phrase that follows
         "it", such as "is missing". Returns an empty string if there is no sign of that; an empty directory alone
         is no such sign. ``mount_point`` is the mount point that the swarm has recorded for the path's file system,
-        or empty if there is none.
+        or empty if there is none. ``inner_disks`` are those that it has recorded inside the path.
         """
         if mount_point not in ("", self.info.mount_point):
             return f"is no longer on the file system at {mount_point}"
+        if disk := self.info.absent_disk("", inner_disks):
+            return f"lacks the file system at {disk}"
         if self.is_half_exchanged:
             return "is in the middle of a restore"
         return self.gap or ("is missing" if self.info.state is PathState.MISSING else "")
@@ -142,10 +150,14 @@ class Inspector:
         """Returns the host's mounts, the entries of fstab that are not mounted, the directories of Docker Engine
         and of pyswarm, and the home directories of the accounts that can log in. It may block.
         """
-        mounts = self.mounts()
+        listed = read_mounts(self.mountinfo)
+        mounts = [mount for mount in listed if mount.type != "autofs"]
         points = {"/", *(mount.point for mount in mounts)}
         unmounted = []
+        on_demand = [mount.point for mount in listed if mount.type == "autofs"]
         for entry in read_fstab(self.fstab):
+            if "noauto" in entry.options:
+                on_demand.append(entry.point)
             if entry.point not in points and (point := os.path.realpath(entry.point)) not in points:
                 unmounted.append(entry._replace(point=point))
         homes = []
@@ -154,7 +166,7 @@ class Inspector:
             if can_log_in and account.pw_dir.startswith("/") and account.pw_dir != "/":
                 homes.append(account.pw_dir)
         own = [os.path.realpath(directory) for directory in self.own() if directory]
-        return HostTables(mounts, unmounted, own, homes)
+        return HostTables(mounts, unmounted, own, homes, on_demand)
 
     def judge(self, found: PathProbe, tables: HostTables) -> Seen:
         """Judges a probed path: returns its state, its files, and why it may not be backed up or written, if so.
@@ -177,6 +189,7 @@ class Inspector:
             outside_of=tuple(escaped(above) for above in found.outside_of),
             real_path=escaped(real),
             real_path_refusal=escaped(left_out or found.real_obstacle or fixed),
+            inner_disks=_lasting_disks(real, inside, tables.on_demand),
         )
         shares = tuple(Path(mount.point) for mount in inside if mount.is_network)
         files = Files(Path(real), info.is_file, shares, is_host_path=True, hidden=_hidden(found, holder, inside))
@@ -249,6 +262,21 @@ def _hidden(found: PathProbe, holder: MountEntry, inside: Sequence[MountEntry]) 
     for point in points:
         hidden += [Path(point, name) for name in (KEPT_DIRECTORY, EXCHANGE_DIRECTORY, staging_name(point))]
     return tuple(hidden)
+
+
+def _lasting_disks(path: str, inside: Sequence[MountEntry], on_demand: Sequence[str]) -> tuple[str, ...]:
+    """Returns the mount points of those mounts ``inside`` the path that are local disks, and that nothing shows
+    to be temporary.
+    """
+    temporary = [point for point in on_demand if point != path and is_within(point, path)]
+    points = set()
+    for mount in inside:
+        is_disk = mount.type in _POOL_TYPES or (mount.source.startswith("/dev/") and not mount.is_network)
+        # ZFS mounts a snapshot when it is read, and unmounts it some minutes later.
+        is_image = mount.type in _IMAGE_TYPES or "/.zfs/" in mount.point
+        if is_disk and not is_image and not any(is_within(mount.point, point) for point in temporary):
+            points.add(escaped(mount.point))
+    return tuple(sorted(points))
 
 
 def _outside_of(path: str, real: str) -> list[str]:

@@ -52,7 +52,7 @@ class Outdated:
         ``order.epoch``.
         """
         if is_path(order.name):
-            return await self._volumes.paths.set_aside(order.name, _SUFFIX)
+            return await self._volumes.paths.set_aside(order.name, _SUFFIX, order.keeps_empty_on)
         if self._records.live(order.uid, order.name) is not None:
             return await self.set_aside(order)
         return await self._rename(order) if await self._volumes.all(order.name) else ""

@@ -147,7 +147,7 @@ class VolumeCopies:
             accepted = replace(present, real_path=info.real_path)
             # An empty target on another disk stays missing, so that no task starts before it is restored.
             if info.state is PathState.DATA:
-                accepted = as_inspected(replace(accepted, mount_point=""), info)
+                accepted = as_inspected(replace(accepted, mount_point="", inner_disks=()), info)
             tx.update(accepted)
 
         await self._store.update(build, reason="volume adopt")
@@ -317,7 +317,9 @@ def _adopt_path(tx: Transaction, path: str, target: str, names: Collection[str])
     if here is not None:
         require_idle(view, here.id)
         if Dataset(here).is_missing_on_host or any(volume == here for volume, _ in moved_since_restore(view)):
-            tx.update(replace(with_other_data(tx, here), is_missing=False, found_on=(), mount_point=""))
+            tx.update(
+                replace(with_other_data(tx, here), is_missing=False, found_on=(), mount_point="", inner_disks=())
+            )
         return []
     others, copies = volumes_named(view, path), outdated_on(view, target, path)
     others = [volume for volume, _ in copies if volume.id] or others

@@ -43,7 +43,12 @@ from pyswarm.manager.resources.volume_records.paths import (
     recordable,
     with_path_options,
 )
-from pyswarm.manager.resources.volume_records.presence import as_inspected, inspect_paths, is_in_place
+from pyswarm.manager.resources.volume_records.presence import (
+    as_inspected,
+    inspect_paths,
+    is_in_place,
+    with_inner_disks,
+)
 from pyswarm.manager.resources.volume_records.relocation import move_claims
 from pyswarm.manager.resources.volume_records.stopped import tasks_using
 from pyswarm.manager.tasks.orchestrator.actions import VOLUME_ADOPTED
@@ -121,7 +126,8 @@ def _record(tx: Transaction, node: Node, uses: Uses, infos: Mapping[str, PathInf
     record_paths(tx, node.id, uses)
     records = paths_on(view, node.id)
     for path in records.keys() - before.keys():
-        tx.update(as_inspected(records[path], infos[path]))
+        new = as_inspected(records[path], infos[path])
+        tx.update(with_inner_disks(new, infos[path]) if tx.can_store(features.PATH_DISKS) else new)
         for volume, copy in outdated_on(view, node.id, path):
             forget_copy(tx, volume.uid, copy)
     for path in sorted(before.keys() & infos.keys()):

@@ -11,7 +11,6 @@ from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import abridged, excerpt
 from pyswarm.common.types import Node, Volume, VolumeQuery
 from pyswarm.common.types.backup import Backup
-from pyswarm.common.types.hosts import PathState
 from pyswarm.common.types.operation import StreamEnd
 from pyswarm.common.types.project_data import Part, ProjectData, UnsentRestoreRequest
 from pyswarm.common.volumes.names import is_path, split_ref
@@ -29,7 +28,13 @@ from pyswarm.manager.control.volumes.foreign_users import require_no_foreign_use
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.copies import volume_ref
 from pyswarm.manager.resources.volume_records.presence import ask_before_restore, by_volume_id, inspect_paths
-from pyswarm.manager.resources.volume_records.unsent_copies import EARLIER_FAILOVERS, UnsentCopy, paths_in_place
+from pyswarm.manager.resources.volume_records.unsent_copies import (
+    EARLIER_FAILOVERS,
+    UnsentCopy,
+    as_reported,
+    paths_in_place,
+    renamed_paths,
+)
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.restoring.replacement_plan import ReplacementPlan
 from pyswarm.manager.volume_data.backups.sets import by_writers
@@ -116,7 +121,8 @@ class UnsentData:
         await self._store.require_readers(features.UNSENT_DATA)
         node = _node_of(self._store.view, wanted.copies)
         listed = await self._queries.ask(node.id, LIST_VOLUMES, VolumeQuery())
-        paths = [copy.source.spec.name for copy in paths_in_place(self._store.view, node.id)]
+        view = self._store.view
+        paths = [copy.source.spec.name for copy in (*paths_in_place(view, node.id), *renamed_paths(view, node.id))]
         infos = await inspect_paths(self._queries, node.id, paths)
         reports = by_volume_id({node.id: list(infos)}, {node.id: list(infos.values())})
         view = self._store.view
@@ -141,7 +147,8 @@ async def unsent_path(view: View, queries: QueryBroker, ref: str) -> Volume | No
             if copy.source.spec.name != path or copy.volume.id not in callers_view(view).volumes:
                 continue
             require_own_path(require_caller(view, ORIGIN.get()), node.id, path, view)
-            if (await inspect_paths(queries, node.id, [path]))[path].state is not PathState.DATA:
+            reported = as_reported(copy, (await inspect_paths(queries, node.id, [path]))[path])
+            if reported is None or (reported.is_empty and reported.absent_disk):
                 raise FailedPrecondition(f"{excerpt(ref)} is empty or missing: mount its disk, or put it back")
             return copy.source
     return None
@@ -206,7 +213,7 @@ def _caution(view: View, copy: UnsentCopy, chosen: Sequence[UnsentCopy]) -> str:
     is_unknown = copy.mark.operation_id in ("", EARLIER_FAILOVERS)
     if is_unknown and len(by_writers(view, [other.volume for other in chosen])) > 1:
         return "These copies may be from different failovers."
-    return ""
+    return f"{ref} is empty, so {volume_ref(view, copy.volume)} becomes empty." if copy.is_empty else ""
 
 
 def _how_to_name_all(view: View, found: UnsentSet) -> str:

@@ -51,7 +51,10 @@ def _reworded_for_set_aside(view: View, volume: Volume, mark: SetAside, problem:
 def _reworded_for_path(view: View, volume: Volume, problem: Problem) -> Problem:
     """Returns the problem of a missing volume reworded for a host path."""
     path, hostname = volume.spec.name, hostname_of(view, volume)
-    if volume.mount_point in ("", "/"):
+    if disk := volume.absent_inner_disk:
+        cause = f"The file system at {disk} has a part of {path}, and is not mounted."
+        first = f"Mount {disk} on {hostname}"
+    elif volume.mount_point in ("", "/"):
         cause, first = "It was deleted or renamed, or another file system hides it.", "Put it back"
     else:
         cause = f"It was on the file system at {volume.mount_point}, which is not mounted or no longer has it."
@@ -59,7 +62,7 @@ def _reworded_for_path(view: View, volume: Volume, problem: Problem) -> Problem:
     ways = [*recoveries(view, volume), ("start empty", removal_command(view, volume))]
     return replace(
         problem,
-        title=f"{path} is missing on {hostname}",
+        title=f"{volume.absent_inner_disk or path} is missing on {hostname}",
         cause=f"{cause} {_effect_on_tasks(view, volume)}",
         remedy=" Or ".join(
             [

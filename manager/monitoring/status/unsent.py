@@ -47,7 +47,7 @@ def unsent_problems(
             continue
         by_project: dict[tuple[str, str], list[UnsentSet]] = {}
         for unsent in unsent_sets(view, node.id, listed.get(node.id, ()), reports):
-            if all(copy.mark.is_returned for copy in unsent.copies):
+            if all(copy.mark.is_returned or copy.is_empty for copy in unsent.copies):
                 continue
             can_share = unsent.has_known_failover and is_offered(view, unsent)
             if can_share and (project := only_project(view, unsent.volumes)):
@@ -60,7 +60,7 @@ def unsent_problems(
 
 def _problem(view: View, node: Node, sets: Sequence[UnsentSet]) -> Problem:
     copies = sorted((copy for unsent in sets for copy in unsent.copies), key=lambda copy: copy.source.spec.name)
-    waiting = [copy for copy in copies if not copy.mark.is_returned]
+    waiting = [copy for copy in copies if not (copy.mark.is_returned or copy.is_empty)]
     names = [copy.source.spec.name for copy in waiting]
     subject, verb = ("Volume", "has") if len(names) == 1 else ("Volumes", "have")
     # A path has the same name on both hosts.

@@ -171,7 +171,12 @@ def _for_task(tx: Transaction, volume: Volume) -> TaskVolume:
     was_made = Dataset(volume).was_made
     task_volume = for_task(volume.spec.name, volume.settings, has_data=was_made)
     if was_made or not (volume.replication.epoch and tx.can_store(features.OUTDATED_COPIES)):
-        return replace(task_volume, is_labelled=volume.is_labelled, mount_point=volume.mount_point)
+        return replace(
+            task_volume,
+            is_labelled=volume.is_labelled,
+            mount_point=volume.mount_point,
+            inner_disks=volume.inner_disks,
+        )
     return replace(task_volume, uid=volume.uid, epoch=volume.replication.epoch)
 
 

@@ -154,7 +154,9 @@ def recoveries(view: View, volume: Volume) -> list[tuple[str, str]]:
             what = f"bring its volumes together with {in_quotes(move)} and then {what}"
             command = command_line("pyswarm node failover", volume.node_id)
         ways.append((what, command or recovery_command(view, volume, copy)))
-    if volume.node_id in found_on:
+    if volume.absent_inner_disk and data.condition(view) is DataCondition.MISSING:
+        ways.append((f"continue without the disk at {volume.absent_inner_disk}", _adopt_command(view, volume)))
+    elif volume.node_id in found_on:
         ways.append(("if you have put its data into the new volume there, use that", _adopt_command(view, volume)))
     return ways
 

@@ -42,6 +42,8 @@ def with_own_copy(tx: Transaction, lost: Volume, failover: Operation | None = No
         own = replace(own, is_unsent=is_path(lost.spec.name))
     if failover is not None and tx.can_store(features.DATA_IDENTITY):
         own = replace(own, set_aside=_unsent_mark(tx, lost, own, failover))
+    if own.is_unsent and tx.can_store(features.PATH_DISKS):
+        own = replace(own, mount_point=lost.mount_point, inner_disks=lost.inner_disks)
     return (*(copy for copy in lost.outdated if copy.node_id != lost.node_id), own)[-MAX_REMEMBERED:]
 
 

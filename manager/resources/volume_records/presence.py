@@ -40,6 +40,7 @@ INTERVAL_S = 60.0
 RETRY_S = 5.0
 _TIMEOUT_S = 3.0
 _MAX_FOUND = 3
+_MAX_INNER_DISKS = 64
 _MAX_PATH_CHARS = 4096
 _MAX_ID_CHARS = 64
 
@@ -123,13 +124,16 @@ class PresenceWatcher(StoreLoop):
         listed = {node_id: _present(found) for node_id, found in answers.replies.items()}
         can_mark = self.store.can_store(features.MISSING_VOLUMES)
         can_record_links = self.store.can_store(features.PATHS_IN_PLACE)
+        can_record_disks = self.store.can_store(features.PATH_DISKS)
         can_copy_marks = self.store.can_store(features.DATA_IDENTITY)
         infos, failed_for_paths = await self._inspect([volume for volume in volumes if is_path(volume.spec.name)])
         trash = await self._trash_of(missing) if can_copy_marks else {}
 
         def changed(view: View, volume: Volume) -> Volume:
             if is_path(volume.spec.name):
-                return _updated_path(view, volume, infos.get(volume.id), can_record_links=can_record_links)
+                report = infos.get(volume.id)
+                volume = _updated_path(view, volume, report, can_record_links=can_record_links)
+                return with_inner_disks(volume, report) if can_record_disks and report is not None else volume
             if can_copy_marks and (info := listed.get(volume.node_id, {}).get(volume.spec.name)) is not None:
                 volume = with_reported_mark(view, volume, info)
             return _with_trash_entry(_updated_volume(view, volume, listed, can_mark=can_mark), trash)
@@ -264,10 +268,20 @@ async def inspect_paths(queries: QueryBroker, node_id: str, paths: Sequence[str]
 
 
 def is_in_place(volume: Volume, info: PathInfo) -> bool:
-    """Returns whether a node's report shows that the path exists, and on the file system that its record names.
+    """Returns whether a node's report shows that the path exists, and on the file systems that its record names.
     The empty directory beneath a disk that is not mounted does not count.
     """
-    return info.state is not PathState.MISSING and volume.mount_point in ("", _mount_point(info))
+    return info.state is not PathState.MISSING and not info.absent_disk(volume.mount_point, volume.inner_disks)
+
+
+def with_inner_disks(volume: Volume, info: PathInfo) -> Volume:
+    """Returns a host path's record with the disks that its node reports inside the path. The record is unchanged
+    while a recorded disk is absent, so no disk is forgotten. Call this only once all managers know the field.
+    """
+    if info.inner_disks is None or not is_in_place(volume, info):
+        return volume
+    reported = (escaped(disk) for disk in info.inner_disks if len(disk) <= _MAX_PATH_CHARS)
+    return replace(volume, inner_disks=tuple(dict.fromkeys((*volume.inner_disks, *reported)))[:_MAX_INNER_DISKS])
 
 
 def _mount_point(info: PathInfo) -> str:
@@ -285,6 +299,9 @@ def as_inspected(volume: Volume, info: PathInfo) -> Volume:
     """
     if volume.restore.is_incomplete:
         return volume
+    exists = info.state is not PathState.MISSING
+    absent = info.absent_disk(volume.mount_point, volume.inner_disks) if exists else ""
+    volume = replace(volume, absent_inner_disk=absent if absent in volume.inner_disks else "")
     if not is_in_place(volume, info):
         # Something else may be at the path, which only a user can judge.
         found_on = (volume.node_id,) if volume.has_data and info.state is PathState.DATA else ()

@@ -29,6 +29,8 @@ def relocated(volume: Volume, node_id: str) -> Volume:
         found_on=(),
         found_in_trash="",
         mount_point="",
+        inner_disks=(),
+        absent_inner_disk="",
         real_path=volume.spec.name if volume.real_path else "",
     )
 

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.types import Volume, VolumeInfo, VolumeSpec
 from pyswarm.common.types.copies import SetAside, SetAsideReason
+from pyswarm.common.types.hosts import PathInfo, PathState
 from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.common.volumes.names import is_path, on_host, split_ref
 from pyswarm.manager.consensus.state import View
@@ -32,6 +33,22 @@ class UnsentCopy(NamedTuple):
     mark: SetAside
     #: Several volumes have the name, and nothing shows that ``volume`` is the one that has continued.
     is_guess: bool = False
+    #: The copy is an empty directory or file.
+    is_empty: bool = False
+    #: The mount point of a disk that had some of the copy, and is not mounted now.
+    absent_disk: str = ""
+
+
+def as_reported(copy: UnsentCopy, info: PathInfo | None) -> UnsentCopy | None:
+    """Returns the unsent copy of a path with what its node reports in ``info``. Returns None unless the report
+    shows that the copy exists. An empty directory shows that only if it is known on which disk the copy was.
+    """
+    if info is None or info.state is PathState.MISSING:
+        return None
+    source, is_empty = copy.source, info.state is PathState.EMPTY
+    if is_empty and not source.mount_point:
+        return None
+    return copy._replace(is_empty=is_empty, absent_disk=info.absent_disk(source.mount_point, source.inner_disks))
 
 
 def listed_unsent(view: View, node_id: str, listed: Iterable[VolumeInfo]) -> list[VolumeInfo]:
@@ -56,6 +73,8 @@ def paths_in_place(view: View, node_id: str) -> Iterator[UnsentCopy]:
                     uid=uid_of_outdated_path(volume, outdated),
                     spec=VolumeSpec(name=volume.spec.name, labels=volume.spec.labels),
                     settings=VolumeSettings(backup_to=volume.settings.backup_to),
+                    mount_point=outdated.mount_point,
+                    inner_disks=outdated.inner_disks,
                 )
                 yield _copy(view, volume, source, mark_of(volume, outdated))
 

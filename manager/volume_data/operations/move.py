@@ -121,7 +121,9 @@ def begin(tx: Transaction, volume: Volume, target: Node, parent: str = "") -> Op
 
 def _as_asked(volume: Volume) -> MovedVolume:
     labels = volume.spec.labels if is_path(volume.spec.name) else {}
-    return MovedVolume(name=volume.spec.name, labels=labels, mount_point=volume.mount_point)
+    return MovedVolume(
+        name=volume.spec.name, labels=labels, mount_point=volume.mount_point, inner_disks=volume.inner_disks
+    )
 
 
 def next_step(view: View, op: Operation) -> Run | WaitForChange:
@@ -237,7 +239,13 @@ def _with_trusted_fields(moved: MovedVolume, record: Volume) -> MovedVolume:
     about access: labels name the stack, and options may name a device.
     """
     options = {} if moved.size_bytes else _quota(moved)
-    return replace(moved, labels=record.spec.labels, options=options, mount_point=record.mount_point)
+    return replace(
+        moved,
+        labels=record.spec.labels,
+        options=options,
+        mount_point=record.mount_point,
+        inner_disks=record.inner_disks,
+    )
 
 
 def _quota(moved: MovedVolume) -> dict[str, str]:
@@ -383,7 +391,9 @@ def _await_tasks(view: View, op: Operation, move: VolumeMove) -> Run | WaitForCh
 
     # A task that has started proves that the copies are still there. Without its target, the source stays anyway.
     needs_check = bool(move.volumes) and not has_started and not is_gone(view, move.target_id)
-    on_target = replace(move, volumes=tuple(replace(moved, mount_point="") for moved in move.volumes))
+    on_target = replace(
+        move, volumes=tuple(replace(moved, mount_point="", inner_disks=()) for moved in move.volumes)
+    )
     return Run(
         [_order_for_all(move.target_id, actions.MEASURE_MOVE, on_target)] if needs_check else (),
         lambda _tx, _results: advanced(op, REMOVING, warnings=(*op.warnings, *warnings)),

@@ -20,6 +20,7 @@ from pyswarm.common.types.volume import OutdatedCopy
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.claims import put_volume
+from pyswarm.manager.resources.volume_records.groups import group_of
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.outdated import (
     MAX_REMEMBERED,
@@ -61,7 +62,15 @@ def making_room(
         return steps.advanced(op, op.step, warnings=(*op.warnings, note) if kept else op.warnings)
 
     order = ReplicaOrder(uid=copies[0][0].uid, name=path, epoch=copies[0][1].epoch + 1)
+    if _returns_with_other_data(view, *copies[0]):
+        order = replace(order, keeps_empty_on=copies[0][1].mount_point)
     return Run([Order.of(node_id, actions.SET_ASIDE_BY_NAME, order)], then, on_error)
+
+
+def _returns_with_other_data(view: View, volume: Volume, copy: OutdatedCopy) -> bool:
+    """Returns whether other unsent data may be unable to return without this copy, even if the copy is empty."""
+    is_waiting = copy.is_unsent and not mark_of(volume, copy).is_returned
+    return is_waiting and volume.id in view.volumes and len(group_of(view, volume).volumes) > 1
 
 
 def _is_renamed(path: str, kept: str) -> bool:

@@ -7,6 +7,8 @@
    are only divided into the latest and the earlier ones.
 4. Unsent data returns by being backed up and restored into the volume, and stays on its node. That backup does not
    count as one of the volume that has continued, so no failover chooses it. Returned data is not offered again.
+5. An empty path returns with the other data of its task. Empty paths alone are no unsent data, because that is
+   what remains once the user has deleted the files.
 """
 
 from collections.abc import Iterable, Sequence
@@ -17,7 +19,6 @@ from msgspec.structs import replace
 
 from pyswarm.common.text import abridged
 from pyswarm.common.types import EPOCH, Volume, VolumeInfo
-from pyswarm.common.types.hosts import PathState
 from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.access.users.visibility import whole_view
 from pyswarm.manager.access.users.volumes import path_for_caller
@@ -25,6 +26,7 @@ from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.unsent_copies import (
     EARLIER_FAILOVERS,
     UnsentCopy,
+    as_reported,
     listed_copies,
     paths_in_place,
     renamed_paths,
@@ -54,18 +56,19 @@ def unsent_sets(view: View, node_id: str, listed: Iterable[VolumeInfo], reports:
     """Returns the data that failovers have left on a node, divided by the tasks that write it and by failover.
     ``listed`` are the node's volumes, and ``reports`` has what it says about the swarm's paths.
     """
-    copies = [*listed_copies(view, node_id, listed), *renamed_paths(view, node_id)]
+    copies = list(listed_copies(view, node_id, listed))
+    # A renamed path has a record, so it is known to exist even without a report.
+    copies += (as_reported(copy, reports.get(copy.source.id)) or copy for copy in renamed_paths(view, node_id))
     for copy in paths_in_place(view, node_id):
-        report = reports.get(copy.source.id)
-        if report is not None and report.state is PathState.DATA:
-            copies.append(copy)
+        if (reported := as_reported(copy, reports.get(copy.source.id))) is not None:
+            copies.append(reported)
     if not copies:
         return []
     copies.sort(key=lambda copy: copy.source.spec.name)
     found: list[UnsentSet] = []
     for volumes in by_writers(view, [volume for volume in view.volumes.values() if not volume.settings.is_cache]):
         found += _by_failover(volumes, [copy for copy in copies if copy.volume in volumes])
-    return found
+    return [unsent for unsent in found if not all(copy.is_empty for copy in unsent.copies)]
 
 
 def _by_failover(volumes: list[Volume], copies: Sequence[UnsentCopy]) -> Iterable[UnsentSet]:
@@ -97,6 +100,8 @@ def why_not_returnable(view: View, unsent: UnsentSet) -> str:
     for copy in unsent.copies:
         if copy.is_guess:
             return f"several hosts have data in {copy.volume.spec.name}"
+        if copy.absent_disk:
+            return f"{copy.source.spec.name} on {hostname} lacks the file system at {copy.absent_disk}"
     lacking = [volume for volume in unsent.volumes if all(copy.volume != volume for copy in unsent.copies)]
     for volume in lacking:
         if not is_path(volume.spec.name) and any(outdated.node_id == node_id for outdated in volume.outdated):

@@ -286,7 +286,11 @@ def _refusal(host: Host, task: Task) -> str:
         return str(exc)
     lost = (volume.name for volume in task.volumes if volume.has_data and not host.has(volume.name))
     foreign = (v.name for v in task.volumes if v.is_labelled and host.volumes.get(v.name, Directory()).is_foreign)
-    unmounted = (v.name for v in task.volumes if v.mount_point not in ("", host.mount_point_of(v.name)))
+    unmounted = (
+        v.name
+        for v in task.volumes
+        if v.mount_point and host.inspect_paths([v.name])[0].absent_disk(v.mount_point, v.inner_disks)
+    )
     return next((f"volume {name} is missing" for name in (*lost, *foreign, *unmounted)), "")
 
 

@@ -270,6 +270,7 @@ class Host:
             refusal=left_out or ("is a symbolic link" if path in self.links else ""),
             real_path=real_path,
             real_path_refusal=left_out,
+            inner_disks=tuple(sorted(disk for disk in self.disks - {real_path} if is_within(disk, real_path))),
         )
 
     def foreign_use(self, names: list[str]) -> dict[str, ForeignUse]:

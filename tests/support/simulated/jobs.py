@@ -299,6 +299,9 @@ class Job:
     def replica_set_aside_by_name(self, order: ReplicaOrder) -> str:
         if self._live(order) is not None:
             return self.replica_set_aside(order)
+        is_empty_path = is_path(order.name) and self._host.path_state(order.name) is PathState.EMPTY
+        if is_empty_path and order.keeps_empty_on != self._host.mount_point_of(order.name):
+            return ""
         return self._set_aside(order) if order.name in self._volumes else ""
 
     def _set_aside(self, order: ReplicaOrder) -> str:

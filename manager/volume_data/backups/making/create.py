@@ -272,7 +272,8 @@ def next_step(view: View, op: Operation) -> Run | WaitForChange:
 
     is_default = op.spec.is_for_deployment or any(member.survey is not None for member in data.members)
     max_pause_s = max(data.max_pause_s - _UNPAUSE_S, 0) if is_default else data.max_pause_s
-    stored = filter(None, (view.volumes.get(member.volume_id) for member in data.members))
+    stored = list(filter(None, (view.volumes.get(member.volume_id) for member in data.members)))
+    inner_disks = {volume.spec.name: volume.inner_disks for volume in stored if volume.inner_disks}
     mount_points = {volume.spec.name: volume.mount_point for volume in stored if volume.mount_point}
     if data.member_survey is None:
         order = BackupOrder(
@@ -281,6 +282,7 @@ def next_step(view: View, op: Operation) -> Run | WaitForChange:
             max_pause_s=max_pause_s,
             reports_pause=data.reports_pause,
             mount_point=mount_points.get(data.spec.name, ""),
+            inner_disks=inner_disks.get(data.spec.name, ()),
             max_size_bytes=data.max_size_bytes,
             is_large_data=large.is_large(view, data.size_bytes),
         )
@@ -293,6 +295,7 @@ def next_step(view: View, op: Operation) -> Run | WaitForChange:
         fingerprints={name: backup.fingerprint for name, backup in unchanged if backup and backup.is_good},
         is_captured=bool(op.result),
         mount_points=mount_points,
+        inner_disks=inner_disks,
         max_sizes_bytes={member.spec.name: member.max_size_bytes for member in data.members},
     )
     if op.step == _CAPTURING:

@@ -302,6 +302,7 @@ def _swapped(tx: Transaction, op: Operation, data: _Data, former: FormerData) ->
         has_data=True,
         is_missing=False,
         mount_point=data.swap.location if data.swap.exchanges_entries else "",
+        inner_disks=(),
         real_path=data.swap.location if before.real_path else "",
         replication=_without_standby(before, data, former),
         replacement=Replacement(at=tx.now, backup_id=data.backup.original_id if data.backup is not None else ""),

@@ -337,3 +337,42 @@ async def test_a_link_in_received_data_gives_a_task_nothing_else(host: PathHost)
             await host.paths.require_no_received_link(str(app / name), is_recorded=is_recorded)
     await host.paths.require_no_received_link(str(app / "inner"), is_recorded=True)
     await host.paths.require_no_received_link(str(app / "other"), is_recorded=False)
+
+
+async def test_only_lasting_disks_inside_a_path_are_reported_and_required(host: PathHost) -> None:
+    path = filled(host.srv / "app")
+    host.fstab.write_text(f"/dev/sdd {path}/stick ext4 noauto 0 0\n")
+    mounts = [
+        (path / "disk", "ext4", "/dev/sdb"),
+        (path / "pool", "zfs", "tank/photos"),
+        (path / "pool/.zfs/snapshot/monday", "zfs", "tank/photos@monday"),
+        (path / "auto", "autofs", "/etc/auto.misc"),
+        (path / "auto/disk", "ext4", "/dev/sdc"),
+        (path / "stick", "ext4", "/dev/sdd"),
+        (path / "film", "udf", "/dev/sr0"),
+        (path / "scratch", "tmpfs", "tmpfs"),
+        (path / "nas", "nfs4", "nas:/export"),
+    ]
+    host.set_mounts(*mounts)
+    disks = (f"{path}/disk", f"{path}/pool")
+    assert (await host.info(path)).inner_disks == disks
+    volume = TaskVolume(name=str(path), has_data=True, inner_disks=disks)
+    await host.paths.require_for_task(volume)
+
+    host.set_mounts(mounts[0])
+    with pytest.raises(FailedPrecondition, match=f"lacks the file system at {path}/pool"):
+        await host.paths.require_for_task(volume)
+    with pytest.raises(FailedPrecondition, match=f"lacks the file system at {path}/pool"):
+        await host.volumes.files(str(path), "/", disks)
+
+
+@pytest.mark.parametrize("is_disk", [False, True])
+async def test_an_empty_path_is_set_aside_only_on_the_named_disk(host: PathHost, is_disk: bool) -> None:
+    path = host.srv / "inbox"
+    path.mkdir()
+    if is_disk:
+        host.set_mounts((path, "ext4", "/dev/sdb"))
+    assert await host.paths.set_aside(str(path), "unsent") == ""
+    assert await host.paths.set_aside(str(path), "unsent", str(host.srv)) == ""
+    kept = await host.paths.set_aside(str(path), "unsent", str(path) if is_disk else "/")
+    assert (kept.endswith("inbox-unsent"), os.listdir(kept)) == (True, [])

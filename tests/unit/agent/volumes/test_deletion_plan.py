@@ -23,7 +23,7 @@ FILES = (None, *(PartFiles(*values) for values in product(BOTH, BOTH)))
 def situations() -> Iterator[tuple[Part, DeletionFacts]]:
     """Yields each choice of parts with all facts that a host can report for that choice."""
     for parts in map(Part, range(Part.ALL.value + 1)):
-        for facts in map(DeletionFacts._make, product(FILES, FILES, FILES, BOTH, BOTH, BOTH)):
+        for facts in map(DeletionFacts._make, product(FILES, FILES, FILES, BOTH, BOTH, BOTH, [False])):
             is_listed = facts.plain or facts.is_used or facts.is_name_taken
             implications = (
                 (is_listed, Part.ENGINE in parts),

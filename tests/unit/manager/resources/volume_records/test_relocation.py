@@ -33,6 +33,8 @@ OF_THE_NODE = {
     "found_on": ("n3",),
     "found_in_trash": "entry",
     "mount_point": "/srv",
+    "inner_disks": ("/srv/photos",),
+    "absent_inner_disk": "/srv/photos",
 }
 #: They travel with the data, but do not hold for other data that is adopted.
 OF_THE_FILES = {
