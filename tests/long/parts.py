@@ -14,6 +14,7 @@ PATTERNS = {
     "recovery": "e2e/*failover* e2e/*recovery* e2e/*host_lost*",
     "backups": "e2e/*backup*",
     "compose": "e2e/*_compose*",
+    "kinds": "e2e/*_kinds*",
     "volumes": "e2e/*volume* e2e/*_move* e2e/*_standby*",
     "https": "e2e/*_https*",
     "networks": "e2e/*_network* e2e/*_addresses* e2e/*_attached* e2e/*_names* e2e/*_port* e2e/*_vips*",

@@ -15,6 +15,7 @@ import of_compose_keys
 import of_compose_up
 import of_copy_states
 import of_daemon
+import of_data_kinds
 import of_data_path
 import of_data_walks
 import of_domain_options
@@ -83,6 +84,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_store.MUTANTS,
     *of_managers.MUTANTS,
     *of_daemon.MUTANTS,
+    *of_data_kinds.MUTANTS,
     *of_data_path.MUTANTS,
     *of_transport_options.MUTANTS,
     *of_nat.MUTANTS,
