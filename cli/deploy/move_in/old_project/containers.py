@@ -117,7 +117,11 @@ class OldProject:
 
     def _stop_container(self, container: OldContainer) -> None:
         with closing(self._client.another(_STOP_TIMEOUT_S)) as long_timeout_client:
-            NodeEngine(long_timeout_client, self._move.node_id).post(f"/containers/{container.id}/stop")
+            engine = NodeEngine(long_timeout_client, self._move.node_id)
+            engine.post(f"/containers/{container.id}/stop")
+            # Some engines answer while their list still shows the container as running. An inspection waits until
+            # the engine has recorded the stop.
+            engine.get(f"/containers/{container.id}/json")
 
     def restore(self) -> None:
         """Creates the bridges again, gives the containers their networks and settings back, and starts the
