@@ -170,3 +170,5 @@ DRILL_COUNTS: Final = 8
 START_TERMS: Final = 8
 #: The record of a path has the disks that are mounted inside it, and its unsent copy remembers all its disks.
 PATH_DISKS: Final = 8
+#: Nodes report when their trash is about to delete entries early, and what it has deleted.
+TRASH_REPORTS: Final = 8

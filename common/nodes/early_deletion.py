@@ -13,8 +13,8 @@ K = TypeVar("K")
 
 
 def noticeable_bytes(disk_bytes: int) -> int:
-    """Returns the least space that is worth an early deletion: 1% of the disk, but at most 1 GiB."""
-    return min(max(disk_bytes // 100, 1), 1024**3)
+    """Returns the least space that is worth an early deletion: 1% of the disk, from 1 MiB to 1 GiB."""
+    return min(max(disk_bytes // 100, 1024**2), 1024**3)
 
 
 def noticeable_inodes(inodes: int) -> int:

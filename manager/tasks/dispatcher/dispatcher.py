@@ -288,7 +288,8 @@ class Dispatcher:
         """
         if given.shares and self._store.format < features.HOST_PATHS:
             given = replace(given, shares={})
-        if given.volume_space is not None and self._store.format < features.VOLUME_KEEPER:
+        # A swarm's only manager never raises the format by itself, but must still report what a trash has lost.
+        if given.volume_space is not None and not self._store.can_store(features.TRASH_REPORTS):
             space = replace(given.volume_space, trash_margin_bytes=None, trash_losses=())
             given = given if space == given.volume_space else replace(given, volume_space=space)
         if given.volume_space is not None and self._store.format < features.LARGE_BACKUPS:

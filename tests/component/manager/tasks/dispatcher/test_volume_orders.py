@@ -6,7 +6,8 @@ from support.bare_agent import BareAgent, node
 from support.control import service_spec
 from support.managers import TestCluster
 
-from pyswarm.common.types import Volume, VolumeClaim
+from pyswarm.common.types import NodeDescription, Volume, VolumeClaim
+from pyswarm.common.types.node import TrashLoss, VolumeSpace
 from pyswarm.common.types.volume import VolumeSpec
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.resources.volume_records.mounts import volume_id
@@ -24,6 +25,16 @@ async def test_a_node_learns_of_a_new_duration_of_the_trash(cluster: TestCluster
     while message.volumes.trash_s:
         message = await agent.message()
     assert message.HasField("volumes")
+
+
+async def test_an_only_manager_stores_what_a_trash_has_lost(cluster: TestCluster, agent: BareAgent) -> None:
+    await agent.open()
+    known = cluster.store.view.cluster
+    assert known is not None
+    await cluster.store.update(lambda tx: tx.update(replace(known, manager_format=7)))
+    space = VolumeSpace(trash_losses=(TrashLoss("e", "data"),))
+    await agent.heartbeat(NodeDescription(hostname="w1", volume_space=space))
+    assert node(cluster, agent).description.volume_space == space
 
 
 async def test_a_node_learns_which_of_its_unlabelled_volumes_are_recorded(

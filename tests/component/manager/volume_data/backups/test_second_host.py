@@ -254,6 +254,7 @@ def test_nothing_is_copied_until_all_managers_are_upgraded(world: World) -> None
 def test_full_hosts_drop_second_copies_first_and_report_the_backups_that_are_lost(world: World) -> None:
     run(world, "swarm update --volume-backup-every 15m")
     home = deployed(world)
+    home.volumes[NAME].used_bytes = 2**24
     for number in range(3):
         home.volumes[NAME].data = (number,)
         world.wait(900)
