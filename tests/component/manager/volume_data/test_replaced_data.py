@@ -59,16 +59,16 @@ def test_adopted_data_is_backed_up_at_once_and_survives_its_host(world: World, l
     assert running_data(world) == [(7,)]
 
 
-@pytest.mark.parametrize("keep", ["3", "7d,4w"])
-def test_a_restore_expires_nothing(world: World, keep: str) -> None:
+@pytest.mark.parametrize(("keep", "of_first_hour"), [("3", 0), ("7d,4w", 1)])
+def test_a_restore_expires_nothing(world: World, keep: str, of_first_hour: int) -> None:
     host = deployed(world, {"pyswarm.backup-every": "10m", "pyswarm.backup-keep": keep, **PAUSE})
     for number in range(4):
         host.volumes[NAME].data = (number,)
         world.wait(600)
     earlier = backup_ids(world)
-    assert len(earlier) == 3
+    assert len(earlier) == 3 + of_first_hour
     run(world, f"volume restore --replace {earlier[0]} {NAME}")
     assert backup_ids(world)[:-1] == earlier
     world.wait(1800)
-    assert len(backup_ids(world)) == 3
-    assert not set(earlier) & set(backup_ids(world))
+    assert len(backup_ids(world)) == 3 + of_first_hour
+    assert set(earlier) & set(backup_ids(world)) == set(earlier[:of_first_hour])

@@ -60,7 +60,8 @@ def replace_after_deletion(world: World) -> tuple[Host, str]:
 def test_a_volume_stays_if_its_trash_no_longer_keeps_it_as_announced(world: World, command: str) -> None:
     host = up(world, OLD)
     run(world, "compose down")
-    answers = iter([3600])
+    # The trash changes after the client's last listing, and `down -v` lists the volume twice.
+    answers = iter([3600] * (2 if "down" in command else 1))
     with mock.patch.object(host, "_trash_s_for", side_effect=lambda _: next(answers, 0)):
         output = run(world, command, is_ok="prune" in command)
     assert host.volumes[NAME].data == OLD
