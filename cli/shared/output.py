@@ -49,6 +49,8 @@ def emit(text: str) -> None:
     ``emit_lines`` for text with users' values, which could otherwise forge lines.
     """
     sys.stdout.write(escaped(text, keep="\n\t") + "\n")
+    # In a log of both streams, buffered lines would follow the warnings and errors that were printed after them.
+    sys.stdout.flush()
 
 
 def emit_lines(lines: Iterable[str]) -> None:
