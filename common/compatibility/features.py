@@ -159,9 +159,9 @@ URL_FLAWS: Final = 7
 
 #: The record of a node says which images its processor cannot run.
 FOREIGN_IMAGES: Final = 8
-#: Nodes run a container that keeps prunes away from volumes. An earlier release takes it for a user's container,
-#: so it waits until the managers can no longer go back.
-VOLUME_KEEPER: Final = 8
+#: Nodes run a container that keeps prunes away from volumes, and save images outside their engines. An earlier
+#: release takes that container for a user's, so it waits until the managers can no longer go back.
+PRUNE_GUARDS: Final = 8
 #: Nodes compare live files with their newest backup, and the swarm keeps a backup that differs.
 COMPARED_BACKUPS: Final = 8
 #: The result of a drill says how many volumes and checks it has not tested.

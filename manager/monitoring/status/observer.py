@@ -96,7 +96,7 @@ class NodeObserver:
     async def _ask_keeper_faults(self) -> dict[str, str]:
         """Asks the nodes whose turn it is, and those with a fault. A ready node that is silent keeps its fault."""
         ready = (node for node in self._store.view.nodes.values() if node.status.state is NodeState.READY)
-        node_ids = [node.id for node in ready if read_by(node.description) >= features.VOLUME_KEEPER]
+        node_ids = [node.id for node in ready if read_by(node.description) >= features.PRUNE_GUARDS]
         if not node_ids:
             return {}
         requests = dict.fromkeys([*self._in_turn(node_ids), *islice(self.keeper_faults, SAMPLE_NODES)])

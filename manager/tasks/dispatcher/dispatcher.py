@@ -522,7 +522,7 @@ class Dispatcher:
         )
         # A separate data path need not lead through the router.
         is_cut_off = session.public_addr and not node.data_path_addr and not cluster.spec.encrypted
-        has_keepers = self._store.can_store(features.VOLUME_KEEPER)
+        has_keepers = self._store.can_store(features.PRUNE_GUARDS)
         return pb.SessionMessage(
             session_id=session.id,
             node=msgspec.msgpack.encode(node),

@@ -159,7 +159,7 @@ class ImageUpkeep:
         orders = plan_saving(needs, inventories)
         await self._queries.ask_all(SAVE_IMAGES, orders)
         # A node of an earlier release saves nothing, however much room it has.
-        able = {node.id for node in view.nodes.values() if read_by(node.description) >= features.VOLUME_KEEPER}
+        able = {node.id for node in view.nodes.values() if read_by(node.description) >= features.PRUNE_GUARDS}
         unmet = unmet_needs(needs, inventories, orders, unmet_before)
         return frozenset(need for need in unmet if need.node_id in able)
 

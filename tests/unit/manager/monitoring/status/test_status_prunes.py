@@ -17,7 +17,7 @@ from pyswarm.proto.queries import KEEPER_FAULT
 
 
 async def test_a_keeper_is_a_warning_until_its_host_says_that_it_runs() -> None:
-    h1 = replace(node("h1"), description=with_format(node("h1").description, features.VOLUME_KEEPER))
+    h1 = replace(node("h1"), description=with_format(node("h1").description, features.PRUNE_GUARDS))
     rounds = [{h1.id: "no\nspace"}, {}, {h1.id: ""}]
 
     async def ask_all(query: object, _requests: Mapping[str, None], **_limits: float) -> Answers[str]:
