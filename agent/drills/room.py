@@ -3,9 +3,9 @@
 from collections.abc import Sequence
 
 from pyswarm.agent.drills.failure import DrillFailed
-from pyswarm.agent.volumes.local.space import kept_free_by_trash_bytes
 from pyswarm.common.types.drill_order import DrillCause, DrillData, DrillService
 from pyswarm.common.values.sizes import human_bytes
+from pyswarm.common.volumes.floor import kept_free_by_trash_bytes
 from pyswarm.common.volumes.settings import GIB, MIB
 
 #: The memory that is left to the host.

@@ -23,14 +23,18 @@ from pyswarm.common.errors import FailedPrecondition, PyswarmError
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system.durable import make_directory_durably, read_struct, rename_durably, write_durably
+from pyswarm.common.volumes.floor import default_floor_bytes, kept_free_by_trash_bytes
 
 log = get_logger("images")
 
-#: What saved images leave free of their disk, which also has the swarm's state: a share, but at least some bytes.
-FREE_SHARE, FREE_BYTES = 0.25, 2**30
 #: For how long a host offers no room after it has failed to save an image, so that another host is chosen.
 FAILED_FOR_S = 900.0
 _PIECE_BYTES = 1024 * 1024
+
+
+def kept_free_bytes(disk_bytes: int) -> int:
+    """Returns what saved images leave free of a disk: enough that they push nothing out of the trash."""
+    return kept_free_by_trash_bytes(disk_bytes, default_floor_bytes(disk_bytes))
 
 
 class _SavedImage(msgspec.Struct, frozen=True):
@@ -94,8 +98,7 @@ class SavedImages:
         if self._clock.monotonic() < self._failed_until_s:
             return 0
         usage = shutil.disk_usage(next(path for path in (self._folder, *self._folder.parents) if path.exists()))
-        # As in df, reserved blocks are no part of the disk.
-        return max(usage.free - max(int((usage.used + usage.free) * FREE_SHARE), FREE_BYTES), 0)
+        return max(usage.free - kept_free_bytes(usage.total), 0)
 
     async def keep(self, keys: Iterable[str]) -> None:
         """Saves the images with these keys, loads those that the engine has lost, and deletes all other saved

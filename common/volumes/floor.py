@@ -8,3 +8,11 @@ def default_floor_bytes(disk_bytes: int) -> int:
     GiB. Images, logs and the swarm's own state need that space.
     """
     return min(max(disk_bytes // 10, GIB), 10 * GIB)
+
+
+def kept_free_by_trash_bytes(disk_bytes: int, floor_bytes: int) -> int:
+    """Returns the free space below which the trash gives up its entries. With the default floor that is 15% of the
+    disk, but at most 15 GiB, and so well above both the floor and the warning of a nearly full disk.
+    """
+    tenth_bytes = min(disk_bytes // 10, 10 * GIB)
+    return max(floor_bytes, tenth_bytes) + tenth_bytes // 2

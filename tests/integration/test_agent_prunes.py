@@ -104,7 +104,7 @@ async def test_the_keeper_starts_although_a_volume_has_lost_its_directory(
 async def test_a_later_agent_loads_a_saved_image_with_its_tags(
     engine: DockerEngine, dockerd: Dockerd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("pyswarm.agent.images.saved.FREE_SHARE", 0)
+    monkeypatch.setattr("pyswarm.agent.images.saved.kept_free_bytes", lambda _disk_bytes: 0)
 
     def saved_images() -> SavedImages:
         owned, received = OwnedImages(tmp_path / "owned"), ReceivedImages(tmp_path / "brought")

@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.types.node import VolumeSpace
 from pyswarm.common.volumes.floor import default_floor_bytes
-from pyswarm.common.volumes.settings import GIB, MIB
+from pyswarm.common.volumes.settings import MIB
 
 #: Above this part of its size, a volume is reported as nearly full.
 WARN_RATIO = 0.8
@@ -23,14 +23,6 @@ def floor_bytes_of(disk_bytes: int, volumes_disk_bytes: int, configured_bytes: i
     default_bytes = default_floor_bytes(min(disk_bytes, volumes_disk_bytes))
     floor_bytes = default_bytes if configured_bytes is None else configured_bytes
     return floor_bytes if disk_bytes >= volumes_disk_bytes else min(floor_bytes, disk_bytes // 2)
-
-
-def kept_free_by_trash_bytes(disk_bytes: int, floor_bytes: int) -> int:
-    """Returns the free space below which the trash gives up its entries. With the default floor that is 15% of the
-    disk, but at most 15 GiB, and so well above both the floor and the warning of a nearly full disk.
-    """
-    tenth_bytes = min(disk_bytes // 10, 10 * GIB)
-    return max(floor_bytes, tenth_bytes) + tenth_bytes // 2
 
 
 def kept_free_by_trash_inodes(inodes: int) -> int:

@@ -29,7 +29,7 @@ from msgspec.structs import replace
 from pyswarm.agent.volumes.local.ballast import with_room
 from pyswarm.agent.volumes.local.directories import used_bytes, used_inodes
 from pyswarm.agent.volumes.local.marks import VolumeData, nearest_existing
-from pyswarm.agent.volumes.local.space import kept_free_by_trash_bytes, kept_free_by_trash_inodes
+from pyswarm.agent.volumes.local.space import kept_free_by_trash_inodes
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.ids import new_id
@@ -44,6 +44,7 @@ from pyswarm.common.text import abridged
 from pyswarm.common.types import timestamp
 from pyswarm.common.types.copies import DEFAULT_TRASH_S, TrashEntry, Undeletion
 from pyswarm.common.types.node import MAX_TRASH_LOSSES, TrashLoss
+from pyswarm.common.volumes.floor import kept_free_by_trash_bytes
 
 log = get_logger("volumes")
 

@@ -42,7 +42,7 @@ def unsaved_image_problems(view: View, unmet: Collection[SavingNeed]) -> Iterato
             title="A prune can delete images that may be in no registry",
             cause=f"The images of {abridged(services, MAX_NAMED)} could not be saved outside Docker Engine.",
             remedy=(
-                f"Free disk space on {abridged(hosts, MAX_NAMED)}: saving needs twice an image's size, plus 25% "
-                "of the disk or at least 1 GiB. If there is that much, see the log of pyswarmd."
+                f"Free disk space on {abridged(hosts, MAX_NAMED)}: saving needs twice an image's size, plus 15% "
+                "of the disk (from 1 to 15 GiB). If there is that much, see the log of pyswarmd."
             ),
         )

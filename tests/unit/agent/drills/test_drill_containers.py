@@ -8,7 +8,6 @@ from pyswarm.agent.drills import room
 from pyswarm.agent.drills.containers import copy_config, new_volume, sealed
 from pyswarm.agent.drills.failure import DrillFailed
 from pyswarm.agent.engine import FileMount, LocalImage
-from pyswarm.agent.volumes.local.space import kept_free_by_trash_bytes
 from pyswarm.common.docker.image_content import content_from_inspect
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import Limit, PortConfig, Task
@@ -24,6 +23,7 @@ from pyswarm.common.types.container import (
 )
 from pyswarm.common.types.drill_order import DrillService
 from pyswarm.common.types.service import NetworkAttachmentConfig
+from pyswarm.common.volumes.floor import kept_free_by_trash_bytes
 from pyswarm.common.volumes.settings import MIB
 from pyswarm.manager.volume_data.backups.keeping.eviction import FULL_BYTES
 

@@ -10,6 +10,7 @@ from support.managers import eventually
 
 from pyswarm.agent.engine import EngineError
 from pyswarm.agent.images import saved as saved_images
+from pyswarm.agent.images.saved import kept_free_bytes
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.image_needs import NeededImage
@@ -24,7 +25,7 @@ from pyswarm.manager.tasks.images.saving import SavingNeed, plan_saving, saving_
 
 @pytest.fixture(autouse=True)
 def any_disk_has_room(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(saved_images, "FREE_SHARE", 0)
+    monkeypatch.setattr(saved_images, "kept_free_bytes", lambda _disk_bytes: 0)
 
 
 def upgrade(tx: Transaction) -> None:
@@ -192,3 +193,8 @@ async def test_a_build_does_not_become_the_newest_by_coming_back(tmp_path: Path)
             await hosts["w1"].images.saved.keep([old_key])
         service, _ = await hosts.service()
         assert service.spec.pyswarm.image_key == key
+
+
+@pytest.mark.parametrize(("disk_gib", "free_gib", "room_gib"), [(20, 4, 1), (100, 20, 5), (2000, 100, 85)])
+def test_a_well_filled_disk_has_room_for_images(disk_gib: int, free_gib: int, room_gib: int) -> None:
+    assert free_gib * 2**30 - kept_free_bytes(disk_gib * 2**30) == room_gib * 2**30
