@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Mapping
 from typing import Any
 
-from pyswarm.agent.engine.client import EngineClient
+from pyswarm.agent.engine.client import EngineClient, EngineRefusal
 from pyswarm.common.docker.foreign import container_name
 from pyswarm.common.docker.ownership import is_keeper, is_of_drill, task_of_container
 
@@ -22,7 +22,7 @@ async def stop_containers(engine_url: str) -> None:
         await client.negotiate()
         async with client.call("container_list"):
             running: Any = await client.docker._query_json("containers/json")
-        stops = [_stop(client, container["Id"]) for container in running if _is_ours(container)]
+        stops = [_stop(engine_url, client.api, container["Id"]) for container in running if _is_ours(container)]
         for error in await asyncio.gather(*stops, return_exceptions=True):
             if error is not None:
                 raise error
@@ -35,6 +35,15 @@ def _is_ours(container: Mapping[str, Any]) -> bool:
     return bool(task_of_container(name, labels)) or is_keeper(name, labels) or is_of_drill(name, labels)
 
 
-async def _stop(client: EngineClient, container_id: str) -> None:
-    async with client.call("container_stop", timeout_s=_STOP_TIMEOUT_S):
-        await client.docker.containers.container(container_id).stop()
+async def _stop(engine_url: str, api: tuple[int, int], container_id: str) -> None:
+    """Stops a container unless it is gone. Each stop has its own client, as a client has only 100 connections."""
+    client = EngineClient(engine_url)
+    client.api = api
+    try:
+        async with client.call("container_stop", timeout_s=_STOP_TIMEOUT_S):
+            await client.docker.containers.container(container_id).stop()
+    except EngineRefusal as exc:
+        if exc.status != 404:
+            raise
+    finally:
+        await client.close()

@@ -22,7 +22,9 @@ from pyswarm.agent.engine import (
 from pyswarm.agent.engine.api import NO_AUTH
 from pyswarm.agent.engine.errors import ImageGone, PullQueued
 from pyswarm.agent.engine.pulls import PullTimeouts
+from pyswarm.agent.engine.shutdown import stop_containers
 from pyswarm.agent.network.dataplane import local
+from pyswarm.common.docker.ownership import DRILL_OBJECT_LABEL, DRILL_PREFIX
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.types import RegistryAuth
 from pyswarm.common.types.node import (
@@ -488,3 +490,22 @@ async def test_a_command_without_a_process_has_not_started(
     fake.handlers["exec/"] = inspect
     with pytest.raises(Unavailable, match="has not started yet"):
         await engine.exec_process("e")
+
+
+async def test_a_shutdown_stops_only_our_containers_and_all_at_once(fake: FakeHttpEngine, tmp_path: Path) -> None:
+    names = [f"{DRILL_PREFIX}{number}" for number in range(101)]
+    all_asked = asyncio.Barrier(len(names))
+
+    async def listing(_request: web.Request) -> web.StreamResponse:
+        listed = [*names, f"{DRILL_PREFIX}gone", "foreign"]
+        labels = {DRILL_OBJECT_LABEL: ""}
+        return web.json_response([{"Id": name, "Names": [f"/{name}"], "Labels": labels} for name in listed])
+
+    async def stop(_request: web.Request) -> web.StreamResponse:
+        await all_asked.wait()
+        return web.Response(status=204)
+
+    fake.handlers = {"containers/json": listing, **{f"containers/{name}/stop": stop for name in names}}
+    async with asyncio.timeout(30):
+        await stop_containers(f"unix://{tmp_path}/engine.sock")
+    assert sum(path.endswith("/stop") for path in fake.asked) == len(names) + 1
