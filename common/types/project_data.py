@@ -92,6 +92,8 @@ class ProjectData(Object, frozen=True):
     #: Names a backup or a measurement that is in progress. If it is set, nothing was begun, and the client asks
     #: again.
     waits_for: str = ""
+    #: What the user has to know about the operations that were begun.
+    warnings: tuple[str, ...] = ()
     #: The parts that are mount points, whose backups are restored while the project is stopped.
     mount_points: tuple[str, ...] = ()
     #: The project that is stopped while unsent data returns. Empty unless all its services are in one project.

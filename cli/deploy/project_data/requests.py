@@ -9,6 +9,7 @@ from typing import Any
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.deploy.history.lock import project_path
 from pyswarm.cli.deploy.project_data.stalls import StallTimer
+from pyswarm.cli.shared.last_warnings import warn_last
 from pyswarm.cli.shared.output import note, truncated_id
 from pyswarm.cli.shared.units import ago
 from pyswarm.common.text import escaped
@@ -29,7 +30,7 @@ def ask(
 def ask_until_begun(
     client: Client, route: str, body: Any, *, gives_up: bool = False, hint: str = "", **query: str
 ) -> Any:
-    """Posts a request for a backup or a restore, and returns the managers' answer.
+    """Posts a request for a backup or a restore, and returns the managers' answer. Its warnings are printed last.
 
     While the managers wait for another backup or measure the data, it says so, followed by ``hint``, and asks
     again. With ``gives_up``, it stops once that work has stalled. The answer then still has ``WaitsFor``, which
@@ -40,6 +41,7 @@ def ask_until_begun(
         answer = client.post(route, body, **query)
         awaited = answer.get("WaitsFor")
         if not awaited or (gives_up and timer.has_stalled(_operations_called(client, awaited))):
+            warn_last(map(escaped, answer.get("Warnings", ())))
             return answer
         if awaited != announced:
             announced = awaited

@@ -38,5 +38,6 @@ class PathKeeper(StoreLoop):
             return
         self._is_due = False
         for node_id in sorted({v.node_id for v in self.store.view.volumes.values() if is_path(v.spec.name)}):
-            await self.store.update(partial(regroup, node_id=node_id), reason="paths")
+            while await self.store.update(partial(regroup, node_id=node_id), reason="paths"):
+                await self.slices.pause()
             await self.slices.pause()

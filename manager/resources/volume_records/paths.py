@@ -8,7 +8,7 @@ keeps a path like a volume: it can back the path up, and keeps tasks on its host
   the written paths inside it have records of their own.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 
 from msgspec.structs import replace
@@ -45,7 +45,7 @@ from pyswarm.manager.resources.volume_records.states import set_aside_of
 
 #: How services use paths, by the name of the service and then by path.
 Uses = Mapping[str, Mapping[str, PathUse]]
-#: How many tasks of a service get new ``paths`` at once, because the size of a transaction is limited.
+#: How many tasks get new ``paths`` at once, because the size of a transaction is limited.
 _MAX_TASKS = 100
 
 
@@ -188,10 +188,10 @@ def _with_claims(volume: Volume, claims: Iterable[VolumeClaim]) -> Volume:
     return volume
 
 
-def regroup(tx: Transaction, node_id: str) -> None:
+def regroup(tx: Transaction, node_id: str) -> bool:
     """Updates the records of the bind-mounted paths that the swarm keeps like volumes on a node, to match their
     services' labels. It splits and merges the records of nested paths as needed. Then it updates ``paths``, the
-    list of such paths, in these services and their tasks.
+    list of such paths, in these services and their tasks. Returns whether tasks are left for another call.
     """
     view, records = tx.view, paths_on(tx.view, node_id)
     names = sorted({claim.service_name for volume in records.values() for claim in volume.claims})
@@ -210,9 +210,15 @@ def regroup(tx: Transaction, node_id: str) -> None:
     for volume in paths_on(view, node_id).values():
         if volume.id not in locked:
             _merge_or_release(tx, view.volumes.find(volume.id), services)
+    tasks: list[Task] = []
     for service in services:
-        _update_service(tx, service)
+        if (changed := with_paths(tx, service)) != service:
+            tx.update(changed)
+        tasks += _tasks_with_new_paths(view, changed)
+    for task in tasks[:_MAX_TASKS]:
+        tx.update(task)
     _forget_bound_volumes(tx, node_id)
+    return len(tasks) > _MAX_TASKS
 
 
 def _is_on_other_node(view: View, service: Service, path: str, node_id: str) -> bool:
@@ -305,17 +311,15 @@ def _differs_beyond_mounts(task: Task, service: Service) -> bool:
     return replace(own, mounts=wanted.mounts) != wanted
 
 
-def _update_service(tx: Transaction, service: Service) -> None:
-    """Updates ``paths``, the list of host paths that the swarm keeps like volumes, in the service and in up to
-    ``_MAX_TASKS`` of its tasks, to match the paths' records. A task that is placed already is updated only if all
-    these paths are recorded on its node.
+def _tasks_with_new_paths(view: View, service: Service) -> Iterator[Task]:
+    """Yields each task whose ``paths`` differ from its service's, with the service's paths. A task that is placed
+    already is left out unless all these paths are recorded on its node.
     """
-    if (changed := with_paths(tx, service)) != service:
-        tx.update(changed)
-    tasks = (task for task in tx.view.tasks.by_service(service.id) if not task.status.state.ended)
-    for task in [task for task in tasks if task.paths != changed.paths][:_MAX_TASKS]:
-        if not task.is_placed or all(volume_id(task.node_id, path) in tx.view.volumes for path in changed.paths):
-            tx.update(replace(task, paths=changed.paths))
+    for task in view.tasks.by_service(service.id):
+        if task.status.state.ended or task.paths == service.paths:
+            continue
+        if not task.is_placed or all(volume_id(task.node_id, path) in view.volumes for path in service.paths):
+            yield replace(task, paths=service.paths)
 
 
 def _forget_bound_volumes(tx: Transaction, node_id: str) -> None:

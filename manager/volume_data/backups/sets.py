@@ -81,8 +81,26 @@ def by_writers(view: View, volumes: Iterable[Volume]) -> list[list[Volume]]:
 
 def divided(view: View, volumes: Sequence[Volume]) -> Iterator[list[Volume]]:
     """Yields the volumes divided into backup sets of at most ``MAX_MEMBERS`` volumes, according to rules 1 and 3
-    of this module.
+    of this module. The volumes that one task writes stay in one set if they fit.
     """
+    for part in belonging_together(view, volumes):
+        if len(part) <= MAX_MEMBERS:
+            yield part
+            continue
+        members: list[Volume] = []
+        for written in by_writers(view, part):
+            if members and len(members) + len(written) > MAX_MEMBERS:
+                yield members
+                members = []
+            members += written
+            while len(members) > MAX_MEMBERS:
+                yield members[:MAX_MEMBERS]
+                members = members[MAX_MEMBERS:]
+        yield members
+
+
+def belonging_together(view: View, volumes: Sequence[Volume]) -> list[list[Volume]]:
+    """Divides the volumes into the backup sets that they would form if a set could have any size."""
     slow_ids: set[str] = set()
     for written in by_writers(view, volumes):
         if any(map(is_slow, written)):
@@ -96,8 +114,7 @@ def divided(view: View, volumes: Sequence[Volume]) -> Iterator[list[Volume]]:
         group = () if volume.id in slow_ids else (first_of_group[volume.id],)
         return ((volume.node_id, key) for key in (*group, *writers_of(view, volume)))
 
-    for part in joined(volumes, keys_of):
-        yield from (part[start : start + MAX_MEMBERS] for start in range(0, len(part), MAX_MEMBERS))
+    return joined(volumes, keys_of)
 
 
 def other_members(view: View, volume: Volume) -> list[Volume]:

@@ -11,7 +11,7 @@ up`` takes before a deployment or after taking a project over from Docker Compos
 3. The other data does not wait for a slow survey. If there is no other data, the client is told to ask again.
 """
 
-from collections.abc import Mapping, Sequence, Set
+from collections.abc import Iterator, Mapping, Sequence, Set
 from typing import NamedTuple
 
 from pyswarm.common.compatibility import features
@@ -108,7 +108,16 @@ def begin(
         parts=tuple(part for part in parts if not part.reason),
         left_out=tuple(part for part in parts if part.reason),
         operations=tuple(operations),
+        warnings=tuple(_split_warnings(view, [candidate.volume for candidate in ready])),
     )
+
+
+def _split_warnings(view: View, volumes: Sequence[Volume]) -> Iterator[str]:
+    """Yields a warning for each list of volumes that belong together, but are too many for one backup set."""
+    for part in sets.belonging_together(view, volumes):
+        if len(part) > sets.MAX_MEMBERS:
+            names = abridged([data.shown(view, volume) for volume in part], _MAX_NAMED)
+            yield f"the backups of {names} are not all of one moment: a set has at most {sets.MAX_MEMBERS} volumes"
 
 
 def _candidates(view: View, volumes: Sequence[Volume], request: ProjectBackupRequest) -> list[_Candidate]:

@@ -15,6 +15,7 @@ from pyswarm.common.docker.recorded_paths import PATHS_LABEL, PathUse, encode_pa
 from pyswarm.common.types import NodeDescription
 from pyswarm.common.types.hosts import PathState
 from pyswarm.common.types.volume import Obstacle
+from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.control.volumes.paths import without_outdated
 
 
@@ -429,3 +430,30 @@ def test_a_bound_volume_does_not_stand_for_its_parent_in_a_replacement(user: Use
     host.volumes["app_uploads"] = Directory(options=options)
     said = user.run(f"volume restore --replace {backup_id} app_uploads", is_ok=False)
     assert f"is a part of {host.name}:{DATA}" in said
+
+
+def test_more_tasks_than_fit_one_transaction_get_their_paths(user: User, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pyswarm.manager.resources.volume_records.paths._MAX_TASKS", 1)
+    user.up()
+    user.run("service scale app_db=4")
+
+    def forget(tx: Transaction) -> None:
+        for task in list(tx.view.tasks.values()):
+            tx.update(replace(task, paths=()))
+        tx.update(replace(tx.view.services.find("app_db"), paths=()))
+
+    user.world.run(user.world.store.update(forget))
+    user.world.wait(1)
+    assert [task.paths for task in user.world.store.view.tasks.values()] == [(DATA,)] * 4
+
+
+def test_a_split_backup_set_is_named_and_keeps_a_tasks_data_together(
+    user: User, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    user.up(a=["/srv/a:/a"], b=["/srv/a:/a:ro", "/srv/b:/b", "/srv/c:/c"])
+    assert "one moment" not in user.run("compose backup")
+    earlier = {backup.id for backup in user.world.store.view.backups.values()}
+    monkeypatch.setattr("pyswarm.manager.volume_data.backups.sets.MAX_MEMBERS", 2)
+    assert "not all of one moment" in user.run("compose backup").splitlines()[-1]
+    made = [backup for backup in user.world.store.view.backups.values() if backup.id not in earlier]
+    assert {backup.spec.name for backup in made if len(backup.backup_set) == 2} == {"/srv/b", "/srv/c"}
