@@ -120,6 +120,8 @@ class HostLossPlan(Object, frozen=True, omit_defaults=False):
     domains: tuple[str, ...] = ()
     #: Whether ``node failover`` is refused until all managers are upgraded.
     needs_upgrade: bool = False
+    #: The backup stores and hosts that could not be searched for newer backups. Set in replies only.
+    unread_stores: tuple[str, ...] = ()
     #: The plan in one sentence. Set in replies only.
     summary: str = ""
     #: Identifies the plan, so that a user's confirmation applies to no other. Set in replies only.

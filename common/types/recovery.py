@@ -43,3 +43,5 @@ class RecoveryPlan(Object, frozen=True):
 
     nodes: tuple[LostNode, ...] = ()
     volumes: tuple[PlannedRestore, ...] = ()
+    #: The backup stores and hosts that could not be searched for newer backups.
+    unread_stores: tuple[str, ...] = ()

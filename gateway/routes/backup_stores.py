@@ -144,7 +144,7 @@ def _plan_response(reply: pb.ObjectReply) -> web.Response:
         }
         for volume in plan.volumes
     ]
-    return json_response({"Nodes": nodes, "Volumes": volumes})
+    return json_response({"Nodes": nodes, "Volumes": volumes, "UnreadStores": plan.unread_stores})
 
 
 ROUTES = (

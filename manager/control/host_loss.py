@@ -1,5 +1,7 @@
 """Says what becomes of each service if a host is lost."""
 
+from msgspec.structs import replace
+
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import abridged
@@ -33,14 +35,16 @@ class HostLossControl:
         """
         await self._raft.read_barrier()
         view = callers_view(self._store.view)
+        caller = require_caller(self._store.view, ORIGIN.get())
         if request.node:
             node_id = find_node_id(view, request.node)
-            await self._stores_read(node_id)
-            plans = [await self._losses.current(node_id, is_consistent=request.consistent)]
+            unread = await self._stores_read(node_id)
+            plan = await self._losses.current(node_id, is_consistent=request.consistent)
+            # Only admins may list the stores.
+            plans = [replace(plan, unread_stores=unread) if caller is None or caller.role == "admin" else plan]
         else:
             await self._losses.refresh_paths()
             plans = list(await self._losses.recent())
-        caller = require_caller(self._store.view, ORIGIN.get())
         return list_reply(advice_for_user(caller, with_texts(view, visible_part(plan, view))) for plan in plans)
 
 

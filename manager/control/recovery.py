@@ -43,9 +43,9 @@ class RecoveryControl:
 
     async def _plan(self, request: pb.RecoveryRequest) -> RecoveryPlan:
         await self._raft.read_barrier()
-        await self._stores_read("")
+        unread = await self._stores_read("")
         facts = await self._losses.recovery_facts()
-        return plan_recovery(
+        plan = plan_recovery(
             self._store.view,
             request.lost,
             request.node,
@@ -53,6 +53,7 @@ class RecoveryControl:
             is_consistent=request.consistent,
             path_infos=facts.path_infos,
         )
+        return replace(plan, unread_stores=unread)
 
     @handles(calls.RECOVER_VOLUMES)
     async def recover(self, request: pb.RecoveryRequest, _context: HandlerContext) -> pb.ObjectReply:

@@ -255,7 +255,7 @@ class TestCluster:
             engines=engines,
             status=status,
             backup_stores=BackupStoreControl(store, raft, Buckets(), list),
-            stores_read=lambda _lost_id: asyncio.sleep(0),
+            stores_read=lambda _lost_id: asyncio.sleep(0, ()),
             surveys=Surveys(JobRunner(store, queries, SystemClock(), identity.node_id), SystemClock()),
             managers=self.group(raft) if self.group is not None else None,
         )

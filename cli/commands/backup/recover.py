@@ -8,8 +8,10 @@ import click
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.parsing.base import command, is_confirmed, pass_client
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.cli.shared.output import emit, fail_with, table
+from pyswarm.cli.shared.last_warnings import warn_last
+from pyswarm.cli.shared.output import emit, fail_with, table, warn
 from pyswarm.cli.shared.units import ago
+from pyswarm.cli.shared.unread_stores import unread_store_warnings
 from pyswarm.cli.tasks.progress.operation import follow
 from pyswarm.common.text import abridged
 
@@ -36,11 +38,13 @@ def recover(client: Client, lost: tuple[str, ...], node: str, consistent: bool, 
         emit("No node is lost.")
         return
     _show(plan)
+    warn(None, unread_store_warnings(plan))
     if not force and not is_confirmed(client):
         raise CliError("nothing was recovered")
     # Only the nodes that were shown are recovered, even if others have gone down in the meantime.
     confirmed = {"Lost": [found["ID"] for found in plan["Nodes"]], "Node": node, "Consistent": consistent}
     begun = client.post("/pyswarm/swarm/recover", confirmed)
+    warn_last(unread_store_warnings(begun))
     errors = []
     for volume in begun["Volumes"]:
         try:

@@ -12,7 +12,9 @@ from pyswarm.cli.commands.node.loss_plan import fetch_plan, is_complete, plan_li
 from pyswarm.cli.deploy.waiting.watch import wait_until_settled
 from pyswarm.cli.parsing.base import command, is_confirmed, pass_client
 from pyswarm.cli.shared.errors import CliError, DaemonError, ReportedError
-from pyswarm.cli.shared.output import emit, emit_lines, fail_with, note
+from pyswarm.cli.shared.last_warnings import warn_last
+from pyswarm.cli.shared.output import emit, emit_lines, fail_with, note, warn
+from pyswarm.cli.shared.unread_stores import unread_store_warnings
 from pyswarm.cli.tasks.progress.operation import wait_ended
 from pyswarm.common.errors import UpdateOutOfSequence
 from pyswarm.common.text import escaped
@@ -43,10 +45,12 @@ def failover(client: Client, node: str, dry_run: bool, consistent: bool, force: 
     if dry_run:
         plan = _plan(client, node, **query)
         emit_lines([*plan_lines(plan), "", escaped(plan["Summary"])])
+        warn_last(unread_store_warnings(plan))
         if not is_complete(plan):
             raise ReportedError
         return
     plan, operation = _begin(client, node, query, force=force)
+    warn_last(unread_store_warnings(plan))
     if detach:
         emit(operation["ID"])
     else:
@@ -73,6 +77,7 @@ def _begin(client: Client, ref: str, query: dict[str, str], *, force: bool) -> t
         plan = _plan(client, ref, **query)
         if plan["IsDown"]:
             emit_lines(plan_lines(plan))
+            warn(None, unread_store_warnings(plan))
             if not plan["NeedsUpgrade"] and _loses_data(plan):
                 _confirm(client, escaped(plan["Hostname"]), force=force)
         try:

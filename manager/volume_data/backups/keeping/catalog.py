@@ -42,7 +42,7 @@ _MAX_SEARCHES = 8
 
 
 #: The type of ``BackupCatalog.wait_until_read``.
-StoresRead = Callable[[str], Awaitable[None]]
+StoresRead = Callable[[str], Awaitable[tuple[str, ...]]]
 
 
 class _WatchedStore:
@@ -57,13 +57,15 @@ class _WatchedStore:
         self.tasks = TaskGroupOwner("backup-catalog")
         self.is_due = asyncio.Event()
         self.was_tried = False
+        #: Whether a scan has succeeded since one was last requested.
+        self.was_read = False
         self.scan_at_s = 0.0
         #: When the request began that has not been answered yet.
         self._asked_s: float | None = None
 
     def rescan(self) -> None:
         self.scan_at_s = 0.0
-        self.was_tried = False
+        self.was_tried = self.was_read = False
         self.is_due.set()
 
     def is_being_read(self) -> bool:
@@ -108,23 +110,27 @@ class BackupCatalog(StoreLoop):
             self._has_ended = True
             await self._stop(set(self._targets))
 
-    async def wait_until_read(self, lost_id: str = "") -> None:
+    async def wait_until_read(self, lost_id: str = "") -> tuple[str, ...]:
         """Waits until each backup store has been scanned for backups, has failed or has stopped answering, so that
-        a recovery does not miss a newer backup in a store that can be read.
+        a recovery does not miss a newer backup in a store that can be read. Returns the names of the stores and
+        hosts that could not be read.
 
         ``lost_id`` is a node whose volumes are being failed over to other nodes, and whose disk is not waited for.
         If the newest copy of each of its volumes is a standby and not a backup, this returns at once. Raises
         Unavailable after ``READ_TIMEOUT_S``, and NotLeader if the catalog's loop has ended.
         """
         end_s = self.clock.monotonic() + READ_TIMEOUT_S
-        while self._has_unread(_places(self.store.view) - {Place(node_id=lost_id)}):
-            if lost_id and not _needs_backups(self.store.view, lost_id):
-                return
+        while not lost_id or _needs_backups(self.store.view, lost_id):
+            places = _places(self.store.view) - {Place(node_id=lost_id)}
+            if not self._has_unread(places):
+                nodes, skipped = self.store.view.nodes, (p for p in places if not self._targets[p].was_read)
+                return tuple(sorted(place.store or nodes.display_name(place.node_id) for place in skipped))
             if self._has_ended:
                 raise NotLeader
             if self.clock.monotonic() >= end_s:
                 raise Unavailable("the managers are still looking for backups in the stores: try again shortly")
             await self.clock.sleep(_POLL_S)
+        return ()
 
     def _has_unread(self, places: set[Place]) -> bool:
         return any(place not in self._targets or self._targets[place].is_being_read() for place in places)
@@ -239,6 +245,7 @@ class BackupCatalog(StoreLoop):
         except PyswarmError:
             target.scan_at_s = 0.0
             raise
+        target.was_read = bool(target.scan_at_s)  # It is 0 if another scan was requested meanwhile.
 
     async def _finish(self, operation_ids: Sequence[str], error: str) -> None:
         if operation_ids:

@@ -9,6 +9,7 @@ from unittest import mock
 
 import pytest
 from support.simulated import agents
+from support.simulated.agents import Network
 from support.simulated.host import Data, Directory, Host
 from support.simulated.world import World, simulated_swarm
 
@@ -282,3 +283,22 @@ def test_status_names_unsent_data_and_the_way_back_to_it(world: World) -> None:
     assert running_data(world) == {"app_data": (1,)}
     run(world, removal)
     assert "unsent" not in run(world, "status")
+
+
+@pytest.mark.parametrize("command", ["node failover -f", "node failover --dry-run", "backup recover -f"])
+def test_a_silent_store_is_named_in_the_last_line(tmp_path: Path, command: str) -> None:
+    async def never_answer(*_request: object) -> None:
+        await asyncio.Event().wait()
+
+    silence = mock.patch.object(Network, "use_store", never_answer)
+    with silence, simulated_swarm(tmp_path, 1, mock.Mock()) as world:
+        up(
+            world,
+            {"volumes": ["data:/data"], "deploy": {"placement": {"constraints": ["node.role==worker"]}}},
+            CACHE,
+        )
+        lose(world, host := next(host for host in world.hosts if "app_data" in host.volumes))
+        world.wait(30)
+        others = ", ".join(sorted(other.name for other in world.hosts if other is not host))
+        lines = world.pyswarm(*command.split(), host.name).output.splitlines()
+        assert lines[-1].endswith(f"could not look for newer backups on {others}"), lines

@@ -86,7 +86,7 @@ class Stores:
             running.cancel()
             await asyncio.gather(running, return_exceptions=True)
 
-    async def read(self) -> None:
+    async def read(self) -> tuple[str, ...]:
         async with asyncio.timeout(30):
             while True:
                 try:
@@ -224,8 +224,10 @@ async def test_a_store_that_is_away_changes_nothing_and_holds_no_backup_up(store
         await eventually(lambda: store.view.operations.find(op_id).state is OperationState.COMPLETED, "it ends")
         assert "cannot reach h2" in store.view.operations.find(op_id).warnings[0]
         assert states(store) == {"a": "good"}
+        assert await stores.read() == ("h2",)
         stores.away.clear()
         await eventually(lambda: len(stores.records("h2")) == 1, "the record is written later")
+        assert await stores.read() == ()
 
 
 async def test_a_swarm_of_an_earlier_release_gets_a_key_and_records(stores: Stores) -> None:
