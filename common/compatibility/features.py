@@ -172,3 +172,6 @@ START_TERMS: Final = 8
 PATH_DISKS: Final = 8
 #: Nodes report when their trash is about to delete entries early, and what it has deleted.
 TRASH_REPORTS: Final = 8
+#: The name of a Compose project's service may be too long for the DNS. An earlier leader would refuse its updates,
+#: and an earlier node would put the name into its answer to a reverse lookup.
+LONG_SERVICE_NAMES: Final = 8

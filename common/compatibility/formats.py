@@ -21,7 +21,8 @@ from typing import Annotated, Any, TypeVar, get_args, get_origin, get_type_hints
 import msgspec
 
 from pyswarm.common.compatibility import features
-from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL, SCHEDULE_LABEL
+from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL, PROJECT_LABEL, SCHEDULE_LABEL
+from pyswarm.common.docker.object_names import MAX_SERVICE_NAME_CHARS
 from pyswarm.common.docker.port_pairs import has_address_pair
 from pyswarm.common.domains.labels import labels_of, protection_of
 from pyswarm.common.errors import FailedPrecondition
@@ -112,6 +113,9 @@ def encode_spec(spec: Object) -> bytes:
     # Earlier releases would call the second address a duplicate, instead of asking for an upgrade.
     if isinstance(spec, ServiceSpec) and has_address_pair(spec):
         number = max(number, features.PORT_PAIRS)
+    # Earlier releases would call the name too long, instead of asking for an upgrade.
+    if isinstance(spec, ServiceSpec) and PROJECT_LABEL in spec.labels and len(spec.name) > MAX_SERVICE_NAME_CHARS:
+        number = max(number, features.LONG_SERVICE_NAMES)
     # Release 0.3 would run this job at once.
     if isinstance(spec, ServiceSpec) and SCHEDULE_LABEL in spec.labels:
         number = max(number, features.SCHEDULED_JOBS)

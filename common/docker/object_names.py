@@ -1,10 +1,17 @@
-"""Checks the names of networks, aliases, secrets and configs. Each function raises InvalidArgument. Pure."""
+"""Has the rules for the names of services, networks, aliases, secrets and configs. Pure."""
 
 import re
+from collections.abc import Mapping
 
+from pyswarm.common.docker.labels import PROJECT_LABEL
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import excerpt
 
+#: Docker Swarm's limit, with which a service's name is valid in the DNS.
+MAX_SERVICE_NAME_CHARS = 63
+#: The limit for ``PROJECT_SERVICE`` in a Compose project. Such a service is found in the DNS by its name in the
+#: file, so the whole name need not be valid there. It must still leave room in the names of volumes.
+MAX_COMPOSE_SERVICE_NAME_CHARS = 126
 MAX_NETWORK_NAME_CHARS = 63
 MAX_FILE_NAME_CHARS = 64
 #: The limit for a name in the DNS.
@@ -16,6 +23,11 @@ _NETWORK_NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
 _ALIAS_CHARS = re.compile(r"[a-zA-Z0-9_.-]*")
 # Docker's ^[a-zA-Z0-9]+(?:[a-zA-Z0-9-_.]*[a-zA-Z0-9])?$.
 _FILE_NAME = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9_.-]*[a-zA-Z0-9])?")
+
+
+def max_service_name_chars(labels: Mapping[str, str]) -> int:
+    """Returns how long the name of a service with these labels may be."""
+    return MAX_COMPOSE_SERVICE_NAME_CHARS if PROJECT_LABEL in labels else MAX_SERVICE_NAME_CHARS
 
 
 def check_network_name(name: str) -> None:

@@ -295,7 +295,7 @@ class ClusterNames:
         """
         for service in self._services[_reverse_name(addr)]:
             if any(place.vip == addr and place.network_id in networks for place in service.networks):
-                return service.name.lower()
+                return service.name.lower() if _is_valid(service.name) else ""
         for endpoint in self._endpoints[_reverse_name(addr)]:
             network = self._state.networks.get(endpoint.network_id)
             runs = endpoint.service_name or endpoint.ready or addr in own_addrs

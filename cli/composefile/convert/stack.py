@@ -20,9 +20,9 @@ from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.units import parse_cpus
 from pyswarm.cli.specs.mode import MODES
 from pyswarm.common.docker.image import is_image_reference
+from pyswarm.common.docker.object_names import MAX_SERVICE_NAME_CHARS, max_service_name_chars
 
 IMAGE_LABEL = "com.docker.stack.image"
-MAX_SERVICE_NAME_CHARS = 63
 #: The names of the networks that every engine has, and ``default``, which stands for ``bridge``. Containers have
 #: no aliases on them.
 PREDEFINED_NETWORKS = ("bridge", "host", "none", "default")
@@ -168,14 +168,14 @@ def _file_spec(stack: str, key: str, obj: Config) -> Spec:
 
 def _service(stack: str, key: str, service: Config, config: Config) -> Spec:
     name = scoped(stack, key, service)
-    if rule := _broken_name_rule(name, MAX_SERVICE_NAME_CHARS):
+    deploy = service.get("deploy", {})
+    if rule := _broken_name_rule(name, max_service_name_chars(deploy.get("labels", {}))):
         raise InvalidValue(f'the service cannot be called "{name}": {rule}', "services", key)
     image = service.get("image", "")
     if not image:
         raise InvalidValue(f"invalid image reference for service {key}: no image specified", "services", key)
     if not is_image_reference(image):
         raise InvalidValue(f'invalid image reference: "{image[:200]}"', "services", key, "image")
-    deploy = service.get("deploy", {})
     if schedule := schedule_labels(key, service):
         deploy = {**deploy, "mode": deploy.get("mode", "replicated").removesuffix("-job") + "-job"}
     template: Spec = {

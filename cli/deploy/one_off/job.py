@@ -7,10 +7,10 @@ from typing import Any, NamedTuple
 from pyswarm.cli.composefile.cluster.translate import Translation
 from pyswarm.cli.composefile.convert.domains import without_domain_labels
 from pyswarm.cli.composefile.convert.schedule import without_schedule_labels
-from pyswarm.cli.composefile.convert.stack import MAX_SERVICE_NAME_CHARS
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.common.docker.escaped_braces import unescaped
 from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL, ONE_OFF_LABEL, PORTS_ALLOW_LABEL
+from pyswarm.common.docker.object_names import MAX_SERVICE_NAME_CHARS
 
 #: Keys that the job does not inherit, except ``ports`` with ``--service-ports``. They would send the service's
 #: requests to the job, run the job several times, or end it for not being the usual server.
@@ -34,7 +34,7 @@ class OneOffJob(NamedTuple):
 
 def job_key(project: str, service: str, unique: str) -> str:
     """Returns the name that the job of ``compose run`` has among the project's services, such as
-    ``web-run-3f9a1c``. The service's name is shortened if the job's name would be too long for the swarm.
+    ``web-run-3f9a1c``. The service's name is shortened if the job's name would be too long for the DNS.
     """
     suffix = f"-run-{unique}"
     return service[: max(1, MAX_SERVICE_NAME_CHARS - len(f"{project}_{suffix}"))] + suffix

@@ -12,7 +12,7 @@ from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker import templates
 from pyswarm.common.docker.encrypted_option import ENCRYPTED_OPTION
 from pyswarm.common.docker.labels import DNS_LABEL, DRILL_SKIP_LABEL, PUBLIC_ADDR_LABEL
-from pyswarm.common.docker.object_names import check_alias, check_network_name
+from pyswarm.common.docker.object_names import check_alias, check_network_name, max_service_name_chars
 from pyswarm.common.domains.labels import PROXY_LABEL, labels_of
 from pyswarm.common.errors import InvalidArgument, PermissionDenied
 from pyswarm.common.nodes.public_addrs import check_public_addr_label
@@ -62,7 +62,6 @@ from pyswarm.manager.tasks.scheduler import constraints
 # Matches the same as Docker's ^[a-zA-Z0-9](?:[-_]*[A-Za-z0-9]+)*$, but not in exponential time for a long wrong
 # name.
 _SERVICE_NAME = re.compile(r"[a-zA-Z0-9](?:[-_a-zA-Z0-9]*[a-zA-Z0-9])?")
-MAX_NAME_CHARS = 63
 # ``docker_gwbridge`` is the engines' own bridge, through which containers of tasks reach other networks.
 _PREDEFINED_NETWORKS = ("bridge", "host", "none", "default", "ingress", "docker_gwbridge")
 
@@ -74,7 +73,7 @@ def check_service(spec: ServiceSpec, present: ServiceSpec | None = None) -> None
     run it with ``thread.run_check``.
     """
     check_amounts(spec)
-    check_service_name(spec.name)
+    _check_service_name(spec.name, max_service_name_chars(spec.labels))
     check_labels(spec.labels)
     check_switch_label(spec.labels, PREFER_LOCAL_LABEL)
     check_switch_label(labels_of(spec), DRILL_SKIP_LABEL)
@@ -94,12 +93,12 @@ def check_service(spec: ServiceSpec, present: ServiceSpec | None = None) -> None
     check_extras(spec.pyswarm, spec.name)
 
 
-def check_service_name(name: str) -> None:
+def _check_service_name(name: str, max_chars: int) -> None:
     """Checks a service's name, which becomes a part of host names."""
     if not name:
         raise InvalidArgument("meta: name must be provided")
-    if len(name) > MAX_NAME_CHARS:
-        raise InvalidArgument(f"name must be {MAX_NAME_CHARS} characters or fewer")
+    if len(name) > max_chars:
+        raise InvalidArgument(f"name must be {max_chars} characters or fewer")
     if not _SERVICE_NAME.fullmatch(name):
         raise InvalidArgument("name must be valid as a DNS name component")
 

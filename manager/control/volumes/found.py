@@ -12,6 +12,7 @@ from pyswarm.common.command_lines import in_quotes, quoted_command
 from pyswarm.common.docker.escaped_braces import escaped
 from pyswarm.common.docker.image_volumes import clean_path, named_mount
 from pyswarm.common.docker.labels import IMAGE_VOLUME_LABEL, STACK_LABEL
+from pyswarm.common.docker.object_names import MAX_COMPOSE_SERVICE_NAME_CHARS
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, VolumeInUse
 from pyswarm.common.ids import new_id
 from pyswarm.common.text import excerpt
@@ -26,6 +27,8 @@ from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.relocation import move_claims, with_other_data
 from pyswarm.manager.resources.volume_records.stopped import tasks_using
 from pyswarm.manager.volume_data.operations.steps import require_idle
+
+_SERVICE_KEY = rf"[\w.-]{{1,{MAX_COMPOSE_SERVICE_NAME_CHARS}}}"
 
 
 def adopt_found(tx: Transaction, node_id: str, name: str, labels: Mapping[str, str]) -> None:
@@ -69,7 +72,7 @@ def adopt_anonymous(tx: Transaction, node_id: str, name: str, place: str) -> Non
     service that a project is about to get. ``place`` is ``PROJECT/SERVICE.REPLICA:PATH``, like
     ``shop/shop_db.1:/var/lib/mysql``.
     """
-    found = re.fullmatch(r"([\w-]+)/(\1_[\w.-]{1,63})\.([0-9]{1,9}):(/.+)", place, re.ASCII)
+    found = re.fullmatch(rf"([\w-]+)/(\1_{_SERVICE_KEY})\.([0-9]{{1,9}}):(/.+)", place, re.ASCII)
     if found is None or found[4] != clean_path(found[4]):
         raise InvalidArgument(f'"{excerpt(place)}" is not of the form PROJECT/SERVICE.SLOT:PATH')
     stack, service_name, slot, target = found.groups()
@@ -89,7 +92,7 @@ def adopt_renamed(tx: Transaction, volume: Volume, mount: ImageMount, service_na
     which is about to replace the removed service.
     """
     stack = volume.spec.labels.get(STACK_LABEL, "")
-    if not re.fullmatch(rf"{re.escape(stack)}_[\w.-]{{1,63}}", service_name, re.ASCII):
+    if not re.fullmatch(rf"{re.escape(stack)}_{_SERVICE_KEY}", service_name, re.ASCII):
         raise InvalidArgument(f"volume {volume.spec.name} can go only to a service of the project {stack}")
     require_idle(tx.view, volume.id)
     if tx.view.services.named(mount.service_name):

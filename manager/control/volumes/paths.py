@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.compatibility import features
+from pyswarm.common.docker.object_names import MAX_COMPOSE_SERVICE_NAME_CHARS
 from pyswarm.common.docker.recorded_paths import MAX_PATHS, is_within
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PermissionDenied, VolumeInUse
 from pyswarm.common.security.origin import ORIGIN
@@ -58,8 +59,6 @@ from pyswarm.manager.volume_data.operations.steps import require_idle, require_u
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
-_MAX_NAME_CHARS = 63
-
 
 class PathHandlers:
     """Handles the call that records the host paths of a project's services. Runs on the leader only."""
@@ -77,7 +76,8 @@ class PathHandlers:
         asked = decoded(request.record, PathsRecord)
         uses = {name: recordable(label) for name, label in asked.services.items()}
         paths = sorted({path for own in uses.values() for path in own})
-        if max(len(paths), len(uses)) > MAX_PATHS or not all(0 < len(name) <= _MAX_NAME_CHARS for name in uses):
+        names_fit = all(0 < len(name) <= MAX_COMPOSE_SERVICE_NAME_CHARS for name in uses)
+        if max(len(paths), len(uses)) > MAX_PATHS or not names_fit:
             raise InvalidArgument(
                 f"at most {MAX_PATHS} paths and services, each with a valid name, can be recorded"
             )

@@ -5,6 +5,7 @@ from msgspec.structs import replace
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import require_format
 from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL
+from pyswarm.common.docker.object_names import MAX_SERVICE_NAME_CHARS
 from pyswarm.common.docker.port_pairs import has_address_pair
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.services.port_families import FAMILY_LABELS, is_read_by_0_6
@@ -34,6 +35,9 @@ def allocate_endpoint(view: View, service: Service, visible: View | None = None)
         require_format(view.nodes.values(), features.RESTRICTED_PORTS, f"the label {PORTS_ALLOW_LABEL}")
     if has_address_pair(service.spec) and (stored is None or not has_address_pair(stored.spec)):
         require_format(view.nodes.values(), features.PORT_PAIRS, "a port on an IPv4 and an IPv6 address")
+    if stored is None and len(service.spec.name) > MAX_SERVICE_NAME_CHARS:
+        what = f"a service name of more than {MAX_SERVICE_NAME_CHARS} characters"
+        require_format(view.nodes.values(), features.LONG_SERVICE_NAMES, what)
     for label in FAMILY_LABELS:
         text = service.spec.labels.get(label, "")
         if not is_read_by_0_6(text) and (stored is None or stored.spec.labels.get(label) != text):

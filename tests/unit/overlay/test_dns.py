@@ -102,6 +102,18 @@ def test_a_question_for_anything_but_ipv4_addresses_gets_an_empty_answer(qtype: 
     assert ask("web", qtype) == Answer()
 
 
+def test_a_name_that_is_too_long_for_the_dns_is_in_no_answer() -> None:
+    name = "shop_" + "w" * 63
+    service = ServiceEntry(f"id-of-{name}", name, (ServiceNetwork("n1", "10.0.1.7", ("w" * 63,)),))
+    known = state(endpoint("t1", "10.0.1.2", service=name))
+    names = ClusterNames(
+        OverlayState(networks=known.networks, endpoints=known.endpoints, services={service.service_id: service})
+    )
+    assert names.answer(("tasks", "w" * 63), A, frozenset({"n1"})) == Answer(addrs=("10.0.1.2",))
+    for host in ("2", "7"):
+        assert names.answer((host, "1", "0", "10", "in-addr", "arpa"), PTR, frozenset({"n1"})) == Answer(rcode=3)
+
+
 def test_a_reverse_lookup_gives_the_task() -> None:
     assert ask("3.1.0.10.in-addr.arpa", PTR) == Answer(name="web.2.t2.net1")
     assert ask("9.1.0.10.in-addr.arpa", PTR) == Answer(name="everywhere.node.t5.net1")

@@ -12,7 +12,7 @@ from typing import Any
 
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.deploy.move_in.old_container import ServiceContainer
-from pyswarm.common.docker.object_names import check_alias
+from pyswarm.common.docker.object_names import MAX_ALIAS_PART_CHARS, check_alias
 from pyswarm.common.errors import InvalidArgument
 
 #: Names by the service that has them, and by the name of the network.
@@ -39,7 +39,8 @@ def lost_names(project: Project, containers: Sequence[ServiceContainer]) -> Iter
     """
     for (service, _), names in sorted(_extra_names(project, containers).items()):
         for name in sorted(names):
-            if not _is_valid_alias(name):
+            has_resolved = all(len(part) <= MAX_ALIAS_PART_CHARS for part in name.split("."))
+            if has_resolved and not _is_valid_alias(name):
                 yield service, name
     own_names = {container.listed.name for container in containers}
     for container in containers:
