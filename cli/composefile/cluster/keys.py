@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from typing import Any, Literal, NamedTuple
 
 from pyswarm.cli.composefile.cluster.notices import Notices
+from pyswarm.cli.composefile.syntax.advice import INSTEAD_OF_HOOKS, INSTEAD_OF_JOBS
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.composefile.syntax.value import InvalidValue
 
@@ -52,6 +53,7 @@ KEYS: dict[str, dict[str, KeySupport]] = {
     "": {
         **_all(APPLIED, "configs include name networks secrets services volumes"),
         **_all(NO_EFFECT, "models version"),
+        "jobs": KeySupport("refused", INSTEAD_OF_JOBS),
     },
     "services.*": {
         **_all(
@@ -83,11 +85,7 @@ KEYS: dict[str, dict[str, KeySupport]] = {
         "device_cgroup_rules": KeySupport("refused", "name each device under devices"),
         "isolation": _WINDOWS,
         "models": KeySupport("refused", "run the model's server as a service"),
-        "post_start": KeySupport("refused", "make it a part of command"),
-        "pre_start": KeySupport(
-            "refused", "make it a service, and wait for it with service_completed_successfully"
-        ),
-        "pre_stop": KeySupport("refused", "let the program do it when it receives stop_signal"),
+        **{hook: KeySupport("refused", advice) for hook, advice in INSTEAD_OF_HOOKS.items()},
         "provider": KeySupport("refused", "a swarm runs containers only"),
         "runtime": KeySupport("refused", "set default-runtime in the engines' daemon.json", ("runc", "nvidia")),
         "use_api_socket": KeySupport("refused", "mount the socket under volumes"),

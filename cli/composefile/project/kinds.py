@@ -36,7 +36,7 @@ _HOURS = {"d": 24, "w": 7 * 24}
 
 class Struct(Fields):
     """Validates and converts a mapping with known keys in a Compose file. Extension keys (``x-...``) are accepted
-    and dropped.
+    and dropped. With ``any_other``, so are all unknown keys.
 
     The mapping must have the ``required`` keys. ``defaults`` stand in for keys that are missing, or were dropped
     because their value is empty.
@@ -48,8 +48,9 @@ class Struct(Fields):
         *,
         required: tuple[str, ...] = (),
         defaults: Mapping[str, Any] | None = None,
+        any_other: bool = False,
     ) -> None:
-        super().__init__(fields, extra=0)
+        super().__init__(fields, extra=0, any_other=any_other)
         self._required = required
         self._defaults = defaults or {}
 

@@ -26,10 +26,12 @@ from pyswarm.cli.composefile.project.kinds import (
 )
 from pyswarm.cli.composefile.project.long_forms import DEFAULT_DEPENDENCY
 from pyswarm.cli.composefile.syntax import ports
+from pyswarm.cli.composefile.syntax.advice import INSTEAD_OF_JOBS
 from pyswarm.cli.composefile.syntax.shapes import (
     STRING,
     ConvertedShape,
     Either,
+    Field,
     Fields,
     Items,
     MappingOf,
@@ -67,6 +69,14 @@ def _without_if_true(key: str, shape: Shape) -> Shape:
     return ConvertedShape(shape, lambda found: {k: v for k, v in found.items() if (k, v) != (key, True)})
 
 
+def _refuse_jobs(jobs: dict[str, Any]) -> None:
+    """Raises ValueError if the file has jobs. Unlike other keys, they are refused while the file is read, because
+    a dependency or a command that names a job would otherwise fail first, for an undefined service.
+    """
+    if jobs:
+        raise ValueError(f"not supported in a swarm: {INSTEAD_OF_JOBS}")
+
+
 def _capitalized(found: dict[str, Any]) -> dict[str, Any]:
     return {key.capitalize(): value for key, value in found.items()}
 
@@ -96,13 +106,13 @@ _BUILD = Struct(
     }
 )  # fmt: skip
 
-_HOOK = Struct(
-    {
-        "command": _COMMAND, "image": STRING, "user": STRING, "privileged": BOOLEAN, "working_dir": STRING,
-        "environment": VARIABLES, "per_replica": BOOLEAN,
-    },
-    defaults={"command": None},
-)  # fmt: skip
+_HOOK_KEYS: dict[str, Field | Shape] = {
+    "command": _COMMAND, "image": STRING, "user": STRING, "privileged": BOOLEAN, "working_dir": STRING,
+    "environment": VARIABLES, "per_replica": BOOLEAN,
+}  # fmt: skip
+_HOOK = Struct(_HOOK_KEYS, defaults={"command": None})
+#: This hook may have every key of a container. The other keys are not read, because a swarm refuses the hook.
+_PRE_START = Struct(_HOOK_KEYS, defaults={"command": None}, any_other=True)
 
 _WATCH = Struct(
     {
@@ -273,7 +283,8 @@ SERVICE = Struct(
         "stop_grace_period": DURATION, "stop_signal": STRING, "storage_opt": LABELS, "sysctls": LABELS,
         "tmpfs": LIST, "tty": BOOLEAN, "ulimits": _ULIMITS, "use_api_socket": BOOLEAN, "user": STRING,
         "userns_mode": STRING, "uts": STRING, "volumes": Items(_MOUNT), "volumes_from": STRINGS,
-        "working_dir": STRING, "pre_start": Items(_HOOK), "post_start": Items(_HOOK), "pre_stop": Items(_HOOK),
+        "working_dir": STRING, "pre_start": Items(_PRE_START), "post_start": Items(_HOOK),
+        "pre_stop": Items(_HOOK),
     },
     defaults={"command": None, "entrypoint": None},
 )  # fmt: skip
@@ -305,6 +316,7 @@ FILE = Fields(
     {
         "version": TEXT,
         "name": STRING,
+        "jobs": ConvertedShape(or_nothing(MappingOf(Struct({}, any_other=True))), _refuse_jobs),
         "services": _by_name(SERVICE),
         "networks": MappingOf(or_nothing(_NETWORK)),
         "volumes": _by_name(or_nothing(_VOLUME)),

@@ -130,7 +130,7 @@ class SourceReader:
         include = settled(include)
         for index, entry in enumerate(schema.INCLUDE.read(include, "include", NEWEST)):
             included = self._included(entry, scope, (include.data[index], member("include", index)))
-            objects = {key: value for key, value in included.items() if key in ("services", *REFERABLE)}
+            objects = {key: value for key, value in included.items() if key in ("services", "jobs", *REFERABLE)}
             document = merged(included._replace(data=objects), document)
         return document
 

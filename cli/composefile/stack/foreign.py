@@ -3,6 +3,7 @@
 Docker's stack commands refuse them too.
 """
 
+from pyswarm.cli.composefile.syntax.advice import INSTEAD_OF_HOOKS
 from pyswarm.cli.composefile.syntax.matching import matching
 from pyswarm.cli.composefile.syntax.value import ComposeError, Value, member
 
@@ -15,6 +16,7 @@ _KEYS: dict[str, dict[str, str]] = {
     "": {
         "name": "the name of a stack is given to the command",
         "include": "give several files to the command",
+        "jobs": "move each job to services, with deploy.mode: replicated-job",
         "models": _LEAVE_OUT,
     },
     "services.*": {
@@ -44,8 +46,9 @@ _KEYS: dict[str, dict[str, str]] = {
         "oom_kill_disable": "use oom_score_adj",
         "pids_limit": _LIMITS,
         "platform": "choose nodes with deploy.placement.constraints: [node.platform.arch == ...]",
-        "post_start": "make it a part of command",
-        "pre_stop": "let the program do it when it receives stop_signal",
+        "post_start": INSTEAD_OF_HOOKS["post_start"],
+        "pre_start": "run the hook as a service with deploy.mode: replicated-job",
+        "pre_stop": INSTEAD_OF_HOOKS["pre_stop"],
         "profiles": "all services of a stack are deployed; put those that are not always wanted into a file of "
         "their own",
         "provider": _LEAVE_OUT,

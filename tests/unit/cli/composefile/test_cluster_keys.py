@@ -5,6 +5,7 @@ import re
 from collections.abc import Iterator
 from contextlib import chdir
 from copy import deepcopy
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -22,6 +23,7 @@ SAMPLES: dict[str, Any] = yaml.safe_load(
     """
 "":
   version: "2.1"
+  jobs: {tidy: {image: img, triggers: {manual: true}}}
   models: {llm: {model: ai/small}}
 services.*:
   annotations: {a: b}
@@ -77,7 +79,7 @@ services.*:
   pids_limit: 50
   platform: linux/arm64
   post_start: [{command: run}]
-  pre_start: [{command: run}]
+  pre_start: [{command: run, volumes: ["data:/data"], cap_add: [CHOWN]}]
   pre_stop: [{command: run}]
   privileged: true
   provider: {type: cloud}
@@ -217,6 +219,12 @@ def test_a_key_has_the_effect_that_the_table_states(base: Outcome, pattern: str,
     else:
         assert after == before
         assert [f": {key} is ignored: " in line for line in new] == ([True] if effect == "ignored" else [])
+
+
+def test_an_included_job_that_a_service_needs_gets_the_advice(tmp_path: Path) -> None:
+    (tmp_path / "jobs.yaml").write_text("jobs: {tidy: {image: img, triggers: {manual: true}}}")
+    with chdir(tmp_path), pytest.raises(ComposeError, match=r"jobs\.yaml:1: jobs: .* move each job to services"):
+        translated("include: [jobs.yaml]\nservices: {web: {image: img, depends_on: [tidy]}}")
 
 
 def test_every_key_that_the_loader_takes_is_decided() -> None:
