@@ -23,6 +23,7 @@ _KEYS: dict[str, dict[str, str]] = {
         "annotations": "use labels",
         "attach": "'pyswarm service logs' shows what a service prints",
         "blkio_config": f"{_LATER} --blkio-weight' and the like",
+        "cgroup": _LEAVE_OUT,
         "cpu_count": _LIMITS,
         "cpu_percent": _LIMITS,
         "cpu_period": _LIMITS,
@@ -43,6 +44,7 @@ _KEYS: dict[str, dict[str, str]] = {
         "mem_reservation": "use deploy.resources.reservations.memory",
         "mem_swappiness": f"{_LATER} --memory-swappiness'",
         "memswap_limit": f"{_LATER} --memory-swap'",
+        "models": "run the model's server as a service",
         "oom_kill_disable": "use oom_score_adj",
         "pids_limit": _LIMITS,
         "platform": "choose nodes with deploy.placement.constraints: [node.platform.arch == ...]",
@@ -54,6 +56,7 @@ _KEYS: dict[str, dict[str, str]] = {
         "provider": _LEAVE_OUT,
         "pull_policy": "nodes pull what they lack; 'pyswarm stack deploy --resolve-image' says when to look for a "
         "newer image",
+        "pull_refresh_after": _LEAVE_OUT,
         "runtime": "choose it in the settings of the engines, as default-runtime",
         "scale": "use deploy.replicas",
         "use_api_socket": "mount the socket under volumes",
@@ -62,6 +65,9 @@ _KEYS: dict[str, dict[str, str]] = {
         "volumes_from": "define a volume at the top level and name it in each service that shares it",
     },
     "services.*.deploy.resources.reservations": {"devices": "use generic_resources"},
+    "services.*.depends_on.*": {"required": _LEAVE_OUT, "restart": _LEAVE_OUT},
+    "services.*.volumes.*": {"image": "copy the files into the service's own image"},
+    "services.*.volumes.*.volume": {"labels": "give the volume its labels at the top level, in volumes"},
     "services.*.ports.*": {
         "app_protocol": _LEAVE_OUT,
         "host_ip": "every node publishes a port",
