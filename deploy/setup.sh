@@ -23,6 +23,7 @@ declare -A groups=(
   [arm]='qemu-system-arm:qemu-system-aarch64 ipxe-qemu kmod:depmod'
   [browser]=chromium
   [debian]=mmdebstrap
+  [dnsmasq]=dnsmasq-base:dnsmasq
   [emulator]=qemu-system-x86:qemu-system-x86_64
   [iperf]=iperf3
   [libvirt]='vagrant-libvirt libvirt-daemon:libvirtd libvirt-daemon-driver-qemu dnsmasq-base libfaketime'

@@ -115,7 +115,9 @@ class Copies:
             return None
         checks_first = sorted(failed, key=lambda report: not report.has_failed_check)
         errors = [f"{report.name}: {report.error}" for report in checks_first]
-        return DrillFailed(self._causes[failed[0].name], abridged(errors, _MAX_NAMED))
+        return DrillFailed(
+            self._causes[failed[0].name], abridged(errors, _MAX_NAMED) + _address_note(self._order.services)
+        )
 
     async def _start(self, service: DrillService) -> None:
         """Starts a copy after those that it depends on, and waits until it is healthy or has failed."""
@@ -213,6 +215,18 @@ class Copies:
         self.reports[service.name] = replace(self.reports[service.name], **fields)
         if starting := [name for name, report in self.reports.items() if report.state is DrillCopyState.STARTING]:
             self._show_wait(f"{abridged(starting, _MAX_NAMED)} to become healthy")
+
+
+def _address_note(services: Iterable[DrillService]) -> str:
+    """Returns the words that end a failed drill's error if services have fixed addresses, or else "". Their copies
+    have other addresses, as the live network has the subnet. That can make them or their clients fail.
+    """
+    fixed = [
+        f"{text} of {service.name}" for service in services for text in service.task.spec.fixed_addresses.values()
+    ]
+    if not fixed:
+        return ""
+    return f"; the cause may be that a drill's copies lack fixed addresses: {abridged(fixed, _MAX_NAMED)}"
 
 
 async def _all(parts: Iterable[Coroutine[Any, Any, None]]) -> None:

@@ -10,7 +10,8 @@ Spec = dict[str, Any]
 
 
 class NetworkOption(NamedTuple):
-    """A parsed value of ``--network``: the network's name, and the service's aliases and driver options on it.
+    """A parsed value of ``--network``: the network's name, and the service's aliases, driver options and fixed
+    address on it.
 
     The daemon checks which driver options exist.
     """
@@ -18,15 +19,16 @@ class NetworkOption(NamedTuple):
     name: str
     aliases: tuple[str, ...] = ()
     driver_options: Mapping[str, str] = {}
+    address: str | None = None
 
 
 def network_option(text: str) -> NetworkOption:
-    """Parses a value of ``--network``: ``NAME``, or ``name=NAME,alias=ALIAS,driver-opt=KEY=VALUE``. Raises
-    UsageError.
+    """Parses a value of ``--network``: ``NAME``, or ``name=NAME,alias=ALIAS,ip=ADDRESS,driver-opt=KEY=VALUE``.
+    Raises UsageError.
     """
     if "=" not in text:
         return NetworkOption(text)
-    name, aliases = "", []
+    name, aliases, addresses = "", [], []
     options: dict[str, str] = {}
     for part in text.split(","):
         key, _, value = part.partition("=")
@@ -34,6 +36,8 @@ def network_option(text: str) -> NetworkOption:
             name = value
         elif key == "alias":
             aliases.append(value)
+        elif key == "ip":
+            addresses.append(value)
         elif key == "driver-opt":
             option, has_value, setting = value.partition("=")
             if not option or not has_value:
@@ -41,12 +45,12 @@ def network_option(text: str) -> NetworkOption:
             options[option] = setting
         else:
             raise UsageError(f'invalid argument "{text}" for "--network" flag: invalid field key {key}')
-    if not name or not all(aliases):
+    if not name or not all(aliases) or not all(addresses) or len(addresses) > 1:
         raise UsageError(
             f'invalid argument "{text}" for "--network" flag: '
-            "write NAME or name=NAME[,alias=ALIAS...][,driver-opt=KEY=VALUE...]"
+            "write NAME or name=NAME[,alias=ALIAS...][,driver-opt=KEY=VALUE...][,ip=ADDRESS]"
         )
-    return NetworkOption(name, tuple(aliases), options)
+    return NetworkOption(name, tuple(aliases), options, next(iter(addresses), None))
 
 
 def network_attachment(client: Client, text: str) -> Spec:
@@ -59,6 +63,8 @@ def network_attachment(client: Client, text: str) -> Spec:
         attachment["Aliases"] = list(option.aliases)
     if option.driver_options:
         attachment["DriverOpts"] = dict(option.driver_options)
+    if option.address:
+        attachment["IPv4Address"] = option.address
     return attachment
 
 

@@ -175,3 +175,5 @@ TRASH_REPORTS: Final = 8
 #: The name of a Compose project's service may be too long for the DNS. An earlier leader would refuse its updates,
 #: and an earlier node would put the name into its answer to a reverse lookup.
 LONG_SERVICE_NAMES: Final = 8
+#: Services have fixed addresses. An earlier host would not resolve their names while no task is ready.
+FIXED_ADDRESSES: Final = 8

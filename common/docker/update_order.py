@@ -53,8 +53,9 @@ def _order(spec: ServiceSpec, config: UpdateConfig | None, label: str) -> str:
 
 def why_exclusive(task: Task) -> str:
     """Returns what the task has that may keep it from running at the same time as the task that replaces it, or
-    that it replaces: "a writable mount", "a host port", "a device" or "a shared network namespace". Returns "" if
-    it has none of these. A tmpfs does not count as a writable mount, and the host's network counts as a host port.
+    that it replaces: "a writable mount", "a host port", "a fixed address", "a device" or "a shared network
+    namespace". Returns "" if it has none of these. A tmpfs does not count as a writable mount, and the
+    host's network counts as a host port.
     """
     spec, traits = task.spec, task.status.traits
     # An empty volume counts too, because a program may write to it only when it stops, as Redis does.
@@ -64,6 +65,8 @@ def why_exclusive(task: Task) -> str:
         return "a writable mount"
     if any(port.publish_mode == "host" for port in task.ports) or any(n.target == "host" for n in spec.networks):
         return "a host port"
+    if spec.fixed_addresses:
+        return "a fixed address"
     if spec.pyswarm.devices:
         return "a device"
     if spec.pyswarm.network_service or HAS_SIDECARS_LABEL in task.service_labels:

@@ -11,7 +11,7 @@ import msgspec
 _WORDS = {
     "id": "ID", "uid": "UID", "gid": "GID", "cpus": "CPUs", "tty": "TTY", "os": "OS", "tls": "TLS", "ca": "CA",
     "pid": "PID", "ipam": "IPAM", "ipv6": "IPv6", "dns": "DNS", "ips": "IPs", "mac": "MAC", "vni": "VNI",
-    "cas": "CAs", "url": "URL",
+    "cas": "CAs", "url": "URL", "ipv4": "IPv4",
 }  # fmt: skip
 
 

@@ -64,6 +64,8 @@ class NetworkAttachmentConfig(Object, frozen=True):
     target: str = ""
     aliases: tuple[str, ...] = ()
     driver_opts: Annotated[dict[str, str], Since(2)] = {}
+    #: The fixed address, without a mask, that each task has on this network. Empty if any address will do.
+    ipv4_address: Annotated[str, Since(8)] = ""
 
 
 class SpreadOver(Object, frozen=True):
@@ -116,6 +118,11 @@ class TaskSpec(Object, frozen=True):
     pyswarm: HostOptions = HostOptions()
     #: Set for a task without a service, which only stands for a user's own container on a network.
     network_attachment_spec: NetworkAttachmentSpec | None = None
+
+    @property
+    def fixed_addresses(self) -> dict[str, str]:
+        """The tasks' fixed addresses, without masks, by network."""
+        return {attached.target: attached.ipv4_address for attached in self.networks if attached.ipv4_address}
 
     @property
     def stop_grace_s(self) -> float:
@@ -246,6 +253,18 @@ class Endpoint(Object, frozen=True):
     domain_target: Annotated[DomainTarget, Since(4)] = DomainTarget()
     #: The networks of the clients that reach ``ports``; empty for all.
     ports_allow: Annotated[tuple[str, ...], Since(5)] = ()
+    #: The fixed addresses that the service owns, with masks, by network ID. It has no virtual IP on these
+    #: networks.
+    fixed_addresses: Annotated[dict[str, str], Since(8)] = {}
+
+    @property
+    def exclusive_part(self) -> str:
+        """What a task must give up before its replacement can start: "host port" for a fixed port in host mode,
+        "fixed address", or "" if there is no such thing.
+        """
+        if any(port.publish_mode == "host" and port.published_port for port in self.ports):
+            return "host port"
+        return "fixed address" if self.fixed_addresses else ""
 
     @property
     def has_domain_options(self) -> bool:

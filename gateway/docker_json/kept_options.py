@@ -9,6 +9,7 @@ does not have is missing then, although the user has not removed it. The rules:
 - Docker's clients do not know a port's ``HostIP``. A port that is sent without that field gets the address of the
   stored port that it matches or replaces. The update is refused if the replaced ports have several addresses or
   another publish mode.
+- Nor do they know a network's ``IPv4Address``. A network that is sent without it keeps its fixed address.
 - A missing label that limits ports to one IP version is kept if those ports would otherwise open for both
   versions, as ``docker stack deploy`` cannot know the label.
 
@@ -25,7 +26,7 @@ from msgspec.structs import replace
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.services.port_families import kept_families
-from pyswarm.common.types import PortConfig, ServiceSpec
+from pyswarm.common.types import Network, PortConfig, ServiceSpec
 from pyswarm.gateway.docker_json import service_views
 from pyswarm.gateway.docker_json.specs import has_key, member, service_spec
 from pyswarm.gateway.docker_json.views import Json
@@ -89,6 +90,25 @@ def completed_spec(raw: Any, present: ServiceSpec, client_api: Api) -> Completed
     stored = service_views.service_spec(present)["TaskTemplate"]
     _complete_template(member(raw, "TaskTemplate"), stored, given, client_api)
     return _with_port_families(_with_port_addresses(service_spec(raw, present), raw, present), present)
+
+
+def with_fixed_addresses(
+    spec: ServiceSpec, raw: Any, present: ServiceSpec, networks: Iterable[Network]
+) -> ServiceSpec:
+    """Returns the spec in which each network that was sent in ``raw`` without ``IPv4Address`` has the fixed
+    address that it has in ``present``, the stored spec. The update may give the swarm's ``networks`` by name.
+    """
+    stored = present.task_template.fixed_addresses
+    stored |= {network.spec.name: stored[network.id] for network in networks if network.id in stored}
+    sent = member(member(raw, "TaskTemplate"), "Networks") or member(raw, "Networks") or ()
+    explicit = {member(attached, "Target") for attached in sent if has_key(attached, "IPv4Address")}
+    kept = tuple(
+        attached
+        if attached.target in explicit
+        else replace(attached, ipv4_address=stored.get(attached.target, ""))
+        for attached in spec.task_template.networks
+    )
+    return replace(spec, task_template=replace(spec.task_template, networks=kept))
 
 
 def _complete_template(sent: Json | None, stored: Json, given: ServiceSpec, client_api: Api) -> None:

@@ -68,6 +68,7 @@ def address_status(network: Network, services: Sequence[Service], tasks: Sequenc
     texts = [network.gateway, *asked.auxiliary_addresses.values()]
     for service in services:
         texts += [vip.addr for vip in service.endpoint.virtual_ips if vip.network_id == network.id]
+        texts.append(service.endpoint.fixed_addresses.get(network.id, ""))
     for task in tasks:
         if not task.status.state.ended:
             texts += [attachment.addr for attachment in task.networks if attachment.network_id == network.id]

@@ -17,7 +17,7 @@ from pyswarm.gateway.docker_json import service_views as views
 from pyswarm.gateway.docker_json.bridge_ids import on_engine_networks
 from pyswarm.gateway.docker_json.fields import decode_json
 from pyswarm.gateway.docker_json.image_requests import names_image
-from pyswarm.gateway.docker_json.kept_options import completed_spec, known_api
+from pyswarm.gateway.docker_json.kept_options import completed_spec, known_api, with_fixed_addresses
 from pyswarm.gateway.docker_json.specs import EXTRAS, needs_present, service_spec
 from pyswarm.gateway.docker_json.views import Json
 from pyswarm.proto.control.base_client import Filters
@@ -134,6 +134,8 @@ async def update(request: web.Request) -> web.Response:
     else:
         client_api = known_api(request.headers.get("User-Agent", ""), request[ASKED])
         given, warnings = completed_spec(raw, present.spec, client_api)
+        if present.endpoint.fixed_addresses:
+            given = with_fixed_addresses(given, raw, present.spec, await control.list_networks())
     if rollback and present is not None and present.previous_spec is None:
         raise FailedPrecondition(f"service {present.spec.name} does not have a previous spec")
     resolve_image = not rollback and names_image(

@@ -182,6 +182,9 @@ class ClusterNames:
                 records.add(place.network_id, tasks)
             if name != service.name.lower() and name not in aliases:
                 continue
+            if place.fixed and not tasks:
+                # A ready task comes first, because it has another address until an update has replaced it.
+                tasks = [place.fixed]
             records.add(place.network_id, [place.vip] if place.vip else tasks)
             if place.vip:
                 records.virtual.add(place.vip)

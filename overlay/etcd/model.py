@@ -155,6 +155,8 @@ class ServiceNetwork(msgspec.Struct, frozen=True):
     network_id: str
     vip: str = ""
     aliases: tuple[str, ...] = ()
+    #: The fixed address that the service has in place of a virtual IP. Written only if it has one.
+    fixed: str | msgspec.UnsetType = msgspec.UNSET
 
 
 class ServiceEntry(msgspec.Struct, frozen=True):

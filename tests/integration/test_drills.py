@@ -14,7 +14,7 @@ from support.drill_host import a_copy, drill_host
 from pyswarm.agent.drills import job, room
 from pyswarm.agent.drills.data import CopiedData
 from pyswarm.agent.volumes.local.trash import Parcel, Record
-from pyswarm.common.types import SECOND_NS, Limit, Secret, SecretSpec
+from pyswarm.common.types import SECOND_NS, Limit, NetworkAttachmentConfig, Secret, SecretSpec
 from pyswarm.common.types.container import FileTarget, HealthConfig, Mount, SecretReference
 from pyswarm.common.types.copies import TrashEntry
 from pyswarm.common.types.drill_order import (
@@ -289,3 +289,21 @@ async def test_nothing_is_left_whenever_a_drill_is_cancelled(dockerd: Dockerd, t
             while not (await host.jobs.run(JobOrder(key=f"op{number}", sequence=2))).ended:
                 pass
             assert host.inventory() == before, delay_s
+
+
+@pytest.mark.long
+async def test_a_copy_is_tried_without_its_fixed_address(dockerd: Dockerd, tmp_path: Path) -> None:
+    services = []
+    for name, address, script in (
+        ("db", "172.29.0.2", _SERVER),
+        ("dns", "172.29.0.3", "httpd -f -p 172.29.0.3:80"),
+    ):
+        copy = a_copy(name, script, mounts=_DATA, ports=(80,), check=("grep", "3", "/data/orders"))
+        spec = replace(copy.task.spec, networks=(NetworkAttachmentConfig(target="lan", ipv4_address=address),))
+        services.append(replace(copy, task=replace(copy.task, spec=spec)))
+    async with drill_host(dockerd, tmp_path) as host:
+        report = await host.drill(
+            DrillOrder((await host.back_up("db", {"orders": "3"}),), tuple(services), settle_s=0)
+        )
+    assert [copy.state.value for copy in report.services] == ["checked", "failed"], report
+    assert report.error.endswith("lack fixed addresses: 172.29.0.2 of db, 172.29.0.3 of dns")

@@ -82,6 +82,13 @@ def every_option(network_id: str, secret_id: str, config_id: str) -> list[Json]:
     return [migrate, web, sidecar, agent, sweep]
 
 
+def with_fixed_address(network_id: str, address: str) -> Json:
+    """Returns the spec of a service with a fixed address, which Docker Swarm has no counterpart for."""
+    resolver = _small_service("shop_resolver", {"Replicated": {"Replicas": 1}})
+    resolver["TaskTemplate"]["Networks"] = [{"Target": network_id, "IPv4Address": address}]
+    return resolver
+
+
 def port(published: int, target: int, mode: str) -> Json:
     """Returns a published TCP port."""
     return {"Protocol": "tcp", "TargetPort": target, "PublishedPort": published, "PublishMode": mode}

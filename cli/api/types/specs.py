@@ -239,6 +239,7 @@ class NetworkAttachmentConfig(TypedDict, total=False):
     Target: str
     Aliases: list[str]
     DriverOpts: dict[str, str]
+    IPv4Address: str
 
 
 class HostOptions(TypedDict, total=False):

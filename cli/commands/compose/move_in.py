@@ -112,7 +112,7 @@ def _after_move(
     project's old server instead of from copies. The project is then backed up after the deployment.
     """
     record, new_paths = with_live_paths(client, record, live_spellings(project, request.live_paths))
-    project, translation, choices = selection_of(with_record(project, record), request.options)
+    project, translation, choices = selection_of(client, with_record(project, record), request.options)
     print_notices(client, translation)
     if new_paths:
         translation = translation._replace(storage=translation.storage._replace(home=record.node_id))
@@ -180,7 +180,7 @@ class _Mover:
         finds a reason to refuse the takeover.
         """
         client, options = self._client, self._request.options
-        project, translation, choices = selection_of(with_record(self._project, found.move), options)
+        project, translation, choices = selection_of(client, with_record(self._project, found.move), options)
         plan = plan_move(client, found, project, translation)
         bridges = SharedBridges(client, plan.project, found.move, found.hosts)
         bridge_names = frozenset(bridge["Name"] for bridge in found.move.bridges)

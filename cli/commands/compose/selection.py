@@ -65,7 +65,7 @@ def selected(client: Client, options: dict[str, Any]) -> Selection:
     """
     from pyswarm.cli.deploy.move_in.record import moved_project
 
-    selection = selection_of(moved_project(client, checked_project(options)), options)
+    selection = selection_of(client, moved_project(client, checked_project(options)), options)
     print_notices(client, selection.translation)
     return selection
 
@@ -108,7 +108,7 @@ def checked_project(options: dict[str, Any]) -> "Project":
     return project
 
 
-def selection_of(project: "Project", options: dict[str, Any]) -> Selection:
+def selection_of(client: Client, project: "Project", options: dict[str, Any]) -> Selection:
     """Returns the project, its translation to a stack, and the deployment's settings that the command-line
     ``options`` give.
 
@@ -118,9 +118,10 @@ def selection_of(project: "Project", options: dict[str, Any]) -> Selection:
     # Imported here, so that `--help` does not need PyYAML.
     from pyswarm.cli.composefile.cluster.translate import translate
     from pyswarm.cli.composefile.convert.names import service_name
+    from pyswarm.cli.deploy.current.networks import known_networks
     from pyswarm.cli.deploy.planning.plan import Choices
 
-    translation = translate(project)
+    translation = translate(project, known_networks(client, project))
     everything = {spec["Name"] for spec in translation.stack.services}
     named = {service_name(project.name, service) for service in options["services"]} or everything
     forced = set(named if options["force_recreate"] else ())

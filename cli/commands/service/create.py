@@ -65,7 +65,10 @@ from pyswarm.cli.tasks.progress.convergence import wait_converged
 )
 @click.option("--name", default="", help="Service name")
 @click.option(
-    "--network", multiple=True, metavar="NETWORK", help="Attach to a network; host, none and bridge exclude others"
+    "--network",
+    multiple=True,
+    metavar="NETWORK",
+    help="Attach to a network: NAME, or name=NAME,ip=ADDRESS; host, none and bridge exclude others",
 )
 @click.option(
     "-p",

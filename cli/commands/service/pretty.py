@@ -54,7 +54,11 @@ def pretty_service(service: Service, networks: dict[str, str]) -> list[str]:
     lines += _files(container)
     lines += _log_driver(template.get("LogDriver"))
     lines += _resources(template.get("Resources") or {})
-    attached = [networks.get(n["Target"], n["Target"]) for n in template.get("Networks") or []]
+    attached = []
+    for network in template.get("Networks") or []:
+        attached.append(networks.get(network["Target"], network["Target"]))
+        if address := network.get("IPv4Address"):
+            attached.append(f"({address})")
     if attached:
         lines.append(f"Networks: {' '.join(attached)}")
     lines.append(f"Endpoint Mode:\t{(spec.get('EndpointSpec') or {}).get('Mode', 'vip')}")

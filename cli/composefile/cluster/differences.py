@@ -270,7 +270,13 @@ DIFFERENCES: dict[str, Difference] = {
         "subnet {subnet} is ignored: an overlay network has one IPv4 subnet",
     ),
     "fixed-address": Difference(
-        "`ipv4_address`", "ipv4_address is ignored: the swarm allocates addresses, so use the service's name"
+        "`ipv4_address`",
+        "containers on all hosts reach the address, but a host's own programs only while the task runs there",
+        "publish a port for them",
+    ),
+    "ignored-address": Difference(
+        "An `ipv4_address`, `gateway` or `ip_range` [cannot be applied](fixed-addresses.md#in-a-compose-project)",
+        "{key} is ignored: {reason}",
     ),
     "host-network": Difference(
         "`network_mode: host` or `bridge`",

@@ -35,7 +35,6 @@ _WINDOWS = KeySupport("refused", "it is for Windows containers", ("default",))
 _REAL_TIME = KeySupport("refused", "tasks have no real-time scheduling")
 _MAC_ADDRESS = KeySupport("ignored", "a task's MAC address follows from its IP address")
 _IPV4_ONLY = KeySupport("ignored", "overlay networks have IPv4 only")
-_ALLOCATED = KeySupport("ignored", "the swarm allocates addresses from the whole subnet")
 _ONE_GATEWAY = KeySupport("ignored", "tasks reach the outside through their host, whatever their networks")
 _NO_DRIVERS = KeySupport("refused", "the swarm stores secrets itself; use file or environment")
 
@@ -101,8 +100,7 @@ KEYS: dict[str, dict[str, KeySupport]] = {
         "devices": ADAPTED,
     },
     "services.*.networks.*": {
-        **_all(APPLIED, "aliases driver_opts"),
-        "ipv4_address": ADAPTED,
+        **_all(APPLIED, "aliases driver_opts ipv4_address"),
         "gw_priority": _ONE_GATEWAY,
         "priority": _ONE_GATEWAY,
         "interface_name": KeySupport("ignored", "the engine names a task's interfaces"),
@@ -126,9 +124,8 @@ KEYS: dict[str, dict[str, KeySupport]] = {
         "options": KeySupport("ignored", "the swarm allocates addresses itself"),
     },
     "networks.*.ipam.config.*": {
-        "subnet": APPLIED,
-        **_all(_ALLOCATED, "aux_addresses ip_range"),
-        "gateway": KeySupport("ignored", "the gateway is the subnet's first address"),
+        **_all(APPLIED, "gateway ip_range subnet"),
+        "aux_addresses": KeySupport("ignored", "use ip_range to keep addresses free"),
     },
     "volumes.*": _all(APPLIED, "driver driver_opts external labels name"),
     "secrets.*": {

@@ -1,9 +1,5 @@
 """Translates a project's networks, and the names by which services are found on them. Pure."""
 
-import json
-import re
-from ipaddress import ip_network
-
 from pyswarm.cli.composefile.cluster.notices import Notices
 from pyswarm.cli.composefile.cluster.values import check_at, picked
 from pyswarm.cli.composefile.convert.stack import PREDEFINED_NETWORKS
@@ -17,16 +13,16 @@ from pyswarm.common.docker.object_names import check_alias, check_network_name
 BINDING_OPTION = "com.docker.network.bridge.host_binding_ipv4"
 #: Options that isolate containers when they are false. Ignoring them would allow what the author forbade.
 _ISOLATING = ("com.docker.network.bridge.enable_icc", "com.docker.network.bridge.enable_ip_masquerade")
-#: The keys of a service whose values may contain another service's fixed address.
-_USING_ADDRESSES = ("command", "dns", "entrypoint", "environment", "extra_hosts", "healthcheck", "labels")
 
 #: The aliases that ``links`` ask for, by the linked service and the key of the network.
 Links = dict[tuple[str, str], list[str]]
 
 
 def network(key: str, given: Config, notices: Notices) -> Config:
-    """Translates the top-level network ``key`` of a Compose file into an overlay network. An external network
-    keeps only its ``name`` and ``external``. Raises InvalidValue for what a swarm cannot do.
+    """Translates the top-level network ``key`` of a Compose file into an overlay network, still without its
+    addresses. An external network keeps only its ``name`` and ``external``.
+
+    Raises InvalidValue for what a swarm cannot do.
     """
     if given.get("external"):
         return picked(given, ("name", "external"))
@@ -45,11 +41,7 @@ def network(key: str, given: Config, notices: Notices) -> Config:
     if driver != "overlay":
         # Any container may join a bridge.
         found["attachable"] = True
-    return {
-        **found,
-        "driver_opts": _options(key, given, notices),
-        "ipam": {"config": _subnets(key, given, notices)},
-    }
+    return {**found, "driver_opts": _options(key, given, notices)}
 
 
 def _options(key: str, given: Config, notices: Notices) -> dict[str, str]:
@@ -65,25 +57,6 @@ def _options(key: str, given: Config, notices: Notices) -> dict[str, str]:
         if option not in (*NETWORK_OPTIONS, *_ISOLATING, BINDING_OPTION):
             notices.declare("network-option", f"network {key}", option=option)
     return picked(options, NETWORK_OPTIONS)
-
-
-def _subnets(key: str, given: Config, notices: Notices) -> list[Config]:
-    """Returns a list with the network's first IPv4 subnet, if it has any, and adds a notice for each other subnet.
-    Raises InvalidValue for an invalid subnet.
-    """
-    found: list[Config] = []
-    for index, pool in enumerate(given.get("ipam", {}).get("config", [])):
-        if not pool.get("subnet"):
-            continue
-        try:
-            subnet = ip_network(pool["subnet"], strict=False)
-        except ValueError as exc:
-            raise InvalidValue(str(exc), "networks", key, "ipam", "config", str(index), "subnet") from exc
-        if subnet.version == 4 and not found:
-            found.append({"subnet": str(subnet)})
-        else:
-            notices.declare("further-subnet", f"network {key}", subnet=subnet)
-    return found
 
 
 def network_mode(name: str, model: Config, notices: Notices) -> str:
@@ -150,26 +123,7 @@ def attachments(
         if service.get("container_name", name) != name:
             notices.declare("container-name", name)
             aliases.append(service["container_name"])
-        if address := given.get("ipv4_address"):
-            _check_unused(address, services, "services", name, "networks", key, "ipv4_address")
-            notices.declare("fixed-address", name)
         for alias in (name, *aliases):
             check_at(check_alias, alias, "services", name, "networks", key, "aliases")
         found[key] = {**picked(given, ("driver_opts",)), "aliases": sorted(set(aliases) - {name})}
     return found
-
-
-def _check_unused(address: str, services: dict[str, Config], *where: str) -> None:
-    """Raises InvalidValue if this fixed IP address, which a swarm would not assign, appears in the command, entry
-    point, DNS servers, environment, extra hosts, health check or ``labels`` of one of the ``services``. ``where``
-    are the keys in the file that the error points to.
-    """
-    pattern = re.compile(rf"(?<![0-9.]){re.escape(address)}(?![0-9])")
-    for name, service in services.items():
-        for key, value in picked(service, _USING_ADDRESSES).items():
-            if pattern.search(json.dumps(value)):
-                text = (
-                    f"a fixed address is not supported in a swarm, and services.{name}.{key} uses {address}: "
-                    "write the service's name there"
-                )
-                raise InvalidValue(text, *where)

@@ -2,9 +2,11 @@
 here, or is left out with a notice to the user. The managers may refuse more when the stack is deployed.
 """
 
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from pyswarm.cli.composefile.cluster import networks, scheduling, secrets_configs, sidecars
+from pyswarm.cli.composefile.cluster.addresses import SwarmNetwork, add_addresses
 from pyswarm.cli.composefile.cluster.braces import escape_braces
 from pyswarm.cli.composefile.cluster.builds import builds_of
 from pyswarm.cli.composefile.cluster.keys import check_keys
@@ -55,14 +57,17 @@ class Translation(NamedTuple):
     pinned_services: frozenset[str] = frozenset()
 
 
-def translate(project: Project) -> Translation:
+def translate(project: Project, known_networks: Mapping[str, SwarmNetwork] | None = None) -> Translation:
     """Translates a Compose project into a stack that does in a swarm, as far as possible, what the project does on
     one host. Raises CliError for an invalid value, and for a setting that a swarm can neither apply nor ignore.
+
+    ``known_networks`` is what the swarm says about the project's networks. Without it, all count as new.
     """
     notices = Notices()
     try:
         check_keys(project.model, notices)
         config = _config(project, notices)
+        add_addresses(project, config, known_networks or {}, notices)
         storage = add_mounts(project, config, notices)
         stack = stack_of(project.name, config)
     except InvalidValue as exc:

@@ -134,11 +134,21 @@ def _network(stack: str, key: str, network: Config) -> Spec:
         "Attachable": network.get("attachable", False),
         "IPAM": {
             "Driver": ipam.get("driver", "default"),
-            "Config": [{"Subnet": pool["subnet"]} for pool in ipam.get("config", []) if "subnet" in pool],
+            "Config": [_pool(pool) for pool in ipam.get("config", []) if "subnet" in pool],
         },
         "Options": network.get("driver_opts", {}),
         "Labels": labelled(stack, network.get("labels")),
     }
+
+
+def _pool(pool: Config) -> Spec:
+    fields = {
+        "subnet": "Subnet",
+        "gateway": "Gateway",
+        "ip_range": "IPRange",
+        "aux_addresses": "AuxiliaryAddresses",
+    }
+    return {field: pool[key] for key, field in fields.items() if key in pool}
 
 
 def _external_files(config: Config) -> list[tuple[str, str]]:
@@ -253,6 +263,9 @@ def _attachments(stack: str, key: str, service: Config, networks: dict[str, Conf
         attachment: Spec = {"Target": target, "Aliases": aliases}
         if options := (settings or {}).get("driver_opts"):
             attachment["DriverOpts"] = options
+        # Only the translation of a Compose project sets this key. Stack files ignore ``ipv4_address``.
+        if address := (settings or {}).get("fixed_address"):
+            attachment["IPv4Address"] = address
         attachments.append(attachment)
     return sorted(attachments, key=lambda attachment: attachment["Target"])
 

@@ -48,14 +48,10 @@ def network_differences(present: Network, wanted: Spec) -> list[str]:
     """Returns the names of the settings in which an existing network differs from the ``wanted`` spec. Raises
     CliError for an invalid encryption option.
 
-    Only ``internal``, ``attachable``, the subnets, the labels, the encryption and the options in
+    Only ``internal``, ``attachable``, the address pools, the labels, the encryption and the options in
     ``NETWORK_OPTIONS`` are compared. Subnets that only the existing network has are no difference, and neither is
     its encryption if the spec says nothing about that.
     """
-
-    def subnets(network: Mapping[str, Any]) -> set[str]:
-        return {pool["Subnet"] for pool in network["IPAM"].get("Config") or ()}
-
     options, asked = present.get("Options") or {}, wanted["Options"]
     try:
         encrypted = asks_encryption(asked)
@@ -64,12 +60,21 @@ def network_differences(present: Network, wanted: Spec) -> list[str]:
     matches = {
         "internal": present["Internal"] == wanted["Internal"],
         "attachable": present["Attachable"] == wanted["Attachable"],
-        "ipam": subnets(present) >= subnets(wanted),
+        "ipam": all(_has_pool(present, pool) for pool in wanted["IPAM"].get("Config") or ()),
         "labels": (present["Labels"] or {}) == wanted["Labels"],
         **{option: options.get(option) == asked.get(option) for option in NETWORK_OPTIONS},
         ENCRYPTED_OPTION: encrypted in (None, bool(asks_encryption(options))),
     }
     return [key for key, is_equal in matches.items() if not is_equal]
+
+
+def _has_pool(network: Mapping[str, Any], wanted: Spec) -> bool:
+    """Returns whether a network has the subnet, gateway and range of the pool ``wanted``, as far as that names
+    them. No range means the whole subnet.
+    """
+    fields = wanted.keys() & {"Subnet", "Gateway", "IPRange"}
+    pools = ({"IPRange": pool["Subnet"], **pool} for pool in network["IPAM"].get("Config") or ())
+    return any(all(pool.get(field) == wanted[field] for field in fields) for pool in pools)
 
 
 def nothing_to_do(project: str, snapshot: ProjectSnapshot, names: Collection[str], limits: Iterable[str]) -> str:

@@ -18,19 +18,20 @@ Spec = dict[str, Any]
 def in_order(specs: list[Spec], present: Mapping[str, Service]) -> list[Spec]:
     """Returns the specs in the order in which a deployment sends them: each service after its dependencies.
 
-    A service also comes after the services whose ports or domains it takes over, and after the service whose
-    network namespace it uses. If that makes a cycle anywhere, only the dependencies count, for all services.
+    A service also comes after the services whose ports, addresses or domains it takes over, and after the service
+    whose network namespace it uses. If that makes a cycle anywhere, only the dependencies count, for all services.
     ``present`` are the stack's services by name.
     """
-    by_name = {spec["Name"]: spec for spec in specs}
+    # Services with fixed addresses go first, before another service's task gets such an address by chance.
+    by_name = {spec["Name"]: spec for spec in sorted(specs, key=lambda spec: not _fixed_addresses(spec))}
     dependencies = {
         name: [dependency["Service"] for dependency in spec.get("Pyswarm", {}).get("DependsOn", ())]
         for name, spec in by_name.items()
     }
     released_by: dict[str, list[str]] = {}
-    taken = {name: _claims(spec) for name, spec in by_name.items()}
+    taken = {name: _claims(spec) | _fixed_addresses(spec) for name, spec in by_name.items()}
     for name in sorted(by_name.keys() & present.keys()):
-        held = _claims(present[name]["Spec"])
+        held = _claims(present[name]["Spec"]) | _fixed_addresses(present[name]["Spec"])
         for claim in held - taken[name]:
             released_by.setdefault(claim, []).append(name)
         taken[name] -= held
@@ -48,6 +49,11 @@ def in_order(specs: list[Spec], present: Mapping[str, Service]) -> list[Spec]:
         names = list(TopologicalSorter(dependencies).static_order())
     # Dependencies that are not in these files may be deployed separately, before or after.
     return [by_name[name] for name in names if name in by_name]
+
+
+def _fixed_addresses(spec: Mapping[str, Any]) -> set[str]:
+    networks = (spec.get("TaskTemplate") or {}).get("Networks") or ()
+    return {attached["IPv4Address"] for attached in networks if attached.get("IPv4Address")}
 
 
 def _claims(spec: Mapping[str, Any]) -> set[str]:

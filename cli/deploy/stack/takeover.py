@@ -26,14 +26,22 @@ class Takeover(NamedTuple):
         return {key: value for key, value in spec.items() if key != "IPAM" or spec["Name"] not in self.networks}
 
     def service_before(self, spec: Spec) -> Spec:
-        """Returns a service's spec without the ports that Docker Compose's containers still hold, and without the
-        external networks that are still bridges. So the leader can check the spec before these are freed.
+        """Returns a service's spec without the ports and addresses that Docker Compose's containers still hold,
+        and without the external networks that are still bridges. So the leader can check the spec
+        before these are freed.
         """
         attached = spec["TaskTemplate"].get("Networks", [])
-        if (existing := [network for network in attached if network["Target"] not in self.external]) != attached:
+        existing = [
+            self._attachment_before(network) for network in attached if network["Target"] not in self.external
+        ]
+        if existing != attached:
             spec = {**spec, "TaskTemplate": {**spec["TaskTemplate"], "Networks": existing}}
         given = spec.get("EndpointSpec", {}).get("Ports", [])
         free = [
             port for port in given if (port.get("Protocol", "tcp"), port.get("PublishedPort")) not in self.ports
         ]
         return spec if free == given else {**spec, "EndpointSpec": {**spec["EndpointSpec"], "Ports": free}}
+
+    def _attachment_before(self, attached: Spec) -> Spec:
+        is_held = attached["Target"] in self.networks
+        return {key: value for key, value in attached.items() if key != "IPv4Address" or not is_held}

@@ -63,6 +63,7 @@ from pyswarm.manager.consensus.state.requester import acting_for
 from pyswarm.manager.nodes.nat import require_reachable, translated_addr
 from pyswarm.manager.resources.allocator.domains import refuse_host_without_proxy
 from pyswarm.manager.resources.allocator.endpoints import refuse_host_that_opens_ports
+from pyswarm.manager.resources.allocator.fixed_addresses import refuse_host_without_fixed_addresses
 from pyswarm.manager.resources.allocator.meshindex import free_mesh_index
 from pyswarm.manager.resources.allocator.ports import require_unpublished
 from pyswarm.manager.resources.allocator.transports import refuse_older_host
@@ -283,6 +284,7 @@ class JoinServer:
                 refuse_older_host(tx.view, wanted.reads)
                 refuse_host_without_proxy(tx.view, wanted.reads)
                 refuse_host_that_opens_ports(tx.view, wanted.reads)
+                refuse_host_without_fixed_addresses(tx.view, wanted.reads)
                 if node.data_path_addr:
                     require_data_path_support(tx.view.nodes.values())
                     others = in_same_address_space(tx.view, public)

@@ -131,7 +131,8 @@ def service_entry(
         service_id=service.id,
         name=service.spec.name,
         networks=tuple(
-            ServiceNetwork(network_id=n.target, vip=vips.get(n.target, ""), aliases=n.aliases) for n in attached
+            ServiceNetwork(n.target, vips.get(n.target, ""), n.aliases, n.ipv4_address or msgspec.UNSET)
+            for n in attached
         ),
         ports=_ingress(service.endpoint.ports),
         mesh_network_id=service.endpoint.mesh_network_id,

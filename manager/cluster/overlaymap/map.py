@@ -28,6 +28,7 @@ from pyswarm.manager.cluster.overlaymap.entries import (
     restricted_ports,
     service_entry,
 )
+from pyswarm.manager.cluster.overlaymap.shared_addresses import is_outranked, sharers_of
 from pyswarm.manager.consensus.state import Event, Store, View
 from pyswarm.manager.consensus.state.tables import Table
 from pyswarm.manager.resources.allocator.transports import is_encrypted
@@ -113,7 +114,7 @@ class OverlayMap:
         for event in events:
             has_cluster |= isinstance(event.obj, Cluster)
             if isinstance(event.obj, Task):
-                tasks[event.obj.id] = None
+                tasks |= {task.id: None for task in (event.obj, *sharers_of(view, event.obj))}
                 service_ids.add(event.obj.service_id)
             elif isinstance(event.obj, Node | Network | Service):
                 others[type(event.obj), event.obj.id] = None
@@ -243,7 +244,7 @@ class OverlayMap:
         self._update_restricted_ports(task_id, task, changed)
         node = None if task is None else view.nodes.get(task.node_id)
         found: dict[tuple[str, str], EndpointEntry] = {}
-        if task is not None and node is not None and node.id in state.nodes:
+        if task is not None and node is not None and node.id in state.nodes and not is_outranked(view, task):
             is_spared = node.status.is_suspect and reached_by(task) in self._served_elsewhere(task.service_id)
             service = state.services.get(task.service_id)
             found = endpoints_of(task, node, state.networks, service, self._isolated, is_spared)

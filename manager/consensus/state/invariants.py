@@ -13,6 +13,7 @@ from pyswarm.common.docker.secret_versions import file_of, version_id
 from pyswarm.common.docker.secrets_configs import key_of
 from pyswarm.common.types import Config, Network, Node, Secret, Service, Task, TaskState, Volume
 from pyswarm.common.types.network import network_of
+from pyswarm.manager.consensus.state.addresses import dynamic_addresses, rival_for
 from pyswarm.manager.consensus.state.domains import certificate_problems, domain_clash
 from pyswarm.manager.consensus.state.entry import Stored, TransactionOutcome, kind_of
 from pyswarm.manager.consensus.state.mesh import mesh_index_clash, mesh_problems, port_clash
@@ -26,7 +27,7 @@ from pyswarm.manager.consensus.state.references import (
     users_of,
     users_of_version,
 )
-from pyswarm.manager.consensus.state.tables import AddressKey, held_addresses, virtual_addresses
+from pyswarm.manager.consensus.state.tables import AddressKey, held_addresses, owned_addresses
 from pyswarm.manager.consensus.state.view import LiveView, View
 
 
@@ -43,7 +44,7 @@ def clash_of(view: LiveView, obj: Stored) -> TransactionOutcome | None:
     ):
         return TransactionOutcome("error", code="already_exists", message=taken_message(obj))
     if isinstance(obj, Task):
-        return _address_clash(view, obj.id, held_addresses(obj))
+        return _task_clash(view, obj)
     if isinstance(obj, Service):
         return _service_clash(view, obj)
     if isinstance(obj, Network):
@@ -83,13 +84,26 @@ def _in_use(file: Secret | Config, users: Iterable[Service]) -> TransactionOutco
     return TransactionOutcome("conflict", message=f"{kind_of(file)} {file.id} is in use by service {service.id}")
 
 
+def _task_clash(view: LiveView, task: Task) -> TransactionOutcome | None:
+    before = view.tasks.get(task.id)
+    if before is not None and held_addresses(before) == held_addresses(task):
+        return None  # A service may have taken one of the addresses as its fixed address since.
+    return _address_clash(view, task.id, dynamic_addresses(task))
+
+
 def _service_clash(view: LiveView, service: Service) -> TransactionOutcome | None:
     if missing := missing_files(view, service.spec):
         return TransactionOutcome("conflict", message=f"{missing[0].kind} {missing[0].id} is gone")
     before = view.services.get(service.id)
     if before is not None and before.endpoint == service.endpoint:
         return None
-    taken = _address_clash(view, service.id, virtual_addresses(service)) or port_clash(view, service)
+    for key in service.endpoint.fixed_addresses.items():
+        if (rival := rival_for(view, service.id, key)) is not None:
+            return TransactionOutcome(
+                "conflict", message=f"address {key[1]} is held by {kind_of(rival)} {rival.id}"
+            )
+    virtual = [(vip.network_id, vip.addr) for vip in service.endpoint.virtual_ips]
+    taken = _address_clash(view, service.id, virtual) or port_clash(view, service)
     return taken or domain_clash(view, service)
 
 
@@ -125,7 +139,7 @@ def _address_clash(view: LiveView, object_id: str, wanted: Iterable[AddressKey])
     holds one of the ``wanted`` addresses, or else None.
     """
     for network_id, addr in wanted:
-        for holder in (view.tasks.by_address(network_id, addr), view.services.by_vip(network_id, addr)):
+        for holder in (view.tasks.by_address(network_id, addr), view.services.by_address(network_id, addr)):
             if holder is not None and holder.id != object_id:
                 kind = "task" if isinstance(holder, Task) else "service"
                 return TransactionOutcome("conflict", message=f"address {addr} is held by {kind} {holder.id}")
@@ -224,15 +238,16 @@ def _address_problems(view: LiveView) -> Iterator[str]:
         state = task.status.state
         if not task.node_id and TaskState.ASSIGNED.rank <= state.rank <= TaskState.RUNNING.rank:
             yield f"task {task.id} is {state.value} on no node"
-        for key in held_addresses(task):
-            network_id, addr = key
+        for key in dynamic_addresses(task):
             if key in holders:
-                yield f"address {addr} is held by {holders[key]} and task {task.id}"
+                yield f"address {key[1]} is held by {holders[key]} and task {task.id}"
             holders[key] = f"task {task.id}"
-            yield from _holder_problems(view, network_id, addr, f"task {task.id}")
+        for key in held_addresses(task):
+            yield from _holder_problems(view, *key, f"task {task.id}")
     for service in view.services.values():
-        for key in virtual_addresses(service):
-            if key in holders:
+        for key in owned_addresses(service):
+            is_fixed = key[0] in service.endpoint.fixed_addresses
+            if key in holders and not (is_fixed and holders[key].startswith("task ")):
                 yield f"address {key[1]} is held by {holders[key]} and service {service.id}"
             holders[key] = f"service {service.id}"
             yield from _holder_problems(view, *key, f"service {service.id}")

@@ -28,9 +28,10 @@ AddressKey = tuple[str, str]
 ClaimKey = tuple[str, str, int, str]
 
 
-def virtual_addresses(service: Service) -> list[AddressKey]:
-    """Returns the network ID and address of each virtual IP of a service."""
-    return [(vip.network_id, vip.addr) for vip in service.endpoint.virtual_ips]
+def owned_addresses(service: Service) -> list[AddressKey]:
+    """Returns the network ID and address of each virtual IP and each fixed address of a service."""
+    virtual = [(vip.network_id, vip.addr) for vip in service.endpoint.virtual_ips]
+    return [*virtual, *service.endpoint.fixed_addresses.items()]
 
 
 def held_addresses(task: Task) -> list[AddressKey]:
@@ -74,7 +75,7 @@ TASKS_BY_SLOT = Index[Task, SlotKey](
 )
 TASKS_BY_NETWORK = Index[Task, str]("network", held_networks)
 TASKS_BY_ADDRESS = Index[Task, AddressKey]("address", held_addresses)
-SERVICES_BY_VIP = Index[Service, AddressKey]("virtual IP", virtual_addresses)
+SERVICES_BY_ADDRESS = Index[Service, AddressKey]("service address", owned_addresses)
 MANAGERS = Index[Node, bool]("managers", lambda node: (True,) if node.manager_status is not None else ())
 FILE_VERSIONS = Index[Secret | Config, str]("version", lambda file: (file_of(file.id),))
 VOLUMES_BY_NODE = Index[Volume, str]("node", lambda volume: (volume.node_id,))
@@ -176,22 +177,30 @@ class TaskTable(Table[Task]):
         """Returns the tasks that are attached to a network and were not seen to have ended."""
         return self.look_up(TASKS_BY_NETWORK, network_id)
 
+    def sharing_address(self, network_id: str, addr: str) -> list[Task]:
+        """Returns all tasks that hold ``addr`` (with its prefix length) on a network and were not seen to have
+        ended. Only a fixed address can have several.
+        """
+        return self.look_up(TASKS_BY_ADDRESS, (network_id, addr))
+
     def by_address(self, network_id: str, addr: str) -> Task | None:
-        """Returns the task that holds ``addr`` (with its prefix length) on a network and was not seen to have
+        """Returns a task that holds ``addr`` (with its prefix length) on a network and was not seen to have
         ended, or None.
         """
-        found = self.look_up(TASKS_BY_ADDRESS, (network_id, addr))
+        found = self.sharing_address(network_id, addr)
         return found[-1] if found else None
 
 
 class ServiceTable(Table[Service]):
-    """The table of services, with a lookup by virtual IP."""
+    """The table of services, with a lookup by address."""
 
-    indexes = (BY_NAME, SERVICES_BY_VIP)
+    indexes = (BY_NAME, SERVICES_BY_ADDRESS)
 
-    def by_vip(self, network_id: str, addr: str) -> Service | None:
-        """Returns the service whose virtual IP on a network is ``addr`` (with its prefix length), or None."""
-        found = self.look_up(SERVICES_BY_VIP, (network_id, addr))
+    def by_address(self, network_id: str, addr: str) -> Service | None:
+        """Returns the service that has ``addr`` (with its prefix length) as its virtual IP or fixed address on a
+        network, or None.
+        """
+        found = self.look_up(SERVICES_BY_ADDRESS, (network_id, addr))
         return found[-1] if found else None
 
 

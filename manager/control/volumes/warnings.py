@@ -113,8 +113,8 @@ def _image_volume_warnings(view: View, service: Service, image_volumes: Collecti
 
 def _start_first_warnings(service: Service, names: Collection[str]) -> Iterator[str]:
     spec = service.spec
-    # With a fixed port of the host, the old task stops first whatever the order is.
-    if not names or any(port.publish_mode == "host" and port.published_port for port in service.endpoint.ports):
+    # With a fixed port of the host or a fixed address, the old task stops first whatever the order is.
+    if not names or service.endpoint.exclusive_part:
         return
     shown = ", ".join(map(excerpt, list(dict.fromkeys(names))[:_MAX_SHOWN]))
     for change, config in (("update", spec.update_config), ("rollback", spec.rollback_config)):

@@ -5,12 +5,12 @@ same in a network of ten thousand tasks as in one of ten. Pure.
 """
 
 import itertools
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 import msgspec
 
 from pyswarm.common.types import Network, Service, Task, TaskNetwork, TaskState
-from pyswarm.manager.consensus.state.tables import AddressKey, held_addresses, virtual_addresses
+from pyswarm.manager.consensus.state.tables import AddressKey, held_addresses, owned_addresses
 from pyswarm.manager.resources.allocator.pool import AddressPool, mac_of
 
 
@@ -40,7 +40,9 @@ class AddressPlanner:
         self._pools: dict[str, AddressPool] = {}
         self._held: dict[str, list[AddressKey]] = {}
         self._services: set[str] = set()
-        self._users: dict[str, dict[AddressKey, str]] = {}
+        #: The IDs of each address's holders, by network. Only a fixed address has several.
+        self._users: dict[str, dict[AddressKey, list[str]]] = {}
+        self._awaiting_fixed: dict[str, Task] = {}
         self._new: dict[str, Task] = {}
         self._blocked: dict[str, dict[str, Task]] = {}
         self._blocked_on: dict[str, str] = {}
@@ -54,8 +56,8 @@ class AddressPlanner:
             return
         if pool is None or not pool.fits(network):
             pool = self._pools[network_id] = AddressPool(network)
-            for key, task_id in self._users.get(network_id, {}).items():
-                pool.hold(key[1], task_id, virtual=task_id in self._services)
+            for key, holder_ids in self._users.get(network_id, {}).items():
+                pool.hold(key[1], holder_ids[0], virtual=holder_ids[0] in self._services)
         self._freed.add(network_id)
 
     def observe_task(self, task_id: str, task: Task | None) -> None:
@@ -68,15 +70,16 @@ class AddressPlanner:
             for key in held:
                 self._hold(task_id, key)
         self._new.pop(task_id, None)
+        self._awaiting_fixed.pop(task_id, None)
         self._unblock(task_id)
         if task is not None and needs_allocation(task):
             self._new[task_id] = task
 
     def observe_service(self, service_id: str, service: Service | None) -> None:
-        """Records a service's virtual IPs, which no task may get, after the service was created, changed or
-        removed (None).
+        """Records a service's virtual IPs and fixed addresses, which no task may get by chance, after the
+        service was created, changed or removed (None).
         """
-        held = virtual_addresses(service) if service is not None else []
+        held = owned_addresses(service) if service is not None else []
         if held == self._held.get(service_id, []):
             return
         self._release(service_id)
@@ -86,17 +89,23 @@ class AddressPlanner:
         for key in held:
             self._hold(service_id, key)
 
-    def plan(self) -> Iterator[Allocation]:
+    def plan(self, why_busy: Callable[[Task], str] = lambda _task: "") -> Iterator[Allocation]:
         """Yields an allocation for each waiting task: its new addresses, or a new reason why it still has to wait.
 
         The addresses count as in use at once. If an allocation cannot be stored, call ``observe_task`` with the
-        stored task to free them.
+        stored task to free them. ``why_busy`` returns why a task cannot have its fixed addresses yet, or "".
         """
+        self._new |= self._awaiting_fixed
+        self._awaiting_fixed.clear()
         while self._new or self._retry():
             task_id = next(iter(self._new))
             task = self._new.pop(task_id)
             self._unblock(task_id)
-            allocation = self._allocate(task)
+            if err := why_busy(task):
+                self._awaiting_fixed[task_id] = task
+                allocation = _waiting(task, err)
+            else:
+                allocation = self._allocate(task)
             if allocation is not None:
                 yield allocation
 
@@ -118,19 +127,18 @@ class AddressPlanner:
         full or missing, the task waits for that network, and the allocation has the error instead. Returns None if
         the task's status has that error already.
         """
-        targets = task.network_ids
+        targets, fixed = task.network_ids, task.spec.fixed_addresses
         for target in targets:
             pool = self._pools.get(target)
-            if pool is None or pool.full:
+            if pool is None or (pool.full and target not in fixed):
                 self._blocked.setdefault(target, {})[task.id] = task
                 self._blocked_on[task.id] = target
                 err = _full_message(pool) if pool is not None else f"network {target} not found"
-                if task.status.state is TaskState.PENDING and task.status.err == err:
-                    return None
-                return Allocation(task, err=err)
+                return _waiting(task, err)
         networks: list[TaskNetwork] = []
         for target in targets:
-            addr = self._pools[target].take(task.id)
+            pool = self._pools[target]
+            addr = f"{fixed[target]}/{pool.subnet.prefixlen}" if target in fixed else pool.take(task.id)
             if addr is None:  # not full a moment ago, and a task joins a network once
                 raise AssertionError(f"no address for task {task.id} in network {target}")
             self._hold(task.id, (target, addr))
@@ -140,19 +148,23 @@ class AddressPlanner:
     def _hold(self, holder_id: str, key: AddressKey) -> None:
         """Records an address as in use by the task or the service with the ID ``holder_id``."""
         self._held.setdefault(holder_id, []).append(key)
-        self._users.setdefault(key[0], {})[key] = holder_id
+        holder_ids = self._users.setdefault(key[0], {}).setdefault(key, [])
+        holder_ids.append(holder_id)
         pool = self._pools.get(key[0])
-        if pool is not None:
+        if pool is not None and len(holder_ids) == 1:
             pool.hold(key[1], holder_id, virtual=holder_id in self._services)
 
     def _release(self, holder_id: str) -> None:
         for key in self._held.pop(holder_id, []):
-            users = self._users.get(key[0], {})
-            if users.get(key) == holder_id:
-                del users[key]
-                if not users:
-                    del self._users[key[0]]
-            pool = self._pools.get(key[0])
+            users, pool = self._users[key[0]], self._pools.get(key[0])
+            users[key].remove(holder_id)
+            if users[key]:
+                if pool is not None:
+                    pool.hold(key[1], users[key][0], virtual=True)
+                continue
+            del users[key]
+            if not users:
+                del self._users[key[0]]
             if pool is not None:
                 pool.release(key[1], holder_id)
             self._freed.add(key[0])
@@ -164,6 +176,13 @@ class AddressPlanner:
             waiting.pop(task_id, None)
             if not waiting:
                 del self._blocked[target]
+
+
+def _waiting(task: Task, err: str) -> Allocation | None:
+    """Returns the allocation that says why a task has to wait, or None if the task's status says so already."""
+    if task.status.state is TaskState.PENDING and task.status.err == err:
+        return None
+    return Allocation(task, err=err)
 
 
 def _full_message(pool: AddressPool) -> str:

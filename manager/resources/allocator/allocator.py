@@ -10,6 +10,7 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Network, Service, Task, TaskState, TaskStatus
 from pyswarm.manager.consensus.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.resources.allocator.addresses import AddressPlanner, Allocation, needs_allocation
+from pyswarm.manager.resources.allocator.fixed_addresses import why_address_is_busy
 from pyswarm.manager.resources.allocator.subnets import allocate_network
 
 log = get_logger("allocator")
@@ -63,7 +64,7 @@ class Allocator(StoreLoop):
         for network_id in list(self._bare):
             await self._complete_network(network_id)
         batch: list[Allocation] = []
-        for allocation in self._planner.plan():
+        for allocation in self._planner.plan(lambda task: why_address_is_busy(self.store.view, task)):
             batch.append(allocation)
             if len(batch) >= MAX_CHANGES:
                 await self._commit(batch)
@@ -103,9 +104,13 @@ def _carry_out(tx: Transaction, allocation: Allocation) -> bool:
     task = tx.view.tasks.get(allocation.task.id)
     if task is None or task.version != allocation.task.version or not needs_allocation(task):
         return False
+    if allocation.networks and why_address_is_busy(tx.view, task):
+        return False
     for attached in allocation.networks:
+        if attached.network_id in task.spec.fixed_addresses:
+            continue
         key = (attached.network_id, attached.addr)
-        if tx.view.tasks.by_address(*key) is not None or tx.view.services.by_vip(*key) is not None:
+        if tx.view.tasks.by_address(*key) is not None or tx.view.services.by_address(*key) is not None:
             return False
     message = "waiting for an address" if allocation.err else "pending task scheduling"
     status = TaskStatus(timestamp=tx.now, state=TaskState.PENDING, message=message, err=allocation.err)

@@ -97,7 +97,7 @@ def _requested_address(view: View, network: Network, text: str) -> str:
     if wanted in (subnet.network_address, subnet.broadcast_address) or int(wanted) in reserved_numbers(network):
         raise InvalidArgument(f"invalid address {text}: network {network.spec.name} keeps it for itself")
     addr = f"{wanted}/{subnet.prefixlen}"
-    holder = view.tasks.by_address(network.id, addr) or view.services.by_vip(network.id, addr)
+    holder = view.tasks.by_address(network.id, addr) or view.services.by_address(network.id, addr)
     if holder is not None:
         name = holder.name if isinstance(holder, Task) else holder.spec.name
         raise AlreadyExists(f"Address already in use: {text} is that of {name}")
@@ -112,7 +112,7 @@ def _free_attachment_address(view: View, network: Network, task_id: str) -> str:
         if (
             number not in reserved
             and view.tasks.by_address(network.id, addr) is None
-            and view.services.by_vip(network.id, addr) is None
+            and view.services.by_address(network.id, addr) is None
         ):
             return addr
     raise FailedPrecondition(f"no address left in network {network.spec.name} ({network.subnet})")

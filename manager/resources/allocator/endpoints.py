@@ -1,4 +1,4 @@
-"""Gives a service its ports, domains and virtual IPs, in the transaction that stores its spec. Pure."""
+"""Gives a service its ports, domains and addresses, in the transaction that stores its spec. Pure."""
 
 from msgspec.structs import replace
 
@@ -13,13 +13,14 @@ from pyswarm.common.services.published_ports import allowed_by
 from pyswarm.common.types import Endpoint, Service
 from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.resources.allocator.domains import allocate_domains
+from pyswarm.manager.resources.allocator.fixed_addresses import allocate_fixed_addresses
 from pyswarm.manager.resources.allocator.ingress import mesh_network
 from pyswarm.manager.resources.allocator.ports import allocate_ports
 from pyswarm.manager.resources.allocator.vips import virtual_ips
 
 
 def allocate_endpoint(view: View, service: Service, visible: View | None = None) -> Service:
-    """Returns the service with the ports, virtual IPs and domains that its spec calls for. The service keeps those
+    """Returns the service with the ports, addresses and domains that its spec calls for. The service keeps those
     that it has already, where that is allowed. ``view`` is the store, which may hold an older state of the
     service.
 
@@ -29,6 +30,7 @@ def allocate_endpoint(view: View, service: Service, visible: View | None = None)
     visible = visible or view
     ports = allocate_ports(view, service, visible)
     mesh_network_id = mesh_network(view, service.spec)
+    fixed = allocate_fixed_addresses(view, service, visible)
     vips = virtual_ips(view, service, mesh_network_id)
     allow, stored = allowed_by(service.spec), view.services.get(service.id)
     if allow and (stored is None or not stored.endpoint.ports_allow):
@@ -43,7 +45,9 @@ def allocate_endpoint(view: View, service: Service, visible: View | None = None)
         if not is_read_by_0_6(text) and (stored is None or stored.spec.labels.get(label) != text):
             what = f"a value of the label {label} in another form than 25/tcp,53/udp"
             require_format(view.nodes.values(), features.PORT_SPELLINGS, what)
-    endpoint = Endpoint(ports=ports, virtual_ips=vips, mesh_network_id=mesh_network_id, ports_allow=allow)
+    endpoint = Endpoint(
+        ports=ports, virtual_ips=vips, mesh_network_id=mesh_network_id, ports_allow=allow, fixed_addresses=fixed
+    )
     return allocate_domains(view, replace(service, endpoint=endpoint), visible)
 
 

@@ -75,7 +75,7 @@ class AddressPool:
                 return number
 
     def hold(self, addr: str, task_id: str, *, virtual: bool = False) -> None:
-        """Marks an address as in use by a task, or with ``virtual`` by a service as its virtual IP."""
+        """Marks an address as in use by a task, or with ``virtual`` as a virtual IP or a fixed address."""
         number = _number(addr)
         usable = self._first <= number <= self._last and number not in self._reserved
         if number not in self._holders and not usable:

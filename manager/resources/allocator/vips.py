@@ -30,7 +30,7 @@ def virtual_ips(view: View, service: Service, mesh_network_id: str = "") -> tupl
     network other than ``ingress`` has no address left.
 
     The routing mesh does not need the virtual IP on ``ingress``, so the service does without it if that network
-    has no address left.
+    has no address left. A fixed address takes the place of the virtual IP on its network.
     """
     if not service.has_vips:
         return ()
@@ -41,7 +41,7 @@ def virtual_ips(view: View, service: Service, mesh_network_id: str = "") -> tupl
         attached.append(mesh_network_id)
     for network_id in attached:
         network = view.networks.get(network_id)
-        if network is None or not network.subnet:
+        if network is None or not network.subnet or network_id in service.spec.task_template.fixed_addresses:
             continue
         vip = present.get(network.id)
         if vip is None or not _may_keep(view, service, network, vip):
@@ -56,7 +56,7 @@ def virtual_ips(view: View, service: Service, mesh_network_id: str = "") -> tupl
 
 
 def _may_keep(view: View, service: Service, network: Network, vip: VirtualIP) -> bool:
-    holder = view.services.by_vip(network.id, vip.addr)
+    holder = view.services.by_address(network.id, vip.addr)
     if holder is not None and holder.id != service.id:
         return False
     if view.tasks.by_address(network.id, vip.addr) is not None:
@@ -71,7 +71,7 @@ def _free_address(view: View, network: Network, service_id: str) -> str:
         addr = f"{IPv4Address(number)}/{subnet.prefixlen}"
         if (
             view.tasks.by_address(network.id, addr) is None
-            and view.services.by_vip(network.id, addr) is None
+            and view.services.by_address(network.id, addr) is None
             and number not in reserved
         ):
             return addr

@@ -316,7 +316,7 @@ def _domains_and_ports(spec: ServiceSpec) -> set[str]:
 
 def _claims(spec: ServiceSpec | None) -> set[str]:
     """Returns what the service uses that no second service should have at once: its published ports (as
-    ``80/tcp``), its domains, and the volumes and host paths that it writes to.
+    ``80/tcp``), its domains, its fixed addresses, and the volumes and host paths that it writes to.
 
     A service with a domain also takes the ports of the swarm's HTTPS proxy. The set is empty for None.
     """
@@ -326,5 +326,6 @@ def _claims(spec: ServiceSpec | None) -> set[str]:
     return {
         *_domains_and_ports(spec),
         *written,
+        *spec.task_template.fixed_addresses.values(),
         *(f"{port}/tcp" for port in PROXY_PORTS if read_spec(spec).domains),
     }

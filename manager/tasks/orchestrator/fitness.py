@@ -161,8 +161,8 @@ class Fitness:
         """Returns whether the task runs on a node that is being drained with ``--drain-order start-first``, and
         may keep running until its replacement runs.
 
-        A task may not do so if its service is global or a job, has a fixed host port, or if the task keeps data on
-        the node.
+        A task may not do so if its service is global or a job, has a fixed host port or address, or if the task
+        keeps data on the node.
         """
         node = self._nodes.get(task.node_id)
         return (
@@ -189,14 +189,14 @@ def _why_not_start_first(service: Service) -> str:
     """Returns why a drain cannot start a replacement beside a running task of the service, or an empty string if
     it can.
 
-    It cannot for a job, a global service, a service with a fixed host port, and a service whose tasks stay with
-    their data.
+    It cannot for a job, a global service, a service with a fixed host port or address, and a service whose tasks
+    stay with their data.
     """
     spec = service.spec
     if spec.mode.is_job or spec.mode.is_global:
         return f"a task of a {spec.mode.kind} service has no second"
-    if any(p.publish_mode == "host" and p.published_port for p in service.endpoint.ports):
-        return "its host port must be let go first"
+    if part := service.endpoint.exclusive_part:
+        return f"its {part} must be let go first"
     if keeps_data(service):
         return "its volume is on that node"
     return ""

@@ -356,7 +356,7 @@ class PlannedSlot:
             self._planning.wake_at(due_s)
             return False
         replaced = [task for task in self.wanted if task is not successor]
-        needs_address = successor.waits_for_address and set(successor.network_ids) <= set(replaced[0].network_ids)
+        needs_address = _needs_address_of(successor, replaced[0])
         if not (successor.status.state is TaskState.READY or needs_address) or self._blocking_task() is not None:
             return False
         if start_first and not needs_address:
@@ -680,3 +680,14 @@ def steps_of(service: Service, slots: Iterable[PlannedSlot]) -> tuple[act.Step, 
     """
     ordered = sorted((slot for slot in slots if slot.actions), key=lambda s: s.order)
     return tuple(act.Step(service, tuple(slot.actions)) for slot in ordered)
+
+
+def _needs_address_of(successor: Task, old: Task) -> bool:
+    """Returns whether ``successor`` waits for an address, and the end of the task ``old`` would free one for it.
+    That is not so if it may be waiting for a new fixed address, which another task has.
+    """
+    return (
+        successor.waits_for_address
+        and set(successor.network_ids) <= set(old.network_ids)
+        and successor.spec.fixed_addresses.items() <= old.spec.fixed_addresses.items()
+    )

@@ -6,8 +6,8 @@ complete.
 - Slots that are empty because a task was lost or failed count towards that limit, unless the failure was
   tolerated.
 - Slots without a running task are updated first.
-- The order ``start-first`` becomes ``stop-first`` if the service publishes a fixed port in host mode, or its
-  maximum per node leaves no room.
+- The order ``start-first`` becomes ``stop-first`` if the service publishes a fixed port in host mode, has a
+  fixed address, or its maximum per node leaves no room.
 - A new task has failed if it ends by itself within the ``monitor`` period. The update fails if the share of such
   slots exceeds ``max_failure_ratio``, unless the failure action is ``continue``.
 - The update also fails if it makes no progress within the service's progress deadline. ``plan_rollback.py``
@@ -147,7 +147,7 @@ def _replace_next_slots(
     # update. Replacing their tasks does not reduce the number of running slots.
     due.sort(key=lambda slot: (slot.is_running and len(slot.wanted) < 2, slot.order))
     for slot in due[: max(capacity, 0)]:
-        beside = slot.is_running and config.order == "start-first" and not _needs_host_port(planning)
+        beside = slot.is_running and config.order == "start-first" and not planning.service.endpoint.exclusive_part
         _replace(planning, slot, start_first=beside and planning.room.take())
 
 
@@ -211,14 +211,6 @@ def _slot_state(planning: PlanContext, slot: PlannedSlot, config: UpdateConfig) 
     if any(_belongs_to_update(planning, task) for task in slot.tasks):
         return act.SlotState.UPDATED
     return act.SlotState.UNAFFECTED
-
-
-def _needs_host_port(planning: PlanContext) -> bool:
-    """Returns whether the service publishes a fixed port in host mode.
-
-    Its update cannot start first then, because a new task could wait forever for the old task's port.
-    """
-    return any(p.publish_mode == "host" and p.published_port for p in planning.service.endpoint.ports)
 
 
 def _replace(planning: PlanContext, slot: PlannedSlot, *, start_first: bool) -> None:

@@ -13,9 +13,11 @@ from msgspec import inspect
 from msgspec.structs import replace
 from support import programs, stock_client
 from support.clients import docker, pyswarm
-from support.every_option import Json, every_option, port
+from support.every_option import Json, every_option, port, with_fixed_address
 from support.user_api import UserApi, serving_users
 
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.labels import IPV4_ONLY_LABEL
 from pyswarm.common.types import PERMISSIONS, NodeState, NodeStatus, ServiceSpec, TaskSpec
 from pyswarm.manager.consensus.state import Transaction
@@ -49,10 +51,12 @@ class Services:
 
     async def create_with_every_option(self) -> list[Json]:
         """Creates the services of ``every_option``, and returns their specs."""
-        network = await self.request("POST", "/networks/create", {"Name": "shop_net", "Driver": "overlay"})
+        shop_net = {"Name": "shop_net", "Driver": "overlay", "IPAM": {"Config": [{"Subnet": "10.61.0.0/24"}]}}
+        network = await self.request("POST", "/networks/create", shop_net)
         secret = await self.request("POST", "/secrets/create", {"Name": "password", "Data": "eA=="})
         config = await self.request("POST", "/configs/create", {"Name": "settings", "Data": "eA=="})
         specs = every_option(network["Id"], secret["ID"], config["ID"])
+        specs.append(with_fixed_address(network["Id"], "10.61.0.53"))
         for spec in specs:
             await self.request("POST", "/services/create", spec)
         return specs
@@ -93,7 +97,8 @@ async def services(tmp_path: Path) -> AsyncIterator[Services]:
     def prepare(tx: Transaction) -> None:
         # No agent runs, so the manager must not wait for its answers.
         for node in list(tx.view.nodes.values()):
-            tx.update(replace(node, status=NodeStatus(state=NodeState.DOWN)))
+            description = with_format(node.description, NEWEST_FORMAT)
+            tx.update(replace(node, description=description, status=NodeStatus(state=NodeState.DOWN)))
         cluster = tx.view.cluster
         assert cluster is not None
         extras = replace(cluster.spec.pyswarm, policy=replace(cluster.spec.pyswarm.policy, allowed=PERMISSIONS))

@@ -195,7 +195,7 @@ services:
     restart: always
   back:
     <<: *idle
-    networks: {closed: {aliases: [store]}}
+    networks: {closed: {aliases: [store], ipv4_address: 172.30.91.1}}
     restart: always
 
   # The start order, health and stops. Each of these services starts seconds after it could without its condition.
@@ -242,7 +242,7 @@ networks:
     internal: true
     attachable: true
     labels: {purpose: closed}
-    ipam: {config: [{subnet: 172.30.91.0/24}]}
+    ipam: {config: [{subnet: 172.30.91.0/24, gateway: 172.30.91.254, ip_range: 172.30.91.64/27}]}
   shared: {name: keys-shared, external: true}
 
 volumes:

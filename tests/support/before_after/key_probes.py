@@ -213,6 +213,7 @@ PROBES: dict[str, list[KeyProbe]] = {
             ("middle", "name store from middle.1", "back.1"),
             ("front", "name store from front.1", "unknown"),
         ],
+        ipv4_address=("back", "address", "172.30.91.1"),
         driver_opts=("back", "logs martians", "yes", "new engine"),
     ),
     **_table(
@@ -234,7 +235,12 @@ PROBES: dict[str, list[KeyProbe]] = {
         labels=("", "network labels", "{'purpose': 'closed'}"),
         name=("back", "networks", "keys-closed"),
     ),
-    **_table("networks.*.ipam.config.*.", subnet=("", "network subnet", "172.30.91.0/24")),
+    **_table(
+        "networks.*.ipam.config.*.",
+        subnet=("", "network subnet", "172.30.91.0/24"),
+        gateway=("", "network gateway", "172.30.91.254"),
+        ip_range=("middle", "address range", "172.30.91.64/27"),
+    ),
     **_table(
         "volumes.*.",
         driver=(

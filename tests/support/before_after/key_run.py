@@ -8,6 +8,7 @@ import subprocess
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from ipaddress import ip_network
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -191,6 +192,14 @@ class KeyRuns:
         facts[""]["network attachable"] = str(closed["Attachable"])
         facts[""]["network labels"] = str(users_labels(closed["Labels"]))
         facts[""]["network subnet"] = closed["IPAM"]["Config"][0]["Subnet"]
+        (bridge,) = self._inspect(self._host.docker, "network", "keys-closed")
+        facts[""]["network gateway"] = bridge["IPAM"]["Config"][0]["Gateway"]
+        back, middle = (
+            self._container(service).inspected["NetworkSettings"]["Networks"]["keys-closed"]["IPAddress"]
+            for service in ("back", "middle")
+        )
+        facts["back"]["address"] = back
+        facts["middle"]["address range"] = str(ip_network(f"{middle}/27", strict=False))
         for volume in self._inspect(self._host.docker, "volume", "keys_plain", "keys-configured", "keys-outside"):
             facts[""][f"volume {volume['Name']} labels"] = str(users_labels(volume["Labels"]))
             facts[""][f"volume {volume['Name']} driver"] = f"{volume['Driver']} {volume['Options'] or {}}"

@@ -8,6 +8,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
+from support.simulated.addresses import watch_addresses
 from support.simulated.agents import DOWN_AFTER_S
 from support.simulated.model import Model
 from support.simulated.steps.base import BACKUP_EVERY_S, Impossible, Setup
@@ -34,6 +35,8 @@ class Walk(ManagerSteps, PathSteps, ServiceSteps, RemedySteps, RemovalSteps, Und
             self.world.fill_manager()
         if self._rng.random() < 0.8:
             self.admin.run("swarm", "update", "--volume-backup-every", f"{BACKUP_EVERY_S}s")
+        if self._setup.has_fixed_addresses:
+            watch_addresses(self.world, self.model.violations)
         self.take("up", seed)
         self.take("back_up_swarm", seed)
 

@@ -252,8 +252,8 @@ class World:
 
     # --- users ---
 
-    def write_project(self, services: dict[str, Any], volumes: dict[str, Any]) -> None:
-        content = {"name": PROJECT, "services": services, "volumes": volumes}
+    def write_project(self, services: dict[str, Any], volumes: dict[str, Any], **others: Any) -> None:
+        content = {"name": PROJECT, "services": services, "volumes": volumes, **others}
         (self._folder / "compose.yaml").write_text(yaml.safe_dump(content))
 
     def write_stack(self, services: dict[str, Any], volumes: dict[str, Any]) -> str:
@@ -359,7 +359,8 @@ class World:
         resources = Resources(memory_bytes=host.memory_bytes)
         description = with_format(NodeDescription(hostname=host.name, resources=resources), NEWEST_FORMAT)
         description = with_drbd_support(description, DrbdSupport("8.4.11", True))
-        node = Node(id=host.node_id, description=description, status=NodeStatus(state=NodeState.READY))
+        status, addr = NodeStatus(state=NodeState.READY), f"127.0.1.{len(self.hosts)}"
+        node = Node(id=host.node_id, description=description, status=status, underlay_addr=addr)
         self.run(self.store.update(lambda tx: tx.create(node)))
 
     async def lose(self, host: Host, *, for_good: bool = False) -> None:

@@ -102,3 +102,12 @@ def test_a_question_after_a_new_state_costs_little_however_many_tasks_there_are(
 
     first_s = took_s(tasks)
     assert min(took_s(tasks[n:]) for n in range(1, 6)) < first_s / 3
+
+
+def test_a_name_has_the_fixed_address_unless_an_earlier_task_still_serves() -> None:
+    web = ServiceEntry("id-of-web", "web", networks=(ServiceNetwork("n1", fixed="10.0.1.53"),))
+    earlier = EndpointEntry("t2", "n1", "10.0.1.2", "", "h1", "id-of-web", "web", 1, ready=True)
+    for tasks, addr in (([], "10.0.1.53"), ([earlier], "10.0.1.2")):
+        answer = ClusterNames(state(tasks, [web])).answer(("web",), A, frozenset({"n1"}))
+        assert answer is not None
+        assert answer.addrs == (addr,)

@@ -247,3 +247,12 @@ def test_a_restore_stays_the_newest_copy_when_its_host_joins_again(tmp_path: Pat
         world.wait(10)
         assert admin.recover()
         assert [each.volumes["app_data"].data for each in world.hosts if each.volumes] == [(1,)]
+
+
+@pytest.mark.parametrize("seed", seeds(2, 40))
+def test_fixed_addresses_follow_their_services(tmp_path: Path, seed: int) -> None:
+    kind = (OUTAGE_WEIGHTS, OUTAGE_CHAINS) if seed % 2 else ()
+    with walking(tmp_path, seed, has_fixed_addresses=True) as walk:
+        assert any(service.endpoint.fixed_addresses for service in walk.world.store.view.services.values())
+        for step in draw(seed, OUTAGE_STEPS, *kind):
+            walk.take(*step)

@@ -40,6 +40,8 @@ class Setup:
     draws_layouts: bool = False
     #: Whether ``db`` has its first volume where a known database keeps its data, and takes time to stop.
     has_database: bool = False
+    #: Whether ``db`` and ``cache`` have fixed addresses.
+    has_fixed_addresses: bool = False
 
 
 class Steps:
@@ -58,11 +60,17 @@ class Steps:
         if setup.draws_layouts:
             self.layouts.draw(rng, list(filter(is_path, self._sources.values())))
         self._labels = {name: rng.choice([{}, _PLAIN, _SIZED, WITH_STANDBY, WITH_STANDBY]) for name in VOLUMES}
-        self._services = {
+        self._services: dict[str, dict[str, Any]] = {
             "db": {"image": "db", "volumes": self._mounts(setup.db_volumes)},
             "web": {"image": "web", "volumes": self._mounts(rng.choice([1, 1, 2]))},
             "cache": {"image": IMAGE_WITH_VOLUME, "volumes": self._mounts(rng.choice([0, 0, 1]))},
         }
+        #: The file's top-level keys beside its services and volumes.
+        self._other_keys: dict[str, Any] = {}
+        if setup.has_fixed_addresses:
+            self._other_keys["networks"] = {"default": {"ipam": {"config": [{"subnet": "172.29.0.0/24"}]}}}
+            for name, address in (("db", "172.29.0.2"), ("cache", "172.29.0.3")):
+                self._services[name]["networks"] = {"default": {"ipv4_address": address}}
         #: The volumes that the file declares external.
         self._external: set[str] = set()
         #: Most steps concern this volume, so that they build on each other.

@@ -24,7 +24,7 @@ class ComposeSteps(Steps):
             database["volumes"] = [f"{first.partition(':')[0]}:{DATABASE_PATH}", *others]
         volumes: dict[str, Any] = {name: {"labels": labels} for name, labels in self._labels.items()}
         volumes |= {name: {"name": f"{PROJECT}_{name}", "external": True} for name in self._external}
-        self.world.write_project(services, volumes)
+        self.world.write_project(services, volumes, **self._other_keys)
         if self.admin.run("compose", "up", "-d", *options):
             mounted = {mount.partition(":")[0] for each in services.values() for mount in each["volumes"]}
             self.model.external.update(f"{PROJECT}_{name}" for name in self._external & mounted)

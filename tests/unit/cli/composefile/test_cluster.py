@@ -135,7 +135,7 @@ def test_a_bridge_becomes_an_overlay_with_what_that_can_do() -> None:
     [network] = made.stack.networks
     assert (network["Driver"], network["Attachable"]) == ("overlay", True)
     assert network["Options"] == {"com.docker.network.driver.mtu": "1400"}
-    assert network["IPAM"]["Config"] == [{"Subnet": "10.9.0.0/24"}]
+    assert network["IPAM"]["Config"] == [{"Subnet": "10.9.0.0/24", "IPRange": "10.9.0.0/24"}]
     assert [line.split(" ")[2] for line in made.notices] == ["becomes", "com.docker.network.bridge.name", "subnet"]
 
 
@@ -301,8 +301,8 @@ def test_what_the_policy_forbids_names_the_command_that_allows_it() -> None:
         (
             "networks: {default: {ipv4_address: 10.9.0.5}}",
             "  user: {image: img, dns: 10.9.0.5}",
-            "2: services.web.networks.default.ipv4_address: a fixed address is not supported in a swarm, and "
-            "services.user.dns uses 10.9.0.5",
+            "2: services.web.networks.default.ipv4_address: services.user.dns needs this address, but "
+            "network default has no subnet",
         ),
     ],
 )

@@ -44,14 +44,14 @@ def test_filter_options_are_parsed() -> None:
 
 
 def test_network_options_are_parsed_in_short_and_long_form() -> None:
-    assert networks.network_option("app") == ("app", (), {})
-    assert networks.network_option("name=app,alias=x,alias=y") == ("app", ("x", "y"), {})
+    assert networks.network_option("app") == ("app", (), {}, None)
+    assert networks.network_option("name=app,alias=x,alias=y,ip=10.1.0.9") == ("app", ("x", "y"), {}, "10.1.0.9")
     options = {"a": "b=c", "d": ""}
-    assert networks.network_option("name=app,driver-opt=a=b=c,driver-opt=d=") == ("app", (), options)
+    assert networks.network_option("name=app,driver-opt=a=b=c,driver-opt=d=") == ("app", (), options, None)
     for wrong in ("name=app,driver-opt=a", "name=app,driver-opt==b", "name=app,driver-opt"):
         with pytest.raises(UsageError, match="invalid key value pair format"):
             networks.network_option(wrong)
-    for wrong in ("alias=x", "name=app,alias=", "name=app,colour=red"):
+    for wrong in ("alias=x", "name=app,alias=", "name=app,colour=red", "name=app,ip=", "name=app,ip=1,ip=2"):
         with pytest.raises(UsageError, match=r'invalid argument ".*" for "--network" flag'):
             networks.network_option(wrong)
 

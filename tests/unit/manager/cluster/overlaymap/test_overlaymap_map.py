@@ -37,6 +37,7 @@ from pyswarm.common.types.synchronous import Roles, Stage, Synchronous
 from pyswarm.manager.cluster.overlaymap.entries import replicated_ports
 from pyswarm.manager.cluster.overlaymap.map import OverlayMap, withdraws
 from pyswarm.manager.consensus.state import Event
+from pyswarm.manager.consensus.state.tables import held_addresses
 from pyswarm.overlay.etcd.codec import KeyLayout
 from pyswarm.overlay.etcd.model import EntryKey, OverlayState, ReplicatedPort, ServiceEntry
 from pyswarm.overlay.mesh.proxy import proxy_routes
@@ -58,6 +59,9 @@ class Tasks(dict[str, Task]):
 
     def by_service(self, service_id: str) -> list[Task]:
         return [task for task in self.values() if task.service_id == service_id]
+
+    def sharing_address(self, network_id: str, addr: str) -> list[Task]:
+        return [task for task in self.values() if (network_id, addr) in held_addresses(task)]
 
     def by_network(self, network_id: str) -> list[Task]:
         return [task for task in self.values() if any(n.network_id == network_id for n in task.networks)]

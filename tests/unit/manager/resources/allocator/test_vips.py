@@ -155,7 +155,7 @@ async def test_a_virtual_ip_stays_until_the_service_leaves_the_network(store: St
     assert both[1] == first
     assert both[0].startswith("10.0.2.")
     assert await update("back") == both[:1]
-    assert store.view.services.by_vip("app", first) is None
+    assert store.view.services.by_address("app", first) is None
     assert vips(store, "other") == other
     store.validate()
 

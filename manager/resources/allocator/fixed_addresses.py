@@ -1,0 +1,104 @@
+"""Gives a service the fixed addresses that its spec asks for, and decides when its task may have them. Pure.
+
+- Only a service that runs one task at a time can have a fixed address.
+- The service owns the address from the transaction that stores its spec, also while it has no task.
+- A new task waits while a task of another service or slot still has the address, unless that task was told to stop
+  and its node is down. Within a slot, the orchestrator starts one task after the other.
+"""
+
+from pyswarm.common.command_lines import option, quoted_command
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import require_format
+from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument
+from pyswarm.common.services.fixed_addresses import RESERVATION_PREFIX, why_unusable
+from pyswarm.common.text import excerpt
+from pyswarm.common.types import Network, NodeState, Service, ServiceSpec, Task
+from pyswarm.common.types.network import network_of
+from pyswarm.manager.consensus.state.addresses import rival_for
+from pyswarm.manager.consensus.state.view import View
+
+
+def allocate_fixed_addresses(view: View, service: Service, visible: View) -> dict[str, str]:
+    """Returns the service's fixed addresses, with masks, by network ID. Raises PyswarmError if the service cannot
+    have one of them. The error names only what is in ``visible``, the part of the store that the caller may see.
+    """
+    found = {}
+    for target, text in service.spec.task_template.fixed_addresses.items():
+        network = view.networks.get(target)
+        if network is None or not network.subnet:
+            raise InvalidArgument(f"network {target} has no fixed addresses: use an overlay network")
+        what = f"the fixed address {excerpt(text)} on network {network.spec.name}"
+        if why := why_unusable(text, network.subnet, network.gateway) or _why_reserved(
+            network, text, service.spec
+        ):
+            raise InvalidArgument(f"{what} {why}")
+        if not _runs_one_task(service.spec):
+            raise InvalidArgument(f"{what} needs a service with one replica")
+        found[target] = _with_mask(text, network)
+        if (rival := rival_for(view, service.id, (target, found[target]))) is not None:
+            raise AlreadyExists(f"{what} is in use {_user_in_words(rival, visible)}")
+    if found and found != service.endpoint.fixed_addresses:
+        require_format(view.nodes.values(), features.FIXED_ADDRESSES, "a fixed address")
+    return found
+
+
+def _with_mask(text: str, network: Network) -> str:
+    return f"{text}/{network_of(network.subnet).prefixlen}"
+
+
+def _runs_one_task(spec: ServiceSpec) -> bool:
+    if spec.mode.kind == "replicated-job":
+        return spec.max_concurrent <= 1
+    return spec.mode.kind == "replicated" and spec.replicas <= 1
+
+
+def _why_reserved(network: Network, text: str, spec: ServiceSpec) -> str:
+    """Returns why the network's auxiliary addresses keep the service from the address ``text``, or ""."""
+    is_own = network.spec.labels.get(STACK_LABEL) == spec.labels.get(STACK_LABEL)
+    for config in network.spec.ipam:
+        for name, address in config.auxiliary_addresses.items():
+            if address == text and not (is_own and name.startswith(RESERVATION_PREFIX)):
+                return f"is reserved as the auxiliary address {excerpt(name)}"
+    return ""
+
+
+def _user_in_words(rival: Service | Task, visible: View) -> str:
+    """Returns the words that follow "is in use" in the error about an address that ``rival`` has."""
+    if rival.id not in visible.services and rival.id not in visible.tasks:
+        return "outside your stacks"
+    if isinstance(rival, Service):
+        return f"by service '{rival.spec.name}'"
+    if rival.is_attachment:
+        return f"by container {rival.name}"
+    update = quoted_command("pyswarm service update", option("--force"), rival.service_name)
+    return f"by a task of {rival.service_name}: {update} gives that task another address"
+
+
+def why_address_is_busy(view: View, task: Task) -> str:
+    """Returns why a new task has to wait for one of its fixed addresses, or "" if it can have them now."""
+    for target, text in task.spec.fixed_addresses.items():
+        network = view.networks.get(target)
+        if network is None:
+            continue
+        key = target, _with_mask(text, network)
+        owner = view.services.by_address(*key)
+        if owner is not None and owner.id != task.service_id:
+            return f"address {text} belongs to another service by now"
+        for holder in view.tasks.sharing_address(*key):
+            node = view.nodes.get(holder.node_id)
+            is_given_up = not holder.is_wanted and (node is None or node.status.state is NodeState.DOWN)
+            if (holder.service_id, holder.slot) != (task.service_id, task.slot) and not is_given_up:
+                return f"address {text} is still in use by task {holder.id}"
+    return ""
+
+
+def refuse_host_without_fixed_addresses(view: View, reads: int) -> None:
+    """Raises FailedPrecondition if a service has a fixed address, and ``reads``, the newest format that a joining
+    host understands, is too old for that.
+    """
+    if reads < features.FIXED_ADDRESSES and any(s.endpoint.fixed_addresses for s in view.services.values()):
+        raise FailedPrecondition(
+            "this swarm has services with fixed addresses, which the release of pyswarm on this host does not "
+            "support: upgrade it, then join"
+        )
