@@ -371,6 +371,10 @@ class VolumeInfo(Object, frozen=True):
     #: What the swarm has stored about it, if anything.
     stored: Volume | None = None
     last_backup_at: datetime | None = None
+    #: The size of the files in its newest backup; 0 without a backup.
+    backup_bytes: int = 0
+    #: What texts call it, such as ``shop_redis: /data``. Empty unless the swarm has a record of the volume.
+    display_name: str = ""
     standby: StandbyStatus | None = None
     #: None unless the swarm has a record of the volume.
     protection: Protection | None = None

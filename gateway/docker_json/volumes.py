@@ -88,6 +88,10 @@ def _cluster_details(volume: VolumeInfo) -> dict[str, Any]:
         view["TrashFor"] = volume.trash_s
     if volume.last_backup_at is not None:
         view["LastBackupAt"] = volume.last_backup_at
+    if volume.backup_bytes:
+        view["BackupBytes"] = volume.backup_bytes
+    if volume.display_name not in ("", volume.name):
+        view["DisplayName"] = volume.display_name
     if stored is not None and stored.restore.value:
         view["Restore"] = stored.restore.value
     if volume.standby is not None:

@@ -336,6 +336,8 @@ class VolumeExtras(TypedDict, total=False):
     UsedBy: list[str]
     Claims: list[VolumeClaim]
     LastBackupAt: str
+    BackupBytes: int
+    DisplayName: str
     Restore: str
     Standby: StandbyStatus
     Usage: VolumeUsage

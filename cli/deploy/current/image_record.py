@@ -12,11 +12,11 @@ from typing import Any, NamedTuple
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import filters_of
-from pyswarm.cli.composefile.cluster.mounts.paths import derived_name
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.common.docker.image import without_moved_in_suffix
 from pyswarm.common.docker.labels import IMAGE_RECORD_LABEL, STACK_LABEL
 from pyswarm.common.docker.object_names import MAX_FILE_NAME_CHARS
+from pyswarm.common.volumes.derived_names import derived_name
 
 #: Each line of the record is an image, followed by a service's name if the image is that of a removed service.
 _LINE = re.compile(r"^(?P<image>(?P<name>[^@\s]+)(?:@\w+:[0-9a-f]+)?)(?: (?P<service>\S+))?$", re.MULTILINE)

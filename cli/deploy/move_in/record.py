@@ -12,7 +12,6 @@ from typing import Any
 import msgspec
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.composefile.cluster.mounts.paths import derived_name
 from pyswarm.cli.composefile.project.model import MovedIn, Project
 from pyswarm.cli.deploy.move_in.kept_settings import KeptSettings, with_kept_settings
 from pyswarm.cli.deploy.move_in.mounts import with_moved_data
@@ -20,6 +19,7 @@ from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.docker.labels import MOVED_IN_LABEL
+from pyswarm.common.volumes.derived_names import derived_name
 
 _MAX_NAME_CHARS = 64
 

@@ -7,7 +7,6 @@ secrets and configs that a deployment would create or give a new content.
 from typing import Any
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.composefile.cluster.mounts.paths import derived_name
 from pyswarm.cli.composefile.convert.contents import read_contents
 from pyswarm.cli.composefile.convert.stack import FileObject, Stack
 from pyswarm.cli.composefile.project.model import Project
@@ -15,6 +14,7 @@ from pyswarm.cli.deploy.planning.contents import FileKey, compare_contents
 from pyswarm.cli.deploy.stack.deployment import StackFile
 from pyswarm.common.docker.labels import ONE_OFF_LABEL
 from pyswarm.common.docker.object_names import MAX_FILE_NAME_CHARS
+from pyswarm.common.volumes.derived_names import derived_name
 
 _FIELDS = {"secret": "Secret", "config": "Config"}
 

@@ -24,6 +24,7 @@ from pyswarm.common.docker.escaped_braces import unescaped
 from pyswarm.common.docker.labels import IMAGE_VOLUME_LABEL, STACK_LABEL
 from pyswarm.common.text import escaped
 from pyswarm.common.types.volume import is_anonymous
+from pyswarm.common.volumes.derived_names import MAX_VOLUME_NAME_CHARS, derived_name
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
@@ -91,10 +92,6 @@ def _anonymous_volume_prefixes(found: SelectedServices, service: Service) -> Ite
     """Yields the prefixes of the names of a service's anonymous volumes: those that the Compose files or the image
     declare without a name.
     """
-    # Imported here, so that `--help` does not need the translation.
-    from pyswarm.cli.composefile.cluster.mounts.directories import MAX_VOLUME_NAME_CHARS
-    from pyswarm.cli.composefile.cluster.mounts.paths import derived_name
-
     specs = (service["Spec"]["TaskTemplate"], *(task["Spec"] for task in found.snapshot.tasks_of(service)))
     for mount in (mount for spec in specs for mount in spec["ContainerSpec"].get("Mounts", ())):
         place = f"{found.key_of(service)} {unescaped(mount['Target'])}"

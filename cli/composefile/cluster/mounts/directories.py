@@ -6,13 +6,12 @@ import os
 from collections.abc import Iterable
 
 from pyswarm.cli.composefile.cluster.mounts.declared import Declared
-from pyswarm.cli.composefile.cluster.mounts.paths import ClientPaths, derived_name
+from pyswarm.cli.composefile.cluster.mounts.paths import ClientPaths
 from pyswarm.cli.composefile.cluster.mounts.storage import Directory
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.syntax.value import ComposeError
 from pyswarm.common.docker.recorded_paths import is_below, is_within
-
-MAX_VOLUME_NAME_CHARS = 128
+from pyswarm.common.volumes.derived_names import MAX_VOLUME_NAME_CHARS, derived_name
 
 
 def client_path(declared: Declared, paths: ClientPaths) -> str:

@@ -7,13 +7,13 @@ import stat
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from pyswarm.cli.composefile.cluster.mounts.paths import derived_name
 from pyswarm.cli.composefile.cluster.mounts.walk import Found, walk
 from pyswarm.cli.composefile.convert.contents import MAX_CONTENTS_BYTES
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.common.docker.file_limits import MAX_SECRET_BYTES
 from pyswarm.common.docker.secret_archives import ROOT, FileInMemory, check_size, pack, part_target
 from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.volumes.derived_names import derived_name
 
 #: The longest name for the secrets of a path. A secret's name has up to 64 characters, and the name of an
 #: archive's part ends with two more numbers.

@@ -9,7 +9,6 @@ from collections.abc import Iterator
 from pyswarm.cli.composefile.cluster.mounts import sharing
 from pyswarm.cli.composefile.cluster.mounts.declared import Declared, declared_mounts
 from pyswarm.cli.composefile.cluster.mounts.directories import (
-    MAX_VOLUME_NAME_CHARS,
     client_path,
     directories,
     is_directory,
@@ -22,7 +21,7 @@ from pyswarm.cli.composefile.cluster.mounts.host_paths import (
     host_paths,
     without_path_labels,
 )
-from pyswarm.cli.composefile.cluster.mounts.paths import ClientPaths, derived_name
+from pyswarm.cli.composefile.cluster.mounts.paths import ClientPaths
 from pyswarm.cli.composefile.cluster.mounts.secrets import Sent, SentPaths, TooLargeToSend
 from pyswarm.cli.composefile.cluster.mounts.storage import Absent, Directory, ProjectStorage, merged
 from pyswarm.cli.composefile.cluster.mounts.walk import DIRECTORY_MODE, FILE_MODE
@@ -35,6 +34,7 @@ from pyswarm.common.command_lines import option
 from pyswarm.common.docker.file_limits import SECRETS_FOLDER
 from pyswarm.common.docker.labels import SOURCE_LABEL
 from pyswarm.common.docker.recorded_paths import is_below, is_within
+from pyswarm.common.volumes.derived_names import anonymous_name
 
 
 def add_mounts(project: Project, config: Config, notices: Notices) -> ProjectStorage:
@@ -50,13 +50,6 @@ def add_mounts(project: Project, config: Config, notices: Notices) -> ProjectSto
     config["volumes"] = mounts.volumes
     config["secrets"] = {**config["secrets"], **mounts.sent.objects()}
     return mounts.storage(notices)
-
-
-def anonymous_name(project: str, service: str, target: str) -> str:
-    """Returns the name that a service's anonymous volume at ``target`` gets in the swarm, without the replica's
-    number that is appended to it.
-    """
-    return derived_name(project, f"{service} {target}", max_chars=MAX_VOLUME_NAME_CHARS)
 
 
 class _Mounts:

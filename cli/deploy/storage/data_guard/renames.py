@@ -3,7 +3,6 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from pyswarm.cli.composefile.cluster.mounts.translate import anonymous_name
 from pyswarm.cli.deploy.stack.service_request import image_of
 from pyswarm.cli.deploy.storage.data_guard.facts import ImageVolume, ProjectFacts, ServiceFacts, Spec
 from pyswarm.cli.deploy.storage.data_guard.image_data import volume_ref
@@ -13,6 +12,7 @@ from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.image import repository_of
 from pyswarm.common.docker.image_volumes import RemountedVolume
 from pyswarm.common.docker.recorded_paths import is_within
+from pyswarm.common.volumes.derived_names import anonymous_name
 
 
 class Rename(NamedTuple):

@@ -11,6 +11,7 @@ from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.volume import Obstacle, Protection
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
+from pyswarm.manager.resources.volume_records.naming import backed_up_bytes, display_name
 from pyswarm.manager.volume_data.backups import defaults, large, records
 from pyswarm.manager.volume_data.backupstores.choice import has_other_host, is_elsewhere, stores_of
 
@@ -55,16 +56,23 @@ def protection_of(view: View, volume: Volume, backups: Sequence[Backup]) -> Prot
 
 
 def with_protection(view: View, volumes: list[VolumeInfo]) -> list[VolumeInfo]:
-    """Returns the listed volumes with two fields filled in for those that the managers store: ``protection``,
+    """Returns the listed volumes with more fields filled in for those that the managers store: ``protection``,
     which says what copies exist outside the volume's host, and ``last_backup_at``, the latest time at which its
-    data is known to have been in a backup.
+    data is known to have been in a backup, as well as ``backup_bytes`` and ``display_name``.
     """
+    sizes = backed_up_bytes(view)
     backups = records.by_volume(records.existing(view, view.backups.values()))
 
     def completed(info: VolumeInfo, volume: Volume) -> VolumeInfo:
         own = backups.get(volume.uid, ())
         latest = max((backup.fresh_at for backup in of_present_data(volume, own)), default=None)
-        return replace(info, protection=protection_of(view, volume, own), last_backup_at=latest)
+        return replace(
+            info,
+            protection=protection_of(view, volume, own),
+            last_backup_at=latest,
+            backup_bytes=sizes.get(volume.uid, 0),
+            display_name=display_name(view, volume),
+        )
 
     return [info if info.stored is None else completed(info, info.stored) for info in volumes]
 
