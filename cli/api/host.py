@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Protocol
 from pyswarm.cli.api.endpoint import DEFAULT_CONTEXT, DaemonEndpoint, KnownSwarm
 from pyswarm.cli.api.http import SocketLike
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.pacing import rounds
 from pyswarm.common.text import escaped
 
 if TYPE_CHECKING:
@@ -152,14 +153,13 @@ def connect_when_started(sock: socket.socket, path: str) -> None:
     """Connects the socket to ``path``. If nothing listens there yet, retries for as long as a daemon is starting
     on this host, as after ``systemctl restart pyswarmd``. Raises OSError.
     """
-    while True:
+    for _ in rounds(_POLL_S):
         try:
             sock.connect(path)
             return
         except (FileNotFoundError, ConnectionRefusedError):
             if not is_daemon_starting():
                 raise
-            time.sleep(_POLL_S)
 
 
 def is_daemon_starting() -> bool:

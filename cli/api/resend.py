@@ -1,31 +1,20 @@
 """Sends the API requests of a deployment again when a leader election or a restart of the daemon has left them
 without an answer.
 
-- A read is sent again until it is answered, for up to ``RETRY_TIMEOUT_S``. After the error ``Unavailable`` alone,
-  requests are retried for a shorter time.
+- ``outages.py`` says for how long, and retries the reads.
 - After a failed connection or the error ``OutcomeUnknown``, a change is sent again only if its kind has a
   ``ResendCheck``, which may find that the change was stored. The check is asked before each further attempt, and
   again if that attempt is refused, because the first attempt may have been stored in between.
 - A change without a check is sent again only after the errors ``Leaderless``, ``NotLeader`` and ``Unavailable``.
-- Once ``RETRY_TIMEOUT_S`` is up, further requests are not retried until one succeeds, so that cleaning up is
-  quick.
 """
 
-import time
 from collections.abc import Callable
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from pyswarm.cli.api import outages
-from pyswarm.cli.shared.errors import CliError, DaemonError, NoAnswer, NoDaemon
-from pyswarm.cli.shared.output import note
-from pyswarm.common.errors import Leaderless, NotLeader, OutcomeUnknown, Unavailable
+from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon
+from pyswarm.common.errors import OutcomeUnknown
 
-T = TypeVar("T")
-
-#: How long a request is retried after ``Unavailable``, unless a leader was lost. It is short because that error
-#: also stands for a host that is down.
-_UNAVAILABLE_TIMEOUT_S = 5.0
-_ELECTION_CODES = (Leaderless.code, NotLeader.code, OutcomeUnknown.code)
 #: How often a check may amend a refused request.
 _MAX_AMENDMENTS = 5
 
@@ -83,45 +72,14 @@ class ResendCheck:
 CheckOf = Callable[[Any, ChangeRequest], ResendCheck | None]
 
 
-class _Outage:
-    """Records the failed attempts of one request: when they began, whether a leader election or a restart of the
-    daemon is the cause, and the first error that left it open whether the request took effect.
-    """
-
-    def __init__(self) -> None:
-        self.began_s: float | None = None
-        self.is_election = False
-        #: The first error after which the change may have been stored.
-        self.unknown: CliError | None = None
-
-
-class Resender:
+class Resender(outages.Retrier):
     """Retries the requests of one command during a leader election or a restart of the daemon. ``has_answered``
     says whether the daemon has ever answered this command.
     """
 
     def __init__(self, check_of: CheckOf, *, has_answered: bool) -> None:
+        super().__init__(has_answered=has_answered)
         self.check_of = check_of
-        self.has_answered = has_answered
-        self._has_given_up = False
-        self._is_outage_shown = False
-
-    def read(self, ask: Callable[[], T]) -> T:
-        """Calls ``ask``, which must only read, and returns its result. Retries the call during a leader election
-        or a restart of the daemon, unless the caller is inside ``read_with_retries``, which retries by itself.
-        """
-        if outages.IS_ASKING_AGAIN.get():
-            return ask()
-        outage = _Outage()
-        while True:
-            try:
-                answer = ask()
-            except CliError as exc:
-                if not self._wait_after(exc, outage):
-                    raise
-            else:
-                self._note_answer()
-                return answer
 
     def change(
         self, change: ChangeRequest, send: Callable[[ChangeRequest], Any], check: ResendCheck | None
@@ -133,7 +91,7 @@ class Resender:
         twice. Without ``check``, the request is retried only after the errors ``Leaderless``, ``NotLeader`` and
         ``Unavailable``, and so not after a failed connection.
         """
-        outage = _Outage()
+        outage = outages.FailedAttempts()
         try:
             return self._send_until_stored(change, send, check, outage)
         except CliError as exc:
@@ -147,7 +105,7 @@ class Resender:
         change: ChangeRequest,
         send: Callable[[ChangeRequest], Any],
         check: ResendCheck | None,
-        outage: _Outage,
+        outage: outages.FailedAttempts,
     ) -> Any:
         amendments = 0
         while True:
@@ -169,7 +127,7 @@ class Resender:
                 change, amendments = verdict, amendments + 1
 
     def _verdict_after(
-        self, failure: CliError, check: ResendCheck | None, outage: _Outage, *, may_amend: bool
+        self, failure: CliError, check: ResendCheck | None, outage: outages.FailedAttempts, *, may_amend: bool
     ) -> AlreadyStored | ChangeRequest | None:
         """Decides how to go on after an attempt to send a changing request has failed. Sleeps first if the cause
         is temporary, such as a leader election.
@@ -188,39 +146,6 @@ class Resender:
         if verdict is None:
             raise failure
         return verdict
-
-    def _wait_after(self, error: CliError, outage: _Outage) -> bool:
-        """Returns whether the request is to be retried after this error, and if so first sleeps for a moment.
-        During a leader election or a restart of the daemon, also tells the user once that the manager does not
-        answer.
-        """
-        code = error.code if isinstance(error, DaemonError) else ""
-        # A daemon that has never answered is more likely to be stopped than to be restarting.
-        is_restart = self.has_answered and isinstance(error, NoDaemon) and not isinstance(error, NoAnswer)
-        is_election = is_restart or code in _ELECTION_CODES
-        if self._has_given_up or not (is_election or code == Unavailable.code):
-            return False
-        if outage.began_s is None:
-            outage.began_s = time.monotonic()
-        outage.is_election |= is_election
-        timeout_s = outages.RETRY_TIMEOUT_S if outage.is_election else _UNAVAILABLE_TIMEOUT_S
-        if time.monotonic() - outage.began_s > timeout_s:
-            self._has_given_up = outage.is_election
-            return False
-        if is_election and not self._is_outage_shown:
-            self._is_outage_shown = True
-            note(f"manager: {outages.NO_ANSWER}")
-        time.sleep(outages.POLL_S)
-        return True
-
-    def _note_answer(self) -> None:
-        """Records that the daemon answers again, and tells the user so if the user was told that it did not
-        answer.
-        """
-        self._has_given_up = False
-        if self._is_outage_shown:
-            self._is_outage_shown = False
-            note(f"manager: {outages.ANSWERS_AGAIN}")
 
 
 def _leaves_outcome_unknown(error: CliError) -> bool:

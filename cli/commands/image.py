@@ -3,19 +3,19 @@ host.
 """
 
 import json
-import time
 from collections.abc import Iterator
 from datetime import UTC, datetime
+from itertools import chain
 from typing import Any
 
 import click
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.parsing.base import command, is_confirmed, may_be_stale, pass_client
+from pyswarm.cli.shared.display import Display
 from pyswarm.cli.shared.output import Row, emit, fail_with, list_rows, natural, parse_filters, truncated_id, warn
 from pyswarm.cli.shared.units import human_duration, human_size
-from pyswarm.cli.tasks.progress.convergence import Display
-from pyswarm.cli.tasks.progress.images import arrival_state
+from pyswarm.cli.tasks.progress.images import arrival_state, push_progress
 
 _COLUMNS = {
     "Repository": "REPOSITORY", "Tag": "TAG", "Digest": "DIGEST", "ID": "IMAGE ID", "CreatedSince": "CREATED",
@@ -26,7 +26,6 @@ _WITH_DIGESTS = ("Repository", "Tag", "Digest", "ID", "CreatedSince", "Size", "N
 _NONE = "<none>"
 #: The most nodes that a table names for an image, unless ``--no-trunc`` is given.
 _MOST_NODES = 4
-_POLL_S = 0.5
 
 
 @command(
@@ -133,18 +132,12 @@ def _names(image: Any) -> Iterator[tuple[str, str, str]]:
 def push(client: Client, name: str, node: str, quiet: bool) -> None:
     """Wait until the nodes have the image. On those with another image of that name, it takes the name over."""
     display = Display(quiet)
-    pushed = client.post("/pyswarm/images/push", None, name=name, node=node)
-    warn(pushed)
+    reports = push_progress(client, name=name, node=node)
+    warn(first := next(reports))
     try:
-        while True:
+        for pushed in chain([first], reports):
             for arrival in pushed["Nodes"]:
                 display.set(arrival["Hostname"], arrival_state(arrival))
-            if all(arrival["State"] != "coming" for arrival in pushed["Nodes"]):
-                break
-            time.sleep(_POLL_S)
-            pushed = client.post(
-                "/pyswarm/images/push", None, name=name, node=node, key=pushed["Key"], push=pushed["Push"]
-            )
     except KeyboardInterrupt:
         display.say("Operation continuing in background.")
         return

@@ -1,12 +1,12 @@
 """``pyswarm domain zone``: the DNS zones in which the swarm keeps the records of its domains."""
 
-import time
 from typing import Any
 from urllib.parse import quote
 
 import click
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.polling import polls
 from pyswarm.cli.parsing.base import LazyCommand, LazyGroup, command, may_be_stale, pass_client
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import Row, each, emit, emit_lines, list_rows, warn
@@ -69,14 +69,12 @@ def _wait_until_checked(client: Client, name: str) -> Any:
     the zone, whose ``Error`` tells of a failure. Raises CliError, for example after a timeout or if the zone was
     removed.
     """
-    deadline_s = time.monotonic() + _WAIT_S
-    while time.monotonic() < deadline_s:
-        found = next((listed for listed in client.get(_PATH) if listed["Name"] == name), None)
+    for zones in polls(lambda: client.get(_PATH), _POLL_S, _WAIT_S):
+        found = next((listed for listed in zones if listed["Name"] == name), None)
         if found is None:
             raise CliError(f"zone {name} was removed meanwhile")
         if found["CheckedAt"]:
             return found
-        time.sleep(_POLL_S)
     raise CliError(f"zone {name} was added, but its records are not updated yet: see 'pyswarm domain zone ls'")
 
 

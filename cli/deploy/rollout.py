@@ -24,7 +24,7 @@ from pyswarm.cli.deploy.planning.unapplied import nothing_to_do
 from pyswarm.cli.deploy.project_data.capture import DeploymentBackup
 from pyswarm.cli.deploy.reporting.addresses import addresses_of, swarm_address
 from pyswarm.cli.deploy.storage.data_guard.apply import apply_renames
-from pyswarm.cli.shared.last_warnings import warn_last
+from pyswarm.cli.shared.messages import warn_last
 from pyswarm.cli.shared.output import emit, table, warn
 from pyswarm.cli.specs.domains import warn_if_not_served, warn_if_unavailable
 from pyswarm.cli.tasks.states import is_stopped

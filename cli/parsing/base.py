@@ -13,6 +13,7 @@ import click
 
 from pyswarm.cli.parsing.completion import complete_names
 from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon, UsageError, not_supported
+from pyswarm.cli.shared.messages import add_warnings
 from pyswarm.common.errors import Leaderless
 
 if TYPE_CHECKING:
@@ -230,7 +231,7 @@ def may_be_stale(function: Callable[..., Any]) -> Callable[..., Any]:
     def run(client: Any, *args: Any, stale: bool, **kwargs: Any) -> Any:
         client.stale = stale
         if stale:
-            click.echo("WARNING: this is what this manager knows; it may be stale", err=True)
+            add_warnings(["this is what this manager knows; it may be stale"])
         try:
             return function(client, *args, **kwargs)
         except DaemonError as exc:

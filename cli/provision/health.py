@@ -4,7 +4,6 @@ waits until its node is healthy.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
@@ -13,6 +12,7 @@ from pyswarm.cli.api.ssh_host import SshHost
 from pyswarm.cli.provision.checks import is_encrypted, why_disconnected, why_unhealthy, why_unreached
 from pyswarm.cli.provision.hosts import report
 from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon
+from pyswarm.cli.shared.pacing import rounds
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node
@@ -78,15 +78,14 @@ def wait_while(problem: Callable[[], str], timeout_s: float) -> str:
 
     An error of the daemon or of the connection counts as a problem, so the wait outlasts a daemon's restart.
     """
-    deadline = time.monotonic() + timeout_s
-    while True:
+    for _ in rounds(_POLL_S, timeout_s):
         try:
             reason = problem()
         except (DaemonError, NoDaemon) as exc:
             reason = str(exc)
-        if not reason or time.monotonic() >= deadline:
-            return reason
-        time.sleep(_POLL_S)
+        if not reason:
+            break
+    return reason
 
 
 def check_overlay(manager: Client, node_id: str = "") -> None:

@@ -24,11 +24,11 @@ from pyswarm.cli.provision.health import wait_while
 from pyswarm.cli.provision.hosts import Hosts, report
 from pyswarm.cli.provision.members import known_destinations, unlock, unlock_key
 from pyswarm.cli.provision.reboot_checks import RebootChecks
+from pyswarm.cli.shared.display import Display
 from pyswarm.cli.shared.errors import CliError, Detached, Unsupported, UsageError
 from pyswarm.cli.shared.output import emit, note
 from pyswarm.cli.shared.signals import signals_as_ctrl_c
 from pyswarm.cli.shared.units import parse_duration, parse_time
-from pyswarm.cli.tasks.progress.convergence import Display
 from pyswarm.cli.tasks.progress.drain import follow_drain, tasks_on
 from pyswarm.cli.tasks.progress.operation import follow
 from pyswarm.common.command_lines import in_quotes, quoted_command

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from pyswarm.cli.shared.errors import CliError, DaemonError, NotPyswarm, ReportedError, UsageError
+from pyswarm.cli.shared.messages import add_warnings
 from pyswarm.common.text import escaped
 
 if TYPE_CHECKING:
@@ -130,11 +131,10 @@ def inspect(refs: Sequence[str], get: Callable[[str], Any], form: str | None, mi
 
 def warn(answer: Any, before: Sequence[str] = ()) -> None:
     """Prints warnings to stderr: first ``before``, and then the ``Warnings`` of an API answer, which may be
-    None.
+    None. ``messages.py`` says when they appear.
     """
     given = (escaped(text) for text in (answer or {}).get("Warnings") or ())
-    for warning in (*before, *given):
-        print(escaped(f"WARNING: {warning}", keep="\n\t"), file=sys.stderr)
+    add_warnings((*before, *given))
 
 
 def fail_with(errors: Sequence[str]) -> None:

@@ -28,6 +28,7 @@ from pyswarm.cli.api.remote.probe import ManagerProbe, NoLongerManager, Refused
 from pyswarm.cli.api.remote.race import Attempt, AttemptOutcome, Prompts, Race, Remote
 from pyswarm.cli.api.remote.ssh import SshTransport
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.pacing import rounds
 from pyswarm.common.text import escaped
 
 if TYPE_CHECKING:
@@ -170,13 +171,13 @@ class Failover:
         election to end. If so, and the manager lists itself, the managers that it lists are stored in the Docker
         context.
         """
-        until_s = time.monotonic() + _SILENCE_S
         try:
             self._checker = self._checker or ManagerProbe(self._transport.open(_SILENCE_S))
-            while not (report := self._checker.ask()).has_leader:
-                if time.monotonic() > until_s:
-                    return False
-                time.sleep(_LEADER_POLL_S)
+            for _ in rounds(_LEADER_POLL_S, _SILENCE_S):
+                if (report := self._checker.ask()).has_leader:
+                    break
+            else:
+                return False
         except (OSError, Refused):
             self._close_checker()
             return False

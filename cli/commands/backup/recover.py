@@ -8,7 +8,7 @@ import click
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.parsing.base import command, is_confirmed, pass_client
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.cli.shared.last_warnings import warn_last
+from pyswarm.cli.shared.messages import warn_last
 from pyswarm.cli.shared.output import emit, fail_with, table, warn
 from pyswarm.cli.shared.units import ago
 from pyswarm.cli.shared.unread_stores import unread_store_warnings

@@ -19,8 +19,8 @@ from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.project.printing import as_json_text, as_yaml_text
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import CliError, UsageError
+from pyswarm.cli.shared.messages import inform
 from pyswarm.cli.shared.output import emit_lines
-from pyswarm.common.text import escaped
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.client import Client
@@ -68,8 +68,7 @@ def config(names: tuple[str, ...], form: str, output: str | None, quiet: bool, *
     notices = _notices(project)
     if quiet:
         return
-    for notice in notices:
-        click.echo(escaped(notice), err=True)
+    inform(notices)
     text = as_json_text(project) if form == "json" else as_yaml_text(project)
     if output is None:
         sys.stdout.write(text)

@@ -12,7 +12,7 @@ from pyswarm.cli.commands.node.loss_plan import fetch_plan, is_complete, plan_li
 from pyswarm.cli.deploy.waiting.watch import wait_until_settled
 from pyswarm.cli.parsing.base import command, is_confirmed, pass_client
 from pyswarm.cli.shared.errors import CliError, DaemonError, ReportedError
-from pyswarm.cli.shared.last_warnings import warn_last
+from pyswarm.cli.shared.messages import warn_last
 from pyswarm.cli.shared.output import emit, emit_lines, fail_with, note, warn
 from pyswarm.cli.shared.unread_stores import unread_store_warnings
 from pyswarm.cli.tasks.progress.operation import wait_ended

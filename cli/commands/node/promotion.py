@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import time
 from typing import TYPE_CHECKING
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.outages import read_with_retries
+from pyswarm.cli.api.polling import polls
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import warn
 from pyswarm.common.command_lines import quoted_command
@@ -29,16 +28,14 @@ def wait_until_manager(client: Client, before: Node, ref: str, timeout_s: float 
     if before["Status"]["State"] == "down" and "ManagerStatus" not in before:
         warn(None, [f"node {ref} is down; it becomes a manager when it is back"])
         return
-    deadline_s = time.monotonic() + timeout_s
-    while True:
-        node = read_with_retries(lambda: client.one("nodes", before["ID"]), lambda _text: None)
+    for node in polls(lambda: client.one("nodes", before["ID"]), _POLL_S, timeout_s, lambda _text: None):
         if "ManagerStatus" in node:
             return
         if node["Spec"]["Role"] != "manager":
             raise CliError(f"node {ref} was demoted before it became a manager")
         error = node["Status"].get("RoleError", "")
-        if error not in ("", before["Status"].get("RoleError")) or time.monotonic() >= deadline_s:
-            reason = error or f"is no manager after {timeout_s:g} s: see 'pyswarm doctor' on it"
-            demote = quoted_command("pyswarm node demote", ref)
-            raise CliError(f"node {ref} {reason}. It keeps trying until you run {demote}")
-        time.sleep(_POLL_S)
+        if error not in ("", before["Status"].get("RoleError")):
+            break
+    reason = error or f"is no manager after {timeout_s:g} s: see 'pyswarm doctor' on it"
+    demote = quoted_command("pyswarm node demote", ref)
+    raise CliError(f"node {ref} {reason}. It keeps trying until you run {demote}")

@@ -13,12 +13,12 @@ from pyswarm.cli.api.conflicts import retry_on_conflict
 from pyswarm.cli.commands.node.commands import found_node
 from pyswarm.cli.commands.node.promotion import wait_until_manager
 from pyswarm.cli.parsing.base import command, pass_client
+from pyswarm.cli.shared.display import Display
 from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.key_values import pairs
 from pyswarm.cli.shared.labels import warn_of_labels
 from pyswarm.cli.shared.output import each, emit
 from pyswarm.cli.specs.values import LABEL
-from pyswarm.cli.tasks.progress.convergence import Display
 from pyswarm.cli.tasks.progress.drain import tasks_on, wait_drained
 from pyswarm.cli.tasks.progress.operation import follow
 from pyswarm.common.text import escaped

@@ -5,13 +5,13 @@ content and wait until its services have it.
 from __future__ import annotations
 
 import base64
-import time
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 import click
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.polling import polls
 from pyswarm.cli.commands.secret_config.commands import content
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import CliError, UsageError
@@ -104,12 +104,13 @@ def _wait_begun(client: Client, service_id: str, kind: str, file_id: str, number
     later one. Also returns if the service has already rolled back from such a version, or no longer takes new
     versions. Raises CliError after a timeout.
     """
-    until_s = time.monotonic() + _BEGIN_S
-    while time.monotonic() < until_s:
-        service = client.one("services", service_id)
+
+    def ask() -> tuple[Service, SecretOrConfig]:
+        return client.one("services", service_id), client.one(f"{kind}s", file_id)
+
+    for service, found in polls(ask, _POLL_S, _BEGIN_S):
         if (_version_in(service, kind, file_id) or number) >= number:
             return
-        found: SecretOrConfig = client.one(f"{kind}s", file_id)
         versions = (found.get("Pyswarm") or {}).get("Versions") or ()
         rolled_back: set[str] = set()
         for version in versions:
@@ -117,7 +118,6 @@ def _wait_begun(client: Client, service_id: str, kind: str, file_id: str, number
                 rolled_back.update(left["Service"] for left in version["Left"])
         if service["Spec"]["Name"] in rolled_back:
             return
-        time.sleep(_POLL_S)
     raise CliError(f"the service has not begun to use version {number}")
 
 

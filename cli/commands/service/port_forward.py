@@ -18,6 +18,7 @@ from pyswarm.cli.api.http import HttpReply, SocketLike
 from pyswarm.cli.parsing.base import ParsedType, command, pass_client
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import emit, note
+from pyswarm.cli.shared.pacing import rounds
 from pyswarm.cli.tasks.running import NotRunning, RunningTask, running_tasks
 from pyswarm.common.text import is_number
 
@@ -148,18 +149,16 @@ class Forwarder:
         """Opens a raw connection to the task's port. If the task is gone, waits up to ``REPLACEMENT_TIMEOUT_S``
         for another running task of the target, and connects to that task.
         """
-        until_s = time.monotonic() + REPLACEMENT_TIMEOUT_S
-        while True:
-            task = self._task
+        for _ in rounds(_POLL_S, REPLACEMENT_TIMEOUT_S):
             try:
-                return client.hijack(f"{_path(task)}?port={port}", None)
+                return client.hijack(f"{_path(self._task)}?port={port}", None)
             except DaemonError as exc:
-                if exc.status not in _GONE or time.monotonic() >= until_s:
+                if exc.status not in _GONE:
                     raise
+                failure = exc
             with suppress(NotRunning):
                 self._follow(running_tasks(client, self._target))
-            if self._task == task:
-                time.sleep(_POLL_S)
+        raise failure
 
     def _follow(self, tasks: list[RunningTask]) -> None:
         """Switches to the first of the running ``tasks``, unless the current task is among them."""

@@ -100,7 +100,7 @@ def update(client: Client, service: str, **given: Any) -> None:
         query["rollback"] = "previous"
     else:
         for what in not_there(spec, given):
-            click.echo(f"WARNING: {service} has no {escaped(what)}, so it was not removed", err=True)
+            warn(None, [f"{service} has no {escaped(what)}, so it was not removed"])
         apply_shared(spec, given)
         spec["Mode"] = updated_mode(spec, given)
         apply_updated(spec, given)

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import time
+import math
 from collections.abc import Collection
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.outages import read_with_retries
+from pyswarm.cli.api.polling import poll_until
 from pyswarm.cli.api.stack_objects import check_stack_name_not_empty, listed, remove, remove_services
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.output import fail_with
@@ -92,11 +92,4 @@ def wait_for_tasks(client: Client, stack: str, timeout_s: float | None, service_
         tasks = [t for t in listed(client, "tasks", stack) if not service_ids or t["ServiceID"] in service_ids]
         return not any(t.get("NodeID") in up and not has_ended(t) for t in tasks)
 
-    def tell(text: str) -> None:
-        click.echo(f"manager: {text}", err=True)
-
-    until = None if timeout_s is None else time.monotonic() + timeout_s
-    while until is None or time.monotonic() < until:
-        if read_with_retries(have_ended, tell):
-            return
-        time.sleep(_POLL_S)
+    poll_until(have_ended, bool, _POLL_S, math.inf if timeout_s is None else timeout_s)

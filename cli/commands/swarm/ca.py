@@ -3,25 +3,25 @@
 from __future__ import annotations
 
 import csv
-import time
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.outages import read_with_retries
 from pyswarm.cli.parsing.base import ParsedType, command, pass_client
-from pyswarm.cli.shared.errors import CliError, DaemonError, UsageError
+from pyswarm.cli.shared.display import Display
+from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, read_file, with_line_feeds
 from pyswarm.cli.shared.output import emit
+from pyswarm.cli.shared.pacing import rounds
 from pyswarm.cli.shared.units import parse_duration
-from pyswarm.cli.tasks.progress.convergence import Display
 from pyswarm.common.system.text_files import text_of
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node, Swarm, TLSInfo
 
 _POLL_S = 0.2
-_UNAVAILABLE = 503
 #: How long the wait for a rotation goes on while the daemon answers with status 503, as when managers restart.
 _UNAVAILABLE_TIMEOUT_S = 60.0
 
@@ -156,27 +156,23 @@ def _wait_rotated(client: Client, display: Display) -> bool:
     """Shows the progress of a root CA rotation until it is complete, and returns True. Returns False if the user
     presses Ctrl-C, which ends only the wait, as with docker.
     """
-    answered_s = time.monotonic()
+
+    def ask() -> tuple[Any, list[Any]]:
+        return client.get("/swarm"), client.listed("nodes")
+
     try:
-        while True:
-            try:
-                swarm = client.get("/swarm")
-                nodes = client.listed("nodes")
-            except DaemonError as exc:
-                # The managers restart, one after the other.
-                if exc.status != _UNAVAILABLE or time.monotonic() - answered_s > _UNAVAILABLE_TIMEOUT_S:
-                    raise
-            else:
-                answered_s = time.monotonic()
-                is_rotating = bool(swarm.get("RootRotationInProgress"))
-                _show(swarm["TLSInfo"], nodes, is_rotating, display)
-                if not is_rotating:
-                    return True
-            time.sleep(_POLL_S)
+        for _ in rounds(_POLL_S):
+            # The managers restart, one after the other, so an outage is expected and is not shown.
+            swarm, nodes = read_with_retries(ask, lambda _text: None, _UNAVAILABLE_TIMEOUT_S)
+            is_rotating = bool(swarm.get("RootRotationInProgress"))
+            _show(swarm["TLSInfo"], nodes, is_rotating, display)
+            if not is_rotating:
+                break
     except KeyboardInterrupt:
         display.say("Operation continuing in background.")
         display.say("Use `pyswarm swarm ca` to see the current root CA.")
         return False
+    return True
 
 
 def _show(wanted: TLSInfo, nodes: list[Node], is_rotating: bool, display: Display) -> None:

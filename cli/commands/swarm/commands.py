@@ -15,7 +15,7 @@ from pyswarm.cli.commands.swarm.lock import print_unlock_command
 from pyswarm.cli.commands.swarm.policy import apply_policy, policy_options
 from pyswarm.cli.parsing.base import ParsedType, command, pass_client, together
 from pyswarm.cli.shared.errors import CliError, UsageError
-from pyswarm.cli.shared.output import emit
+from pyswarm.cli.shared.output import emit, warn
 from pyswarm.cli.shared.units import parse_duration, parse_int, parse_uint
 from pyswarm.cli.specs.backups import apply_backup_interval, backup_option
 from pyswarm.cli.specs.drills import apply_drill_interval, drill_option
@@ -220,7 +220,7 @@ def join(client: Client, remote: str, token: str, **given: str) -> None:
     swarm = client.get("/info")["Swarm"]
     emit(f"This node joined a swarm as a {'manager' if swarm['ControlAvailable'] else 'worker'}.")
     if swarm.get("Error"):
-        click.echo(f"WARNING: {escaped(swarm['Error'])}", err=True)
+        warn(None, [escaped(swarm["Error"])])
 
 
 @command("join-token", "pyswarm swarm join-token worker\npyswarm swarm join-token --rotate -q manager")
@@ -267,8 +267,7 @@ def leave(client: Client, force: bool) -> None:
         answer = client.post("/swarm/leave", **({"force": "1"} if force else {})) or {}
     finally:
         notice_timer.cancel()
-    for warning in answer.get("Warnings") or ():
-        click.echo(escaped(f"WARNING: {warning}"), err=True)
+    warn(answer)
     emit("Node left the swarm.")
 
 

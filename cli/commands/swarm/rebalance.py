@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import time
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.polling import poll_until
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import CliError, DaemonError, Detached
 from pyswarm.cli.shared.output import emit, note, table
@@ -80,7 +80,8 @@ def _wait(client: Client, move: Any, new_id: str) -> str:
     """Waits until a move's new task runs and the old task has stopped, which frees resources that the next move
     may need. Returns an error message if the new task does not come up, or else an empty string.
     """
-    while True:
+
+    def outcome() -> str | None:
         tasks = [
             t for t in client.listed("tasks", {"service": [move["ServiceID"]]}) if t.get("Slot") == move["Slot"]
         ]
@@ -89,7 +90,9 @@ def _wait(client: Client, move: Any, new_id: str) -> str:
             return f"{move['Name']} did not come up on {move['Target']}: {_cause(new)}"
         if is_running(new) and not any(_is_stopping(client, task) for task in tasks if task is not new):
             return ""
-        time.sleep(_POLL_S)
+        return None
+
+    return poll_until(outcome, lambda error: error is not None, _POLL_S) or ""
 
 
 def _is_stopping(client: Client, task: Task) -> bool:

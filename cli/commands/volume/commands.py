@@ -19,13 +19,13 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.volume.undelete import list_deleted
 from pyswarm.cli.parsing.base import command, may_be_stale, pass_client
 from pyswarm.cli.shared.errors import DaemonError, UsageError
+from pyswarm.cli.shared.messages import inform
 from pyswarm.cli.shared.output import Row, emit, list_rows, natural, parse_filters, warn
 from pyswarm.cli.shared.output import inspect as print_inspected
 from pyswarm.cli.shared.units import ago, go_duration, human_bytes, parse_time
 from pyswarm.cli.specs.backups import writable_paths
 from pyswarm.cli.tasks.progress.operation import follow
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, decode_paths, normalized
-from pyswarm.common.text import escaped
 from pyswarm.common.volumes.names import on_host, split_ref
 from pyswarm.common.volumes.removal_messages import name_taken_by_other
 from pyswarm.common.volumes.settings import SETTINGS
@@ -128,7 +128,7 @@ def _note_host_paths(client: Client) -> None:
                 if normalized(path) in kept:
                     continue
                 what = f"the host path {path} of service {service['Spec']['Name']} has no copy on another host"
-                click.echo(escaped(f"NOTICE: {what}"), err=True)
+                inform([f"NOTICE: {what}"])
 
 
 @command(

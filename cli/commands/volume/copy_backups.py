@@ -15,11 +15,9 @@ def back_up_copies(client: Client, refs: Iterable[str]) -> dict[str, str]:
     still write to the data. The backups show one moment only if nothing writes to the volumes meanwhile.
     """
     backup_ids = {}
-    warned: set[str] = set()
     for ref in refs:
         node, name = split_ref(ref)
         started = client.post(f"/pyswarm/volumes/{quote(name, safe='')}/backup", node=node)
-        ended = follow(client, started, warned=warned)
-        warned.update(ended.get("Warnings") or ())
+        ended = follow(client, started)
         backup_ids[ref] = str(ended["Result"])
     return backup_ids

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Collection, Iterable
 from typing import TYPE_CHECKING
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.polling import polls
 from pyswarm.cli.deploy.current.dependencies import dependencies_of, in_groups
 from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot, poll_snapshot, take_snapshot
 from pyswarm.cli.deploy.planning.databases import require_known_end
@@ -66,18 +66,16 @@ def stop_at_once(
         request(client, service, "stop", **({} if timeout_s is None else {"t": str(timeout_s)}))
         progress(before, before.running(service), words[0])
     # The grace period counts twice, as a task with a domain first gets as long to finish its requests in flight.
-    until_s = time.monotonic() + _REPORT_S + 2 * max(timeout_s or 0, *map(_grace_s, services))
-    while True:
-        now = poll_snapshot(client, stack)
+    wait_s = _REPORT_S + 2 * max(timeout_s or 0, *map(_grace_s, services))
+    for now in polls(lambda: take_snapshot(client, stack), _POLL_S, wait_s):
         left = [task for service in services for task in now.tasks_of(service) if may_run(task)]
         late = [task for task in left if is_live(task) or not now.is_lost(task)]
         if not late:
             break
         if any(name in now.services and not is_stopped(now.services[name]) for name in names):
             raise CliError(f"{' or '.join(names)} was started again by another command")
-        if time.monotonic() > until_s:
-            raise CliError(f"task {now.name(late[0])} does not end: look at the engine on {now.hostname(late[0])}")
-        time.sleep(_POLL_S)
+    else:
+        raise CliError(f"task {now.name(late[0])} does not end: look at the engine on {now.hostname(late[0])}")
     warn(None, [f"task {now.name(task)} may still run, and stops when its node is back" for task in left])
     progress(before, (task for service in services for task in before.running(service)), words[1])
 

@@ -5,7 +5,6 @@ any change in the context would then restart the service, even one of a file tha
 """
 
 import sys
-import time
 from collections.abc import Mapping
 from typing import Any
 
@@ -15,13 +14,13 @@ from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.deploy.builds import buildx, classic
 from pyswarm.cli.deploy.builds.sources import BuildSource, read_sources
 from pyswarm.cli.shared.errors import CliError, DaemonError
+from pyswarm.cli.tasks.progress.images import push_progress
 from pyswarm.common.ids import new_id
 
 _DIGEST_CHARS = 16
 #: How much of an image's tag goes into its source tag. That leaves room for the digest in the 128 characters of a
 #: tag.
 _MAX_TAG_CHARS = 100
-_POLL_S = 0.2
 
 
 def outdated(client: Client, project: Project) -> list[Build]:
@@ -114,8 +113,8 @@ def _fetch(client: Client, source: BuildSource, key: str, *, quiet: bool) -> boo
         print(f"Fetching {image} from the swarm, as its sources are unchanged", file=sys.stderr, flush=True)
     _remove_source_tags(client, image, _local_images(client))
     query = {"name": image, "key": key, "push": new_id(), "node": client.get("/info")["Swarm"]["NodeID"]}
-    while (state := client.post("/pyswarm/images/push", None, **query)["Nodes"][0]["State"]) == "coming":
-        time.sleep(_POLL_S)
+    *_, pushed = push_progress(client, **query)
+    state = pushed["Nodes"][0]["State"]
     if state == "there":
         _add_source_tag(client, source)
     return bool(state == "there")

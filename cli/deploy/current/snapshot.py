@@ -9,7 +9,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.node_names import node_display_name
 from pyswarm.cli.api.outages import read_with_retries
 from pyswarm.cli.api.stack_objects import filters_of
-from pyswarm.cli.shared.output import natural, note
+from pyswarm.cli.shared.output import natural
 from pyswarm.cli.shared.units import parse_time
 from pyswarm.cli.tasks.states import has_ended, has_process, is_live, name_of, slot_of
 
@@ -110,7 +110,7 @@ def poll_snapshot(client: Client, stack: str) -> ProjectSnapshot:
     """Returns the stack's services and tasks, and all nodes, and retries for some time while no manager answers.
     So a command that waits survives a leader election.
     """
-    return read_with_retries(lambda: take_snapshot(client, stack), lambda text: note(f"manager: {text}"))
+    return read_with_retries(lambda: take_snapshot(client, stack))
 
 
 def _run_of(obj: Task | JobStatus) -> int:

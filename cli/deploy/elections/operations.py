@@ -9,7 +9,7 @@ from urllib.parse import unquote
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.resend import AlreadyStored, ChangeRequest, ResendCheck
-from pyswarm.cli.shared.last_warnings import warn_last
+from pyswarm.cli.shared.messages import warn_last
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.volumes.names import on_host, split_ref
 

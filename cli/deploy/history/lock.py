@@ -5,7 +5,6 @@ is not renewed.
 
 import os
 import threading
-import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from typing import Any, NamedTuple
@@ -15,6 +14,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.deploy.elections.checks import outlast_elections
 from pyswarm.cli.shared.errors import CliError, Unsupported
 from pyswarm.cli.shared.output import note
+from pyswarm.cli.shared.pacing import rounds
 from pyswarm.common.ids import new_id
 
 #: How often the lock is renewed. ``LOCK_TIMEOUT_S`` allows for this interval and for the request's timeout.
@@ -97,19 +97,17 @@ def _acquire(client: Client, path: str, query: dict[str, str]) -> Any:
     """Asks for a project's lock until it is granted, and meanwhile prints who holds it. Returns the answer that
     grants the lock, or None if the managers' release has no project locks.
     """
-
-    def ask() -> Any:
-        return client.request("POST", path, query)
-
+    shown = ""
     try:
-        answer, shown = ask(), ""
+        for _ in rounds(_POLL_S):
+            answer = client.request("POST", path, query)
+            if not answer["Holder"]:
+                break
+            if answer["Holder"] != shown:
+                shown = answer["Holder"]
+                note(f"Waiting for {shown}")
     except Unsupported:
         return None
-    while holder := answer["Holder"]:
-        if holder != shown:
-            note(f"Waiting for {holder}")
-        time.sleep(_POLL_S)
-        answer, shown = ask(), holder
     return answer
 
 

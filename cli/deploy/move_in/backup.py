@@ -3,7 +3,7 @@
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.deploy.project_data.requests import ask, operation
 from pyswarm.cli.shared.errors import CliError, Detached, NoDaemon, Unsupported
-from pyswarm.cli.shared.last_warnings import warn_last
+from pyswarm.cli.shared.messages import warn_last
 from pyswarm.cli.shared.output import emit
 from pyswarm.cli.tasks.progress.operation import wait_ended
 from pyswarm.common.command_lines import option, quoted_command

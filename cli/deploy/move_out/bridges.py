@@ -14,6 +14,7 @@ from pyswarm.cli.api.stack_objects import listed, swarm_if_admin
 from pyswarm.cli.deploy.move_in.hosts import NodeEngine
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import warn
+from pyswarm.cli.shared.pacing import rounds
 from pyswarm.common.docker.ownership import cluster_network_of
 
 _POLL_S = 0.1
@@ -40,8 +41,9 @@ def awaiting_bridge_removal(client: Client, project: str) -> Iterator[None]:
             continue
         with closing(client.another(_ANSWER_TIMEOUT_S)) as impatient_client:
             engine = NodeEngine(impatient_client, node["ID"])
-            while (names := _bridge_names(engine, removed_ids)) and time.monotonic() < until_s:
-                time.sleep(_POLL_S)
+            for _ in rounds(_POLL_S, until_s - time.monotonic()):
+                if not (names := _bridge_names(engine, removed_ids)):
+                    break
         hostname = node["Description"]["Hostname"]
         for name in names:
             warn(None, [f"{hostname} still has the network {name}, and removes it once no container uses it"])

@@ -4,7 +4,6 @@ after ``compose down``. ``tags.py`` decides which tags change.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from http import HTTPStatus
@@ -19,6 +18,7 @@ from pyswarm.cli.deploy.move_out.tags import HostImage, LastImage, ReturnHost, T
 from pyswarm.cli.shared.errors import DaemonError, Unsupported
 from pyswarm.cli.shared.output import emit_lines, note, truncated_id, warn
 from pyswarm.cli.shared.units import parse_time
+from pyswarm.cli.tasks.progress.images import push_progress
 from pyswarm.common.command_lines import command_line, in_quotes
 from pyswarm.common.docker.foreign import foreign_container
 from pyswarm.common.docker.image import repository_of, with_tag, without_moved_in_suffix
@@ -28,8 +28,6 @@ from pyswarm.common.text import abridged
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Task
-
-_POLL_S = 0.2
 
 
 def leave_last_images(client: Client, project: str, service_ids: Collection[str], origin_id: str) -> None:
@@ -241,8 +239,8 @@ def _fetch(client: Client, change: TagChange) -> str:
     """
     note(f"Bringing {change.image.tag} to {change.host.hostname}")
     query = {"name": change.image.tag, "key": change.image.key, "push": new_id(), "node": change.host.node_id}
-    while (arrival := client.post("/pyswarm/images/push", None, **query)["Nodes"][0])["State"] == "coming":
-        time.sleep(_POLL_S)
+    *_, pushed = push_progress(client, **query)
+    arrival = pushed["Nodes"][0]
     return str(arrival["Error"]) if arrival["State"] == "failed" else ""
 
 

@@ -9,7 +9,7 @@ from contextlib import closing
 from typing import TYPE_CHECKING
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.outages import read_with_retries
+from pyswarm.cli.api.polling import polls
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import write_bytes
 from pyswarm.cli.tasks.container.terminal import raw_terminal, relay
@@ -73,19 +73,18 @@ def _wait_for(client: Client, name: str, is_reached: Callable[[str], bool]) -> T
     accepts its state. Meanwhile it prints why the task is pending.
     """
     shown_error = ""
-    while True:
-        tasks = read_with_retries(lambda: client.listed("tasks", {"service": [name]}), _say)
+    for tasks in polls(lambda: client.listed("tasks", {"service": [name]}), _POLL_S):
         if tasks:
             task = min(tasks, key=lambda found: found["CreatedAt"])
             status = task["Status"]
             if has_ended(task) or is_reached(status["State"]):
-                return task
+                break
             if status.get("Err", shown_error) != shown_error:
                 shown_error = status["Err"]
                 _say(f"Waiting: {shown_error}")
         else:
             client.one("services", name)  # fails if somebody has removed the job
-        time.sleep(_POLL_S)
+    return task
 
 
 def _say(text: str) -> None:

@@ -7,27 +7,25 @@
 3. A *required* backup precedes any change. It must be complete and stored, or nothing is deployed.
 """
 
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Any
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.polling import polls
 from pyswarm.cli.deploy.planning.plan import ProjectPlan
 from pyswarm.cli.deploy.project_data.requests import POLL_S, ask, newest_backup, operation
 from pyswarm.cli.deploy.project_data.stalls import NO_PROGRESS, StallTimer
+from pyswarm.cli.shared.display import Display
 from pyswarm.cli.shared.errors import CliError, NoDaemon, ReportedError
-from pyswarm.cli.shared.last_warnings import warn_last
+from pyswarm.cli.shared.messages import warn_last
 from pyswarm.cli.shared.output import emit, note
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.specs.schedule import has_schedule
-from pyswarm.cli.tasks.progress.convergence import Display
 from pyswarm.cli.tasks.progress.operation import described, wait_ended
 from pyswarm.common.text import abridged, escaped
 
 _MAX_NAMED = 3
-#: How often the progress of a capture is shown. Most captures end before the first time.
-_SHOW_INTERVAL_S = 5.0
 
 
 class DeploymentBackup:
@@ -160,20 +158,17 @@ def _wait_until_captured(client: Client, operation_ids: list[str]) -> list[Any]:
     """Shows the progress of the backup operations until they have captured their data, and returns them. Raises
     CliError if an operation fails, or if the captures stall.
     """
-    timer, display, shown_s = StallTimer(), Display(quiet=False), time.monotonic()
-    while True:
-        found = [operation(client, operation_id) for operation_id in operation_ids]
+    timer, display = StallTimer(), Display(quiet=False)
+    for found in polls(lambda: [operation(client, operation_id) for operation_id in operation_ids], POLL_S):
         for backup in found:
             _raise_if_failed(backup)
         if not (capturing := [backup for backup in found if not backup["Result"]]):
-            return found
+            break
         if timer.has_stalled(capturing):
             raise CliError(f"the backup of {capturing[0]['Name']} {NO_PROGRESS} ({described(capturing[0])})")
-        if time.monotonic() - shown_s >= _SHOW_INTERVAL_S:
-            shown_s = time.monotonic()
-            for backup in capturing:
-                display.set(f"backup of {backup['Name']}", described(backup))
-        time.sleep(POLL_S)
+        display.set_passing("backup", described(capturing[0]))
+    display.settle("backup", "captured")
+    return found
 
 
 def _failure_of(backup: Any) -> str:

@@ -2,15 +2,15 @@
 ``common/types/project_data.py`` has the types of their answers.
 """
 
-import time
 from datetime import UTC, datetime
 from typing import Any
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.deploy.history.lock import project_path
 from pyswarm.cli.deploy.project_data.stalls import StallTimer
-from pyswarm.cli.shared.last_warnings import warn_last
+from pyswarm.cli.shared.messages import warn_last
 from pyswarm.cli.shared.output import note, truncated_id
+from pyswarm.cli.shared.pacing import rounds
 from pyswarm.cli.shared.units import ago
 from pyswarm.common.text import escaped
 
@@ -37,16 +37,16 @@ def ask_until_begun(
     names the work, and nothing has begun.
     """
     announced, timer = "", StallTimer()
-    while True:
+    for _ in rounds(_BUSY_POLL_S):
         answer = client.post(route, body, **query)
         awaited = answer.get("WaitsFor")
         if not awaited or (gives_up and timer.has_stalled(_operations_called(client, awaited))):
-            warn_last(map(escaped, answer.get("Warnings", ())))
-            return answer
+            break
         if awaited != announced:
             announced = awaited
             note(escaped(f"Waiting for the {awaited}{hint}"))
-        time.sleep(_BUSY_POLL_S)
+    warn_last(map(escaped, answer.get("Warnings", ())))
+    return answer
 
 
 def _operations_called(client: Client, title: str) -> list[Any]:

@@ -10,7 +10,7 @@ from pyswarm.cli.deploy.current.snapshot import take_snapshot
 from pyswarm.cli.deploy.project_data.requests import ask, operation
 from pyswarm.cli.deploy.waiting.watch import wait_until_up
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.cli.shared.last_warnings import warn_last
+from pyswarm.cli.shared.messages import warn_last
 from pyswarm.cli.shared.output import emit, note, table, truncated_id, warn
 from pyswarm.cli.shared.units import ago, parse_time
 from pyswarm.cli.specs.mode import is_job, mode_of

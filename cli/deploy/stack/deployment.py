@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import time
 from collections.abc import Callable
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
@@ -16,8 +15,9 @@ from pyswarm.cli.deploy.stack.service_request import ServiceRequest
 from pyswarm.cli.deploy.stack.takeover import Spec, Takeover
 from pyswarm.cli.shared.errors import CliError, DaemonError, Unsupported
 from pyswarm.cli.shared.labels import warn_of_labels
-from pyswarm.cli.shared.last_warnings import warn_last
+from pyswarm.cli.shared.messages import warn_last
 from pyswarm.cli.shared.output import emit, fail_with, warn
+from pyswarm.cli.shared.pacing import rounds
 from pyswarm.cli.specs.digests import unless_spread
 from pyswarm.cli.specs.domains import require_protection
 from pyswarm.cli.specs.file_versions import newest_version
@@ -155,14 +155,12 @@ class StackDeployer:
         just given up, as the hosts take a moment to report that these are free. Raises the leader's refusal after
         ``_REPORT_S`` seconds.
         """
-        until_s = time.monotonic() + _REPORT_S
-        while True:
+        for _ in rounds(_POLL_S, _REPORT_S):
             try:
                 return self._ask_leader(steps.gone, steps.networks, steps.new_files, steps.services)
-            except CliError:
-                if time.monotonic() > until_s:
-                    raise
-            time.sleep(_POLL_S)
+            except CliError as exc:
+                refusal = exc
+        raise refusal
 
     def _check_external(self, networks: list[str], files: list[tuple[str, str]]) -> None:
         """Raises CliError if an external network, secret or config is missing, or such a network does not have the

@@ -22,6 +22,7 @@ from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.deploy.storage.trash import as_info, must_keep, showing_undo, shown, warn_unless_kept
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import emit_lines, warn
+from pyswarm.cli.shared.pacing import rounds
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.labels import SOURCE_LABEL, STACK_LABEL
 from pyswarm.common.errors import InUse, VolumeInUse
@@ -143,7 +144,7 @@ def _remove_volume(client: Client, volume: Volume, until_s: float, *, give_up: b
     query = {"node": volume["Pyswarm"]["NodeID"], "warnings": "1"}
     if give_up:
         query["force"] = "1"
-    while True:
+    for _ in rounds(_POLL_S):
         try:
             warn(client.delete(f"/pyswarm/volumes/{quote(volume['Name'], safe='')}", must_keep([volume]), **query))
             return
@@ -152,7 +153,6 @@ def _remove_volume(client: Client, volume: Volume, until_s: float, *, give_up: b
                 return  # An anonymous volume is removed with its container.
             if exc.code not in (InUse.code, VolumeInUse.code) or time.monotonic() > until_s:
                 raise
-        time.sleep(_POLL_S)
 
 
 def _force_hint(error: DaemonError, volume: Volume) -> str:

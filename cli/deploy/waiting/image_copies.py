@@ -6,9 +6,10 @@ from http import HTTPStatus
 from typing import Any
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.shared.display import Display
 from pyswarm.cli.shared.errors import DaemonError, Unsupported
-from pyswarm.cli.shared.last_warnings import warn_last
-from pyswarm.cli.tasks.progress.convergence import Display
+from pyswarm.cli.shared.messages import warn_last
+from pyswarm.cli.shared.pacing import rounds
 from pyswarm.cli.tasks.progress.images import arrival_state
 from pyswarm.common.text import escaped
 
@@ -26,7 +27,7 @@ def wait_for_copies(client: Client, service_names: Sequence[str]) -> None:
     """
     display, changed_s = Display(quiet=False), time.monotonic()
     coming: dict[str, Any] = {}
-    while True:
+    for _ in rounds(_POLL_S):
         try:
             copies = client.post("/pyswarm/images/copies", {"Services": service_names})["Copies"]
         except Unsupported:
@@ -38,16 +39,15 @@ def wait_for_copies(client: Client, service_names: Sequence[str]) -> None:
             return
         before, coming = coming, {_title(copy): copy for copy in copies if copy["State"] == "coming"}
         for title, copy in coming.items():
-            display.set(title, arrival_state(copy))
+            display.set_passing(title, arrival_state(copy))
         missing = {copy["Name"] for copy in copies}
         for title in before.keys() - coming.keys():
-            display.set(title, "ended" if before[title]["Name"] in missing else "done")
+            display.settle(title, "ended" if before[title]["Name"] in missing else "done")
         if coming != before:
             changed_s = time.monotonic()
         if not coming or time.monotonic() - changed_s > STALL_TIMEOUT_S:
             warn_last([escaped(_not_copied(copy)) for copy in copies])
             return
-        time.sleep(_POLL_S)
 
 
 def _title(copy: Any) -> str:

@@ -7,19 +7,23 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from datetime import UTC, datetime
+from functools import partial
+from itertools import chain
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.outages import read_with_retries
+from pyswarm.cli.api.polling import polls
 from pyswarm.cli.deploy.current.dependencies import dependencies_of, with_dependencies
-from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot, poll_snapshot, snapshot_of, take_snapshot
+from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot, snapshot_of, take_snapshot
 from pyswarm.cli.deploy.waiting.health import Phase, ProjectHealth, ServiceProgress
+from pyswarm.cli.shared.display import Display
 from pyswarm.cli.shared.errors import CliError, Detached
 from pyswarm.cli.shared.output import fail_with, note
+from pyswarm.cli.shared.pacing import rounds
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.tasks.log_stream import LogLines, received
-from pyswarm.cli.tasks.progress.convergence import Display
 from pyswarm.cli.tasks.states import awaits_port, is_stopped, obstacle_of
 from pyswarm.cli.tasks.why import cause_lines, log_lines, why_lines
 from pyswarm.common.services.start_waits import is_overdue
@@ -63,22 +67,23 @@ def wait_until_up(
 
     def poll() -> ProjectSnapshot:
         asked_s = time.monotonic()
-        found = read_with_retries(lambda: take_snapshot(client, stack), lambda text: display.set("manager", text))
+        found = read_with_retries(lambda: take_snapshot(client, stack), display.show_outage)
         if (waited_s := time.monotonic() - asked_s) >= _OUTAGE_S:
             health.note_outage(waited_s)
         return found
 
     try:
         was_stopped = any(map(is_stopped, before.services.values()))
-        snapshot = poll() if is_changed or was_stopped else before
-        while True:
+        is_current = not is_changed and not was_stopped
+        for _ in rounds(_POLL_S):
+            snapshot, is_current = before if is_current else poll(), False
             now = datetime.now(UTC)
             health.observe(snapshot, now)
             for name, status in health.statuses.items():
                 display.set(name, "failed" if status.phase is Phase.FAILED else status.text)
             late = [name for name, status in health.statuses.items() if status.phase is not Phase.UP]
             if not late:
-                return snapshot
+                break
             if failed := health.in_phase(Phase.FAILED):
                 fail_with(_report(client, health, failed, "failed"))
             if health.is_stuck(now):
@@ -86,13 +91,12 @@ def wait_until_up(
             if timeout_s and time.monotonic() - began_s >= timeout_s:
                 fail_with(_report(client, health, _causes(late, snapshot), f"is not up after {timeout_s}s"))
             notices.show(health.statuses)
-            time.sleep(_POLL_S)
-            snapshot = poll()
     except KeyboardInterrupt:
         display.say(
             "The services go on starting. 'pyswarm compose ps' shows them, and 'compose down' removes them."
         )
         raise Detached from None
+    return snapshot
 
 
 class _DowntimeNotices:
@@ -129,22 +133,19 @@ def wait_until_settled(client: Client, names: list[str]) -> list[str]:
     display = Display(quiet=False)
     display.is_terminal &= len(names) < shutil.get_terminal_size().lines - 1
 
-    def poll() -> ProjectSnapshot:
-        return read_with_retries(lambda: snapshot_of(client, {}), lambda text: display.set("manager", text))
-
+    snapshots = polls(lambda: snapshot_of(client, {}), _POLL_S, tell=display.show_outage)
     try:
-        snapshot = poll()
-        found = (service["Spec"] for name in names if (service := snapshot.services.get(name)) is not None)
-        health = ProjectHealth([s["Name"] for s in found if not is_job(mode_of(s))], snapshot, datetime.now(UTC))
-        while True:
+        first = next(snapshots)
+        found = (service["Spec"] for name in names if (service := first.services.get(name)) is not None)
+        health = ProjectHealth([s["Name"] for s in found if not is_job(mode_of(s))], first, datetime.now(UTC))
+        for snapshot in chain([first], snapshots):
             health.observe(snapshot, now := datetime.now(UTC))
             for name, status in health.statuses.items():
                 display.set(name, "failed" if status.phase is Phase.FAILED else status.text)
             failed, blocked = health.in_phase(Phase.FAILED), health.in_phase(Phase.BLOCKED)
             if len(failed) + len(health.in_phase(Phase.UP)) == len(health.statuses) or health.is_stuck(now):
-                return _report(client, health, failed, "failed") + _report(client, health, blocked, "cannot start")
-            time.sleep(_POLL_S)
-            snapshot = poll()
+                break
+        return _report(client, health, failed, "failed") + _report(client, health, blocked, "cannot start")
     except KeyboardInterrupt:
         display.say("The services go on starting. 'pyswarm status' shows them.")
         raise Detached from None
@@ -169,16 +170,17 @@ def wait_for(
     """
     health = ProjectHealth(with_dependencies(names, before.services), before, datetime.now(UTC))
     late, shown, quiet_until_s = names, set(), time.monotonic() + _QUIET_S
-    while True:
-        snapshot, now = poll_snapshot(client, stack), datetime.now(UTC)
+    ask = partial(take_snapshot, client, stack)
+    for snapshot in chain(polls(ask, _SHORT_POLL_S, _QUIET_S), polls(ask, _POLL_S)):
+        now = datetime.now(UTC)
         late = [n for n in late if n not in snapshot.services or not is_done(snapshot.services[n], snapshot)]
         if not late:
-            return snapshot
+            break
         health.observe(snapshot, now)
         failed = [name for name in health.in_phase(Phase.FAILED) if name in late]
         blocked = [name for name in health.in_phase(Phase.BLOCKED) if name in late and health.is_stuck(now)]
         if may_give_up and (failed or blocked):
-            return snapshot
+            break
         if failed:
             fail_with(_report(client, health, failed, "failed"))
         if blocked:
@@ -189,7 +191,7 @@ def wait_for(
                 if status.phase is not Phase.UP and (line := f"Waiting for {name}: {status.text}") not in shown:
                     shown.add(line)
                     note(line)
-        time.sleep(_SHORT_POLL_S if time.monotonic() < quiet_until_s else _POLL_S)
+    return snapshot
 
 
 def _causes(late: list[str], snapshot: ProjectSnapshot) -> list[str]:

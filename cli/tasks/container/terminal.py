@@ -6,7 +6,6 @@ import socket
 import sys
 import termios
 import threading
-import time
 import tty
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
@@ -17,6 +16,7 @@ from pyswarm.cli.api.host import DaemonHost
 from pyswarm.cli.api.http import HttpReply, SocketLike
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import write_bytes
+from pyswarm.cli.shared.pacing import rounds
 
 _PIECE_BYTES = 1 << 16
 #: The size of a frame's header, and the number of standard error. They repeat ``common.docker.log_frames``, which
@@ -24,7 +24,7 @@ _PIECE_BYTES = 1 << 16
 _HEADER_BYTES, _STDERR = 8, 2
 _PASSED_ON = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2)
 _INTERRUPTS = 3
-_SIGNAL_PAUSES_S = (0.1, 0.5, 1.0, 2.0, 4.0, 8.0)
+_SIGNAL_PAUSE_S, _SIGNAL_TIMEOUT_S = 0.25, 15.0
 _RESIZE_PAUSES_S = (0.01, 0.02, 0.05, 0.1, 0.2, 0.5)
 
 
@@ -154,7 +154,7 @@ def send_signal(host: DaemonHost, exec_id: str, name: str) -> None:
     After a server error or a failed connection it retries for a while, as the process may not have started yet, or
     a manager may be unreachable. If an answer is lost, the process may get the signal twice.
     """
-    for pause_s in (*_SIGNAL_PAUSES_S, None):
+    for _ in rounds(_SIGNAL_PAUSE_S, _SIGNAL_TIMEOUT_S):
         try:
             with closing(Client(host)) as client:
                 client.post(f"/pyswarm/exec/{exec_id}/kill", signal=name)
@@ -163,10 +163,10 @@ def send_signal(host: DaemonHost, exec_id: str, name: str) -> None:
             status = exc.status if isinstance(exc, DaemonError) else 503
             if status == 404:
                 return  # the process has ended
-            if pause_s is None or status < 500:
-                print(f"{name} did not reach the command: {exc}", file=sys.stderr)
-                return
-        time.sleep(pause_s)
+            failure = exc
+            if status < 500:
+                break
+    print(f"{name} did not reach the command: {failure}", file=sys.stderr)
 
 
 def _follow_size(host: DaemonHost, resize_path: str) -> None:

@@ -1,21 +1,19 @@
 """Waits until a service has converged, which means that its tasks run with its current spec, and shows the
 progress, mostly with the texts of Docker's CLI.
 
-On a terminal, lines are updated in place; otherwise each change is a line of its own.
 ``common/services/readiness.py`` compares this wait with that of ``compose up``.
 """
 
 from __future__ import annotations
 
 import math
-import os
-import sys
 import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.outages import read_with_retries
+from pyswarm.cli.api.polling import polls
+from pyswarm.cli.shared.display import Display
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.specs.domains import warn_if_unavailable
 from pyswarm.cli.specs.schedule import is_scheduled, schedule_status
@@ -24,7 +22,6 @@ from pyswarm.cli.tasks.progress.update_outcome import UpdateOutcome
 from pyswarm.cli.tasks.states import is_stopped
 from pyswarm.common.command_lines import command_line
 from pyswarm.common.services.readiness import CLIENT_STABLE_S
-from pyswarm.common.text import escaped
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node, Service, Task
@@ -33,46 +30,6 @@ _POLL_S = 0.2
 #: How long no task may be on its way before a service or job counts as failed, as a failed task may still be
 #: replaced.
 _SETTLED_S = 3.0
-
-
-class Display:
-    """Prints progress lines of the form ``key: text``. On a terminal, a key's line is updated in place; otherwise
-    each change is a new line.
-    """
-
-    def __init__(self, quiet: bool) -> None:
-        self._quiet = quiet
-        self.is_terminal = sys.stdout.isatty()
-        self._lines: dict[str, str] = {}
-
-    def set(self, key: str, text: str) -> None:
-        """Shows ``key: text`` in place of the line that ``key`` had before."""
-        text = escaped(text)
-        if self._quiet or self._lines.get(key) == text:
-            return
-        new = key not in self._lines
-        self._lines[key] = text
-        line = f"{escaped(key)}: {text}"
-        if not self.is_terminal:
-            if text.strip():
-                print(line, flush=True)
-            return
-        columns = os.get_terminal_size(sys.stdout.fileno()).columns
-        if len(line) >= columns > 0:
-            line = line[: columns - 2] + "…"  # a wrapped line could not be updated in place
-        if new:
-            print(line, flush=True)
-        else:
-            up = len(self._lines) - list(self._lines).index(key)
-            # The escape sequences move up to the line, erase it, and move back down after the new text.
-            print(f"\x1b[{up}A\r\x1b[2K{line}\x1b[{up}B\r", end="", flush=True)
-
-    def say(self, text: str) -> None:
-        """Prints a line that is not updated."""
-        if self.is_terminal:
-            self._lines.clear()  # The lines above have moved, so they can no longer be updated in place.
-        if not self._quiet:
-            print(escaped(text), flush=True)
 
 
 def wait_converged(
@@ -131,31 +88,28 @@ def _watch(client: Client, service_id: str, display: Display, outcome: UpdateOut
     run = None
     since = settled_since = 0.0
     done = False
-    while True:
-        service, tasks, nodes = read_with_retries(
-            lambda: _poll(client, service_id), lambda text: display.set("manager", text)
-        )
+    for service, tasks, nodes in polls(lambda: _poll(client, service_id), _POLL_S, tell=display.show_outage):
         if is_scheduled(service):
             if not is_forced:
                 display.say(f"job {schedule_status(service)}")
-                return service
+                break
             # The next run may begin as soon as this one is over.
             run = service["JobStatus"] = run or service["JobStatus"]
         view = view or view_of(service)
         if outcome.observe(service, done, display):
             outcome.tell(False, display)
-            return service
+            break
         monitor_s = ((service["Spec"].get("UpdateConfig") or {}).get("Monitor") or 0) / 10**9 or CLIENT_STABLE_S
         now = time.monotonic()
         seen = ServiceSnapshot(service, tasks, nodes, outcome.is_going_back)
         if view.show(seen, display):
             if done and now - since >= monitor_s:
                 outcome.tell(True, display)
-                return service
+                break
             if service.get("JobStatus") is not None:
                 # Jobs need no verification, as a completed task stays complete.
                 display.say("job complete")
-                return service
+                break
             if not done:
                 done, since = True, now
             wait_s = math.ceil(monitor_s - (now - since))
@@ -167,7 +121,7 @@ def _watch(client: Client, service_id: str, display: Display, outcome: UpdateOut
         settled_since = (settled_since or now) if failure else 0.0
         if failure and now - settled_since >= _SETTLED_S:
             raise CliError(failure)
-        time.sleep(_POLL_S)
+    return service
 
 
 def _poll(client: Client, service_id: str) -> tuple[Service, list[Task], list[Node]]:

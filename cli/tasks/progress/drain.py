@@ -10,11 +10,11 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.outages import read_with_retries
+from pyswarm.cli.api.polling import polls
+from pyswarm.cli.shared.display import Display
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import warn
 from pyswarm.cli.shared.units import parse_time
-from pyswarm.cli.tasks.progress.convergence import Display
 from pyswarm.cli.tasks.states import (
     has_ended,
     is_being_removed,
@@ -93,7 +93,9 @@ def follow_drain(client: Client, node_id: str, name: str, before: Sequence[Task]
         return _progress(client, list(drained.values()), remaining)
 
     fewest, progressed_at_s = math.inf, time.monotonic()
-    while not (progress := read_with_retries(poll, lambda text: display.set("manager", text))).is_final:
+    for progress in polls(poll, _POLL_S, tell=display.show_outage):
+        if progress.is_final:
+            break
         display.set(f"draining {name}", _summary(progress, len(drained)))
         display.set("waiting", awaited := min(progress.awaited)[1])
         if len(progress.awaited) < fewest:
@@ -102,7 +104,6 @@ def follow_drain(client: Client, node_id: str, name: str, before: Sequence[Task]
             raise CliError(
                 f"the drain of {name} is stuck at {awaited}; see {quoted_command('pyswarm node ps', name)}"
             )
-        time.sleep(_POLL_S)
     display.set(f"draining {name}", _summary(progress, len(drained)))
     if fewest < math.inf:
         display.set("waiting", "")

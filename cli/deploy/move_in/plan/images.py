@@ -3,7 +3,6 @@ whatever the image's name means by now. If that image was deleted, the service k
 the time of the takeover.
 """
 
-import time
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, NamedTuple
@@ -16,10 +15,10 @@ from pyswarm.cli.deploy.storage.data_guard.image_paths import pull
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import note, warn
 from pyswarm.cli.specs.digests import ImageResolver
+from pyswarm.cli.tasks.progress.images import push_progress
 from pyswarm.common.docker.image import repository_of, with_tag
 from pyswarm.common.text import escaped
 
-_POLL_S = 0.2
 #: How much of the old tag a new tag keeps. It leaves room for the image's ID in the 128 characters of a tag.
 _MAX_TAG_CHARS = 100
 
@@ -113,10 +112,7 @@ def spread_image(client: Client, name: str) -> None:
                 pull(client, name, "", NodeEngine(client, node["ID"]).prefix)
         return
     with suppress(DaemonError):
-        pushed = client.post("/pyswarm/images/push", None, name=name)
-        while any(arrival["State"] == "coming" for arrival in pushed["Nodes"]):
-            time.sleep(_POLL_S)
-            pushed = client.post("/pyswarm/images/push", None, name=name, key=pushed["Key"], push=pushed["Push"])
+        *_, pushed = push_progress(client, name=name)
         failed = (arrival for arrival in pushed["Nodes"] if arrival["State"] == "failed")
         warn(
             None,

@@ -14,11 +14,13 @@ from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.polling import polls
 from pyswarm.cli.deploy.storage.data_guard.facts import ImageVolume
 from pyswarm.cli.deploy.storage.data_guard.image_data import volume_ref
 from pyswarm.cli.deploy.storage.data_guard.renames import Rename
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import emit
+from pyswarm.cli.shared.pacing import rounds
 
 if TYPE_CHECKING:
     from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
@@ -43,8 +45,9 @@ def apply_renames(client: Client, renames: Sequence[Rename], before: ProjectSnap
         client.delete(f"/services/{before.services[old_name]['ID']}")
     for rename in renames:
         for volume in rename.volumes:
-            while not _try_to_adopt(client, volume, rename.new, deadline_s):
-                time.sleep(_POLL_S)
+            for _ in rounds(_POLL_S):
+                if _try_to_adopt(client, volume, rename.new, deadline_s):
+                    break
     for rename in deployed_renames:
         if rename.anonymous_move is not None:
             _wait_until_volumes_are_unused(client, rename.old, before, deadline_s)
@@ -75,11 +78,10 @@ def _wait_until_volumes_are_unused(
     container_ids = {task["Status"].get("ContainerStatus", {}).get("ContainerID") for task in tasks}
     if not container_ids:
         return
-    while True:
-        volumes = client.get("/pyswarm/volumes")["Volumes"]
+    for volumes in polls(
+        lambda: client.get("/pyswarm/volumes")["Volumes"], _POLL_S, deadline_s - time.monotonic()
+    ):
         used = [volume for volume in volumes if container_ids.intersection(volume["Pyswarm"]["UsedBy"] or ())]
         if not used:
             return
-        if time.monotonic() > deadline_s:
-            raise CliError(f"{old_name} still uses volume {volume_ref(used[0])}: try again once it has stopped")
-        time.sleep(_POLL_S)
+    raise CliError(f"{old_name} still uses volume {volume_ref(used[0])}: try again once it has stopped")

@@ -14,13 +14,13 @@ swarm records that volume once it has data. The rules:
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.polling import polls
 from pyswarm.cli.deploy.storage.data_guard.moved_volumes import container_of, mounts_of, of_source, written_mounts
 from pyswarm.cli.parsing.typed_command import typed_compose
 from pyswarm.cli.shared.errors import CliError
@@ -105,15 +105,13 @@ def _settled_volumes(client: Client, new: Mapping[str, Json]) -> list[Volume]:
 
     The wait ends when no such volume is left, one poll after no container uses any of them, or at the timeout.
     """
-    until_s = time.monotonic() + _REMOVAL_TIMEOUT_S
     was_used = True
-    while True:
-        volumes = client.get("/pyswarm/volumes")["Volumes"]
+    for volumes in polls(lambda: client.get("/pyswarm/volumes")["Volumes"], _POLL_S, _REMOVAL_TIMEOUT_S):
         found = [volume for volume, _ in _unrecorded_volumes(volumes, new)]
-        if not found or not was_used or time.monotonic() > until_s:
-            return volumes
+        if not found or not was_used:
+            break
         was_used = any(volume["Pyswarm"]["UsedBy"] for volume in found)
-        time.sleep(_POLL_S)
+    return list(volumes)
 
 
 def recorded(volumes: Sequence[Volume]) -> Iterator[tuple[Volume, ImageMount]]:

@@ -24,7 +24,7 @@ from pyswarm.cli.deploy.storage.directories.seeding import changes_archive, uplo
 from pyswarm.cli.deploy.storage.transfer import TransferCutOff
 from pyswarm.cli.parsing.typed_command import typed_compose, typed_path
 from pyswarm.cli.shared.errors import CliError, DaemonError, Unsupported
-from pyswarm.cli.shared.last_warnings import warn_last
+from pyswarm.cli.shared.messages import warn_last
 from pyswarm.cli.shared.output import emit
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.tasks.progress.operation import wait_ended

@@ -276,7 +276,7 @@ def test_a_signal_is_passed_on_until_it_arrives(
                 raise error
 
     monkeypatch.setattr(terminal, "Client", Daemon)
-    monkeypatch.setattr(terminal, "_SIGNAL_PAUSES_S", (0.0, 0.0))
+    monkeypatch.setattr(terminal, "rounds", lambda *_times_s: range(3))
     terminal.send_signal("unix:///run/pyswarm.sock", "1", "SIGTERM")
     assert posted == ["/pyswarm/exec/1/kill?signal=SIGTERM"] * asked
     assert capsys.readouterr().err == told

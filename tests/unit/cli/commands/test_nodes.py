@@ -102,7 +102,7 @@ class Daemon:
 @pytest.fixture
 def ran(monkeypatch: pytest.MonkeyPatch) -> Callable[..., Result]:
     """Runs a command line with a fake daemon."""
-    monkeypatch.setattr(drain.time, "sleep", lambda _s: None)
+    monkeypatch.setattr("time.sleep", lambda _s: None)
 
     def run(daemon: Daemon, *argv: str) -> Result:
         monkeypatch.setattr(client_module.Client, "request", lambda _self, *args: daemon.request(*args))
@@ -440,7 +440,7 @@ def test_a_drain_is_not_stuck_within_the_limits_of_its_service(
             return super().request(method, path, *rest)
 
     # Each poll takes ten minutes, and the task stays for about 50 minutes.
-    clock = SimpleNamespace(monotonic=itertools.count(step=600).__next__, sleep=lambda _s: None)
+    clock = SimpleNamespace(monotonic=itertools.count(step=600).__next__)
     monkeypatch.setattr(drain, "time", clock)
     slow = {**task("t1"), "Spec": {"ContainerSpec": {"StopGracePeriod": grace_s * 10**9}}}
     daemon = WithDeadline(looks=[*[[slow]] * 6, []])

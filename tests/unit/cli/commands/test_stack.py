@@ -423,7 +423,7 @@ def test_a_network_is_removed_after_the_tasks_on_reachable_nodes_have_ended(
         if len(polls) == 3:
             daemon.objects["tasks"]["t1"]["Status"]["State"] = "shutdown"
 
-    monkeypatch.setattr("pyswarm.cli.commands.stack.rm.time.sleep", sleep)
+    monkeypatch.setattr("time.sleep", sleep)
     assert done("rm", "app").endswith("Removing network app_default\n")
     assert len(polls) == 3
 

@@ -5,9 +5,9 @@ import json
 import pytest
 
 from pyswarm.cli.shared import key_values, output
+from pyswarm.cli.shared.display import Display
 from pyswarm.cli.shared.errors import CliError, ReportedError, UsageError
 from pyswarm.cli.specs import networks
-from pyswarm.cli.tasks.progress import convergence
 
 
 def test_columns_are_padded_as_docker_pads_them(capsys: pytest.CaptureFixture[str]) -> None:
@@ -75,6 +75,6 @@ def test_control_characters_in_texts_of_other_hosts_are_escaped(capsys: pytest.C
     with pytest.raises(ReportedError):
         output.fail_with(["\x1b[2J"])
     assert capsys.readouterr().err == "\\u001b[2J\n"
-    display = convergence.Display(quiet=False)
+    display = Display(quiet=False)
     display.set("1/1", "\x1b[2J\nx")
     assert capsys.readouterr().out == "1/1: \\u001b[2J\\u000ax\n"

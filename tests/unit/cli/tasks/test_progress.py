@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from pyswarm.cli.commands.service.commands import scale
+from pyswarm.cli.shared.display import Display
 from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon, ReportedError
 from pyswarm.cli.tasks.progress import convergence
 from pyswarm.cli.tasks.progress.tasks import ServiceSnapshot, view_of
@@ -49,7 +50,7 @@ def shown(
     capsys: pytest.CaptureFixture[str], of: Any, *looks: list[Any], rolling_back: bool = False
 ) -> tuple[bool, list[str]]:
     """Whether everything was done at the end, and the lines of all steps."""
-    view, display, done = view_of(of), convergence.Display(quiet=False), False
+    view, display, done = view_of(of), Display(quiet=False), False
     for tasks in looks:
         done = view.show(ServiceSnapshot(of, tasks, READY, rolling_back), display)
     return done, capsys.readouterr().out.splitlines()

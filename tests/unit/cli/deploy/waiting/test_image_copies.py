@@ -28,7 +28,9 @@ def waited(capsys: pytest.CaptureFixture[str], *answers: list[Any] | DaemonError
     return capsys.readouterr()
 
 
-def test_progress_is_shown_until_the_copy_is_there(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_log_shows_only_a_slow_copy(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    assert waited(capsys, [COMING], []) == ("", "")
+    monkeypatch.setattr("pyswarm.cli.shared.display._PASSING_INTERVAL_S", 0.0)
     assert waited(capsys, [COMING], []) == ("Copying app:1 to h2: 0B of 2kB\nCopying app:1 to h2: done\n", "")
 
 
