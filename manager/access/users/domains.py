@@ -11,11 +11,11 @@
 
 from collections.abc import Collection, Iterable
 
-from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.domains.labels import is_wildcard, parse_name, read_spec, wildcard_of
 from pyswarm.common.errors import InvalidArgument, PermissionDenied
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Domain, Endpoint, Service, User
+from pyswarm.manager.access.users.grants import domain_grant
 from pyswarm.manager.access.users.visibility import sees, stacks_in_words
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.consensus.state.domains import sharing_names
@@ -65,9 +65,8 @@ def require_own_domains(user: User | None, service: Service, view: View) -> None
     ]
     for name in claimed:
         if not _is_granted(name, user.domains):
-            update = quoted_command("pyswarm user update", user.name, option("--domain", name))
             raise PermissionDenied(
-                f"user {user.name} may not use the domain {name}; {update} by an admin allows it"
+                f"user {user.name} may not use the domain {name}; {domain_grant(user, name)} by an admin allows it"
             )
     # Paths of one name share its cookies, and a longer path would take the other stack's requests.
     taken = [name for name, other in sharing_names(view, service.id, claimed) if not sees(user, other, view)]
@@ -95,8 +94,7 @@ def _require_apart_from_wildcards(user: User, claimed: Iterable[str], foreign: C
         if wildcard_of(name) in names and name not in user.domains:
             raise PermissionDenied(
                 f"user {user.name} may not use the domain {name}: a wildcard outside {stacks_in_words(user)} "
-                f"serves it; {quoted_command('pyswarm user update', user.name, option('--domain', name))} by an "
-                "admin allows it"
+                f"serves it; {domain_grant(user, name)} by an admin allows it"
             )
         if is_wildcard(name) and any(
             wildcard_of(other) == name and Domain(other) not in foreign for other in names

@@ -17,7 +17,6 @@ The module ``visibility`` decides what users see.
 
 from collections.abc import Iterator
 
-from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.labels import MOVED_IN_LABEL, STACK_LABEL
 from pyswarm.common.docker.recorded_paths import bound_path
 from pyswarm.common.docker.secret_versions import file_of
@@ -40,6 +39,7 @@ from pyswarm.common.types import (
 from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.access.policy import WORDS, permissions_of
 from pyswarm.manager.access.users.allowance import needs_more_space, require_allowance
+from pyswarm.manager.access.users.grants import permission_grant
 from pyswarm.manager.access.users.isolation import is_named_for_stack
 from pyswarm.manager.access.users.patterns import reads_labels
 from pyswarm.manager.access.users.visibility import owns, sees, stacks_in_words, view_for
@@ -83,8 +83,7 @@ def require_role(user: User, role: str, permission: str = "") -> None:
     if permission and permission not in user.allowed:
         raise PermissionDenied(
             f"user {user.name} may not {_ACTIONS[permission]}; "
-            f"{quoted_command('pyswarm user update', user.name, option('--allow', permission))} by an admin "
-            "allows it"
+            f"{permission_grant(user, permission)} by an admin allows it"
         )
 
 
@@ -358,7 +357,7 @@ def _require_permission(user: User, name: str, what: str) -> None:
     if name not in user.allowed:
         raise PermissionDenied(
             f"user {user.name} may not use {what} in services; "
-            f"{quoted_command('pyswarm user update', user.name, option('--allow', name))} by an admin allows it"
+            f"{permission_grant(user, name)} by an admin allows it"
         )
 
 

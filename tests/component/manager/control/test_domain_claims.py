@@ -163,6 +163,7 @@ async def test_a_limited_operator_gets_only_granted_names_that_no_other_stack_ha
     )
     await grant(world, "*.Shop.test.", "bücher.test")
     assert "*.shop.test,xn--bcher-kva.test" in (await world.api.pyswarm("user", "ls"))[1]
+    assert 'ann --domain "*.shop.test" --domain xn--bcher-kva.test --domain blog.test' in await claim("blog.test")
     for name in ("shop.test", "myshop.test", "www.bücher.test"):
         assert "by an admin allows it" in await claim(name)
     for domain in ("blog.shop.test", "blog.shop.test/posts", "blog.shop.test/posts/x"):

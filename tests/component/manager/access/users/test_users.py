@@ -116,6 +116,8 @@ async def test_an_operators_services_get_nothing_of_their_hosts_unless_an_admin_
         assert "may not use" in await refused(ann.create_service, wrong, name="web")
     assert (await api.pyswarm("user", "update", "ann", "--allow", "bind"))[0] == 0
     await asyncio.to_thread(ann.create_service, host_path, name="web")
+    refusal = await refused(ann.create_service, template(cap_add=["NET_ADMIN"]), name="vpn")
+    assert "'pyswarm user update ann --allow bind --allow cap-add'" in refusal
     assert (await api.pyswarm("user", "update", "ann", "--allow", ""))[0] == 0
     # What is there already may still be scaled, but not changed.
     web = await asyncio.to_thread(ann.inspect_service, "web")
