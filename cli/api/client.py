@@ -10,6 +10,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
 from urllib.parse import quote, urlencode
 
+from pyswarm.cli.api.effects import asks_for_change, reports_change
 from pyswarm.cli.api.endpoint import DEFAULT_CONTEXT, DaemonEndpoint
 from pyswarm.cli.api.host import DaemonHost
 from pyswarm.cli.api.http import (
@@ -44,10 +45,6 @@ _TIMEOUT_S = 200.0
 #: ``service exec`` must be that of its process alone.
 _UNANNOUNCED_PATHS = ("/containers/", "/exec/", "/pyswarm/exec/", "/pyswarm/containers/")
 _TAR = "application/x-tar"
-#: A ``POST`` below this path only asks about a stack, and does not count as a change.
-_STACK_QUERIES = "/pyswarm/stacks/"
-#: Taking or releasing a project's lock below this path does not count as a change in the message after Ctrl-C.
-_PROJECTS = "/pyswarm/projects/"
 #: Paths whose requests make a host the only manager of a swarm.
 _NEW_SWARM_PATHS = ("/swarm/init", "/pyswarm/swarm/restore")
 #: The error codes after which another manager may be able to answer.
@@ -158,7 +155,7 @@ class Client:
             url = prefix + path + (f"?{urlencode(sent_query)}" if sent_query else "")
             if method == "GET":
                 return self._decoded(*self._exchange(method, url, data, headers))
-            return self._send_change(path, lambda: self._exchange(method, url, data, headers))
+            return self._send_change(path, sent_query, lambda: self._exchange(method, url, data, headers))
 
         if method == "GET":
             return self._read(lambda: send(pairs))
@@ -167,12 +164,14 @@ class Client:
         change = ChangeRequest(method, path, pairs, body)
         return self._resender.change(change, lambda sent: send(sent.query), self._resender.check_of(self, change))
 
-    def _send_change(self, path: str, exchange: Callable[[], tuple[HttpReply, bytes]]) -> Any:
+    def _send_change(
+        self, path: str, query: list[tuple[str, str]], exchange: Callable[[], tuple[HttpReply, bytes]]
+    ) -> Any:
         """Sends a request other than a ``GET`` once, and returns the answer's decoded JSON."""
         self._verify_server()
         if not path.startswith(_UNANNOUNCED_PATHS):
             self.host.announce()
-        if path.startswith(_STACK_QUERIES) or (path.startswith(_PROJECTS) and path.endswith("/lock")):
+        if not asks_for_change(path, query):
             return self._decoded(*exchange())
         CHANGES.began()
         try:
@@ -184,7 +183,7 @@ class Client:
             raise type(exc)(f"{str(exc).rstrip('.')}. {text}") from exc
         # An answer that leaves the outcome open is followed by a further attempt, which ends the change.
         if self._resender is None or answer[0].status != _UNAVAILABLE:
-            CHANGES.ended()
+            CHANGES.ended(is_made=reports_change(path, answer[0].status, answer[1]))
         value = self._decoded(*answer)
         if path.startswith(_NEW_SWARM_PATHS):
             self.host.forget_swarm()

@@ -38,9 +38,9 @@ class ChangeCounter:
         """Notes that an API request which changes something is being sent."""
         self._is_in_flight = True
 
-    def ended(self) -> None:
-        """Notes that the daemon has answered the pending API request, and counts that request as a change."""
-        self._made, self._is_in_flight = self._made + 1, False
+    def ended(self, *, is_made: bool = True) -> None:
+        """Notes that the daemon has answered the pending API request, and whether it has made the change."""
+        self._made, self._is_in_flight = self._made + is_made, False
 
     def left_behind(self, argv: list[str]) -> str:
         """Returns the message to print after Ctrl-C, which says whether changes were made. It is empty if no
