@@ -2,7 +2,7 @@
 
 import click
 
-from pyswarm.cli.parsing.base import command
+from pyswarm.cli.parsing.base import LazyGroup, command
 from pyswarm.cli.shared.errors import UsageError
 
 
@@ -15,6 +15,8 @@ def show_help(words: tuple[str, ...]) -> None:
         group = shown.command
         found = group.get_command(shown, word) if isinstance(group, click.Group) else None
         if found is None:
-            raise UsageError(f"'{' '.join(words)}' is not a command of pyswarm")
+            text = f"'{' '.join(words)}' is not a command of pyswarm"
+            suggestion = group.suggestion(shown, word) if isinstance(group, LazyGroup) else ""
+            raise UsageError(f"{text}.{suggestion}" if suggestion else text)
         shown = click.Context(found, info_name=word, parent=shown)
     click.echo(shown.get_help())

@@ -10,7 +10,8 @@ from typing import Any, TypeVar
 import click
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.parsing.base import ParsedType, command, may_be_stale, pass_client
+from pyswarm.cli.parsing.base import command, may_be_stale, pass_client
+from pyswarm.cli.parsing.spellings import duration_type
 from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, read_input
 from pyswarm.cli.shared.output import each, emit, emit_lines, list_rows, warn
@@ -149,7 +150,7 @@ def test(client: Client, names: tuple[str, ...]) -> None:
 
 
 @command("silence", "pyswarm notify silence 30m\npyswarm notify silence 0")
-@click.argument("duration_ns", metavar="DURATION", type=ParsedType("duration", parse_duration))
+@click.argument("duration_ns", metavar="DURATION", type=duration_type(parse_duration))
 @pass_client
 def silence(client: Client, duration_ns: int) -> None:
     """Announce no problem for some time, as during maintenance.

@@ -12,6 +12,7 @@ from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import emit, template_of
 from pyswarm.cli.shared.units import go_duration, human_bytes
+from pyswarm.cli.specs.backups import interval_text, swarm_interval_s
 from pyswarm.cli.specs.drills import drill_lines
 from pyswarm.cli.specs.https import https_lines
 from pyswarm.cli.specs.volume_trash import trash_lines
@@ -122,11 +123,30 @@ def _print_swarm(swarm: dict[str, Any]) -> None:
         emit(f"  Number of Old Snapshots to Retain: {raft['KeepOldSnapshots']}")
         emit(f" Heartbeat Period: {go_duration(spec['Dispatcher']['HeartbeatPeriod'])}")
         emit(f" Certificate Expiry: {go_duration(spec['CAConfig']['NodeCertExpiry'])}")
-        if (spec.get("Pyswarm") or {}).get("Encrypted"):
-            emit(" Encrypted: true")
+        for title, value in _optional_settings(spec).items():
+            if value:
+                emit(escaped(f" {title}: {value}"))
         for line in (*trash_lines(spec), *drill_lines(spec), *https_lines(spec), *policy_lines(spec)):
             emit(line)
     emit(f" Node Address: {swarm['NodeAddr']}")
     managers = sorted(m["Addr"] for m in swarm.get("RemoteManagers") or [])
     if managers:
         emit("\n  ".join([" Manager Addresses:", *managers]))
+
+
+def _optional_settings(spec: dict[str, Any]) -> dict[str, str]:
+    """Returns settings of a swarm's spec by their titles in ``info``. A setting that is not set is empty."""
+    extras = spec.get("Pyswarm") or {}
+    log_driver = (spec.get("TaskDefaults") or {}).get("LogDriver") or {}
+    backup_every_s = swarm_interval_s(spec)
+    return {
+        "External CAs": ", ".join(ca["URL"] for ca in spec["CAConfig"].get("ExternalCAs") or ()),
+        "Autolock Managers": "true" if (spec.get("EncryptionConfig") or {}).get("AutoLockManagers") else "",
+        "Log Driver": log_driver.get("Name", ""),
+        # The values may be tokens, and people paste this output into bug reports. `--format` shows them.
+        "Log Options": ", ".join(log_driver.get("Options") or ()),
+        "Encrypted": "true" if extras.get("Encrypted") else "",
+        "IPv6 Ports": "true" if extras.get("IPv6Ports") else "",
+        "Volume Backups": f"every {interval_text(backup_every_s)}" if backup_every_s else "",
+        "Large Backups": extras.get("LargeBackups", ""),
+    }

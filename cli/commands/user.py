@@ -10,9 +10,10 @@ import click
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.parsing.base import command, may_be_stale, pass_client
+from pyswarm.cli.parsing.spellings import comma_separated
 from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.output import Row, each, emit, list_rows
-from pyswarm.cli.shared.units import ago, parse_size, parse_time
+from pyswarm.cli.shared.units import ago, human_bytes, parse_size, parse_time
 from pyswarm.common.command_lines import command_line, option
 from pyswarm.common.system.durable import write_durably
 
@@ -22,6 +23,7 @@ _COLUMNS = {
     "Stacks": "STACKS",
     "Allowed": "ALLOWED",
     "Domains": "DOMAINS",
+    "VolumeAllowance": "VOLUME ALLOWANCE",
     "CreatedAt": "CREATED",
     "ExpiresAt": "CERTIFICATE EXPIRES",
 }
@@ -40,9 +42,9 @@ _FOLDER = click.option("-o", "--output", metavar="DIRECTORY", help="Where to wri
 @command("create", "pyswarm user create ann --role operator --stack shop\npyswarm user create bob --role viewer")
 @click.argument("name")
 @click.option("--role", required=True, metavar="viewer|operator|admin", help=_ROLE)
-@click.option("--stack", multiple=True, metavar="STACK", help=_STACK)
-@click.option("--allow", multiple=True, metavar="NAME", help=_ALLOW)
-@click.option("--domain", multiple=True, metavar="PATTERN", help=_DOMAIN)
+@click.option("--stack", multiple=True, callback=comma_separated, metavar="STACK", help=_STACK)
+@click.option("--allow", multiple=True, callback=comma_separated, metavar="NAME", help=_ALLOW)
+@click.option("--domain", multiple=True, callback=comma_separated, metavar="PATTERN", help=_DOMAIN)
 @_ALLOWANCE
 @_FOLDER
 @pass_client
@@ -70,9 +72,11 @@ def create(
 @command("update", "pyswarm user update ann --stack shop --stack blog\npyswarm user update ann --renew")
 @click.argument("name", metavar="USER")
 @click.option("--role", metavar="viewer|operator|admin", help=_ROLE)
-@click.option("--stack", multiple=True, metavar="STACK", help=f"{_STACK}; '' for all")
-@click.option("--allow", multiple=True, metavar="NAME", help=f"{_ALLOW}; '' for none")
-@click.option("--domain", multiple=True, metavar="PATTERN", help=f"{_DOMAIN}; '' for none")
+@click.option("--stack", multiple=True, callback=comma_separated, metavar="STACK", help=f"{_STACK}; '' for all")
+@click.option("--allow", multiple=True, callback=comma_separated, metavar="NAME", help=f"{_ALLOW}; '' for none")
+@click.option(
+    "--domain", multiple=True, callback=comma_separated, metavar="PATTERN", help=f"{_DOMAIN}; '' for none"
+)
 @_ALLOWANCE
 @click.option("--renew", is_flag=True, help="Write a new certificate and revoke the old one")
 @_FOLDER
@@ -110,7 +114,7 @@ def _allowance(text: str | None) -> dict[str, int]:
         raise UsageError(f'invalid argument for "--volume-allowance" flag: {exc}') from exc
 
 
-@command("ls", "pyswarm user ls")
+@command("ls", "pyswarm user ls\npyswarm user ls --format '{{.Name}} {{.VolumeAllowance}}'")
 @click.option("--format", "form", help="'json', 'table TEMPLATE' or a Go template")
 @pass_client
 @may_be_stale
@@ -129,13 +133,14 @@ def print_users(users: Sequence[Any], form: str | None = None) -> None:
             "Stacks": ",".join(user["Stacks"]),
             "Allowed": ",".join(user["Allowed"]),
             "Domains": ",".join(user.get("Domains") or ()),
+            "VolumeAllowance": human_bytes(user["VolumeAllowanceBytes"]) if "VolumeAllowanceBytes" in user else "",
             "CreatedAt": ago(user["CreatedAt"], now),
             "ExpiresAt": "revoked" if user.get("Revoked") else f"{parse_time(user['ExpiresAt']):%Y-%m-%d}",
         }
         for user in users
     ]
-    has_domains = any(row["Domains"] for row in rows)
-    list_rows(rows, _COLUMNS, form, [column for column in _COLUMNS if column != "Domains" or has_domains])
+    hidden = {"VolumeAllowance"} if any(row["Domains"] for row in rows) else {"VolumeAllowance", "Domains"}
+    list_rows(rows, _COLUMNS, form, [column for column in _COLUMNS if column not in hidden])
 
 
 @command("rm", "pyswarm user rm ann")

@@ -15,7 +15,8 @@ from pyswarm.common.domains.dns_providers import DNS_PROVIDERS
 from pyswarm.common.text import abridged
 
 _PATH = "/pyswarm/zones"
-_COLUMNS = {"Name": "NAME", "Provider": "PROVIDER", "Domains": "DOMAINS", "Hosts": "HOSTS", "Status": "STATUS"}
+_DEFAULT = {"Name": "NAME", "Provider": "PROVIDER", "Domains": "DOMAINS", "Hosts": "HOSTS", "Status": "STATUS"}
+_COLUMNS = {**_DEFAULT, "Secret": "SECRET", "Server": "SERVER"}
 _FIRST_RELEASE = (0, 5)
 #: How long ``zone add`` waits for the first check. It is longer than the leader waits for one call to a provider.
 _WAIT_S = 180.0
@@ -89,7 +90,7 @@ def ls(client: Client, form: str | None, quiet: bool) -> None:
     if quiet:
         emit_lines([listed["Name"] for listed in zones])
     else:
-        list_rows([_row(listed) for listed in zones], _COLUMNS, form, tuple(_COLUMNS))
+        list_rows([_row(listed) for listed in zones], _COLUMNS, form, tuple(_DEFAULT))
 
 
 def _row(found: Any) -> Row:
@@ -103,6 +104,8 @@ def _row(found: Any) -> Row:
         "Domains": str(len(found["Names"])),
         "Hosts": abridged([host["Hostname"] for host in found["Hosts"] if host["Published"]]),
         "Status": status,
+        "Secret": found["SecretName"],
+        "Server": found["Server"],
     }
 
 

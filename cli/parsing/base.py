@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import click
 
 from pyswarm.cli.parsing.completion import complete_names
+from pyswarm.cli.parsing.typos import nearest_words
 from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon, UsageError, not_supported
 from pyswarm.cli.shared.messages import add_warnings
 from pyswarm.common.errors import Leaderless
@@ -61,8 +62,10 @@ class _WithSwitchValues(click.Command):
             name, separator, value = arg.partition("=")
             option = options.get(name)
             if separator and option is not None and option.is_flag and option.name is not None:
-                switches[option.name] = _parse_switch_value(option, value)
-                if switches[option.name]:
+                is_on = _SWITCH.convert(value, option, ctx)
+                if option.expose_value:
+                    switches[option.name] = is_on
+                if is_on:
                     kept.append(name)
                 continue
             kept.append(arg)
@@ -92,13 +95,10 @@ class _WithSwitchValues(click.Command):
         )
 
 
-def _parse_switch_value(option: click.Option, value: str) -> bool:
-    """Parses the value of ``--flag=VALUE`` as a boolean. Raises UsageError with Docker's message."""
+def parse_switch(value: str) -> bool:
+    """Parses a boolean as Docker does. Raises ValueError with Docker's message."""
     if value.lower() not in ("true", "false", "1", "0", "t", "f"):
-        raise UsageError(
-            f'invalid argument "{value}" for "{flag_names(option)}" flag: '
-            f'strconv.ParseBool: parsing "{value}": invalid syntax'
-        )
+        raise ValueError(f'strconv.ParseBool: parsing "{value}": invalid syntax')
     return value.lower() in ("true", "1", "t")
 
 
@@ -120,6 +120,20 @@ class LazyGroup(_WithSwitchValues, click.Group):
                 command = getattr(importlib.import_module(f"pyswarm.cli.{entry.module}"), entry.name)
                 return command if isinstance(command, click.Command) else None
         return super().get_command(ctx, cmd_name)
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        try:
+            return super().resolve_command(ctx, args)
+        except click.NoSuchCommand as exc:
+            raise click.UsageError(exc.message + self.suggestion(ctx, exc.command_name), ctx) from None
+
+    def suggestion(self, ctx: click.Context, typed: str) -> str:
+        """Returns a space and a question that names the commands nearest to a mistyped one, or an empty text."""
+        aliases = [alias for entry in self._entries.values() for alias in entry.alias.split()]
+        nearest = " or ".join(f"'{name}'" for name in nearest_words(typed, [*self.list_commands(ctx), *aliases]))
+        return f" Did you mean {nearest}?" if nearest else ""
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         rows = [(name, entry.help) for name, entry in self._entries.items()]
@@ -268,17 +282,33 @@ class ParsedType(click.ParamType[Any]):
             raise UsageError(f'invalid argument "{value}" for "{names}" flag: {exc}') from None
 
 
-class UnsupportedOption(click.Option):
-    """A hidden option that Docker has and pyswarm lacks. Using it fails with an error that names the option."""
+#: The type of the value in ``--flag=VALUE``.
+_SWITCH = ParsedType("boolean", parse_switch)
 
-    def __init__(self, names: Iterable[str], switch: bool = False) -> None:
+
+class UnsupportedOption(click.Option):
+    """A hidden option that Docker has and pyswarm lacks. Using it fails with an error that names the option, and
+    the ``substitute`` if there is one.
+    """
+
+    def __init__(self, names: Iterable[str], switch: bool = False, substitute: str = "") -> None:
         kind: dict[str, Any] = {"is_flag": True} if switch else {"multiple": True, "type": str}
         super().__init__([*names], hidden=True, expose_value=False, callback=self._refuse, **kind)
+        self.substitute = substitute
 
-    @staticmethod
-    def _refuse(_ctx: click.Context, param: click.Parameter, value: Any) -> None:
-        if value:
-            raise not_supported(max(param.opts, key=len))
+    def _refuse(self, _ctx: click.Context, param: click.Parameter, value: Any) -> None:
+        if not value:
+            return
+        name = max(param.opts, key=len)
+        raise CliError(f"{name} is not supported: {self.substitute}") if self.substitute else not_supported(name)
+
+
+def unsupported_option(text: str, substitute: str = "") -> UnsupportedOption:
+    """Returns the option that a text describes: ``p/publish`` stands for ``-p, --publish`` with a value, and
+    ``autolock!`` for the flag ``--autolock`` without a value.
+    """
+    *short, long = text.rstrip("!").split("/")
+    return UnsupportedOption([f"--{long}", *(f"-{letter}" for letter in short)], text.endswith("!"), substitute)
 
 
 def together(*options: Callable[[Function], Function]) -> Callable[[Function], Function]:
@@ -294,15 +324,11 @@ def together(*options: Callable[[Function], Function]) -> Callable[[Function], F
 
 def refused(*options: str) -> Callable[[click.Command], click.Command]:
     """Returns a decorator that adds Docker's options which pyswarm does not support to a command, so that using
-    one fails with a clear error. Among the ``options``, ``p/publish`` would stand for ``-p, --publish`` with a
-    value, and ``autolock!`` for the flag ``--autolock`` without a value.
+    one fails with a clear error. The ``options`` are written as for ``unsupported_option``.
     """
 
     def add(target: click.Command) -> click.Command:
-        for text in options:
-            *short, long = text.rstrip("!").split("/")
-            names = [f"--{long}", *(f"-{letter}" for letter in short)]
-            target.params.append(UnsupportedOption(names, switch=text.endswith("!")))
+        target.params.extend(map(unsupported_option, options))
         return target
 
     return add

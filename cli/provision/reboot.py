@@ -17,7 +17,8 @@ from pyswarm.cli.api.ssh_host import SshHost
 from pyswarm.cli.commands.node.update import change_node
 from pyswarm.cli.commands.notify import silence_reboot
 from pyswarm.cli.commands.swarm.rebalance import even_out
-from pyswarm.cli.parsing.base import ParsedType, command, pass_client
+from pyswarm.cli.parsing.base import command, pass_client
+from pyswarm.cli.parsing.spellings import TIMEOUT_NS
 from pyswarm.cli.provision import reboot_plan
 from pyswarm.cli.provision.checks import hostnames, ssh_destination, why_disconnected, why_unhealthy
 from pyswarm.cli.provision.health import wait_while
@@ -28,7 +29,7 @@ from pyswarm.cli.shared.display import Display
 from pyswarm.cli.shared.errors import CliError, Detached, Unsupported, UsageError
 from pyswarm.cli.shared.output import emit, note
 from pyswarm.cli.shared.signals import signals_as_ctrl_c
-from pyswarm.cli.shared.units import parse_duration, parse_time
+from pyswarm.cli.shared.units import parse_time
 from pyswarm.cli.tasks.progress.drain import follow_drain, tasks_on
 from pyswarm.cli.tasks.progress.operation import follow
 from pyswarm.common.command_lines import in_quotes, quoted_command
@@ -60,7 +61,7 @@ _LAST_SILENCE_S = 5
 @click.option("-f", "--force", is_flag=True, help="Do not ask at the start if a reboot will lose the quorum")
 @click.option(
     "--timeout",
-    type=ParsedType("duration", parse_duration),
+    type=TIMEOUT_NS,
     default="10m",
     show_default=True,
     help="How long to wait for a host to return, and for the swarm to be healthy again",

@@ -9,7 +9,8 @@ import click
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.ssh_host import SshHost
-from pyswarm.cli.parsing.base import ParsedType, command, pass_client
+from pyswarm.cli.parsing.base import command, pass_client
+from pyswarm.cli.parsing.spellings import TIMEOUT_NS
 from pyswarm.cli.provision import health, installation, joining, plan
 from pyswarm.cli.provision.checks import hostnames, install_problems
 from pyswarm.cli.provision.facts import ServerFacts
@@ -18,7 +19,6 @@ from pyswarm.cli.provision.members import examine_members, known_destinations, u
 from pyswarm.cli.provision.release import Release, own_release
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import emit, warn
-from pyswarm.cli.shared.units import parse_duration
 from pyswarm.common.version import VERSION
 
 _NANOSECONDS_PER_S = 1e9
@@ -28,7 +28,7 @@ _NANOSECONDS_PER_S = 1e9
 @click.argument("destinations", metavar="[[USER@]HOST[:PORT]...]", nargs=-1)
 @click.option(
     "--timeout",
-    type=ParsedType("duration", parse_duration),
+    type=TIMEOUT_NS,
     default=f"{health.DEFAULT_TIMEOUT_S:g}s",
     show_default=True,
     help="How long to wait until a host is healthy again",

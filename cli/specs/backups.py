@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from pyswarm.cli.parsing.base import ParsedType
+from pyswarm.cli.parsing.spellings import duration_type
 from pyswarm.common.docker.host_paths import may_hold_data
 
 #: The interval between backups that ``swarm create`` sets by default.
@@ -24,7 +24,7 @@ def _interval_s(text: str) -> int:
         raise ValueError(f"it must be {exc}") from exc
 
 
-INTERVAL = ParsedType("duration", _interval_s)
+INTERVAL = duration_type(_interval_s)
 
 
 def backup_option(default: str = "") -> Callable[[Callable[..., Any]], Callable[..., Any]]:

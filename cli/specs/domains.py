@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.parsing.base import ParsedType
+from pyswarm.cli.parsing.spellings import duration_type
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import warn
 from pyswarm.cli.specs.certificates import warn_if_untrusted
@@ -68,7 +69,7 @@ def setting_type(name: str, label: str) -> ParsedType:
             raise ValueError(str(exc)) from exc
         return text.strip()
 
-    return ParsedType(name, parse)
+    return duration_type(parse) if name == "duration" else ParsedType(name, parse)
 
 
 DOMAIN = ParsedType("domain", _parse_domain)

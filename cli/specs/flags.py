@@ -7,9 +7,10 @@ from typing import Any
 import click
 
 from pyswarm.cli.parsing.base import ParsedType, together
+from pyswarm.cli.parsing.spellings import duration_type
 from pyswarm.cli.shared.units import parse_bit_rate, parse_cpus, parse_int, parse_ratio, parse_size, parse_uint
 from pyswarm.cli.specs.domains import setting_type
-from pyswarm.cli.specs.values import LOG_OPTION, POSITIVE_DURATION, SWAP, SWAPPINESS
+from pyswarm.cli.specs.values import LOG_OPTION, POSITIVE_DURATION, SWAP, SWAPPINESS, parse_positive_duration
 from pyswarm.common.docker import labels
 from pyswarm.common.values.plain_options import PLAIN_OPTIONS, PlainOption
 
@@ -171,7 +172,7 @@ _SHARED = (
     *_update_options("update", "update", ["pause", "continue", "rollback"]),
     _option(
         "--update-progress-deadline",
-        type=POSITIVE_DURATION,
+        type=duration_type(parse_positive_duration),
         help="Time an update may make no progress, 0 for no limit [10m]",
     ),
     _option("-u", "--user", help="Username or UID (format: <name|uid>[:<group|gid>])"),

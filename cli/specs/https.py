@@ -8,10 +8,11 @@ from typing import Any
 import click
 
 from pyswarm.cli.parsing.base import ParsedType, together
+from pyswarm.cli.parsing.spellings import comma_separated
 from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, read_file
 from pyswarm.cli.shared.output import warn
 from pyswarm.common.system.text_files import text_of
-from pyswarm.common.text import abridged, escaped
+from pyswarm.common.text import escaped
 
 ACME_ADVICE = "to use Let's Encrypt and accept its terms, run 'pyswarm swarm update --acme-email YOUR_EMAIL'"
 _CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----([^-]+)-----END CERTIFICATE-----")
@@ -55,7 +56,7 @@ _OPTIONS = (
         help="Accept the CA's terms, and get certificates for domains from it; '' stops that",
     ),
     click.option(
-        "--trusted-proxy", multiple=True, metavar="CIDR",
+        "--trusted-proxy", multiple=True, callback=comma_separated, metavar="CIDR",
         help="Load balancer whose X-Forwarded-* headers are believed (repeatable); '' for none",
     ),
 )  # fmt: skip
@@ -72,8 +73,7 @@ def given_https(given: Mapping[str, Any]) -> dict[str, Any]:
     """
     fields = {field: given[option] for option, field in _FIELDS.items() if given[option] is not None}
     if given["trusted_proxy"]:
-        networks = (part.strip() for text in given["trusted_proxy"] for part in text.split(","))
-        fields["TrustedProxies"] = [network for network in dict.fromkeys(networks) if network]
+        fields["TrustedProxies"] = [network for network in dict.fromkeys(given["trusted_proxy"]) if network]
     return fields
 
 
@@ -114,7 +114,8 @@ def https_lines(spec: Mapping[str, Any]) -> list[str]:
     values = {
         "ACME Email": https.get("AcmeEmail"),
         "ACME Directory": https.get("AcmeDirectory"),
-        "Trusted Proxies": abridged(https.get("TrustedProxies") or ()),
+        "ACME CA": "custom" if https.get(_FIELDS["acme_ca"]) else "",
+        "Trusted Proxies": ", ".join(https.get("TrustedProxies") or ()),
         "Access Log": "true" if https.get("AccessLog") else "",
     }
     lines = [f"  {name}: {escaped(value)}" for name, value in values.items() if value]

@@ -6,7 +6,7 @@ from typing import Any
 import click
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.parsing.base import ParsedType
+from pyswarm.cli.parsing.spellings import duration_type
 from pyswarm.cli.specs.backups import interval_text
 from pyswarm.cli.specs.manager_releases import require_managers
 
@@ -22,7 +22,7 @@ def _duration_s(text: str) -> int:
 
 trash_option = click.option(
     "--volume-trash",
-    type=ParsedType("duration", _duration_s),
+    type=duration_type(_duration_s),
     help="Keep deleted volumes for this long, at first 7d (0: delete at once)",
 )
 

@@ -6,6 +6,8 @@ _DURATION_PART = re.compile(r"([0-9]+(?:\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|
 _UNIT_NS = {
     "ns": 1, "us": 10**3, "µs": 10**3, "μs": 10**3, "ms": 10**6, "s": 10**9, "m": 60 * 10**9, "h": 3600 * 10**9,
 }  # fmt: skip
+_DAYS_OR_WEEKS = re.compile(r"(?<![0-9.])([0-9]{1,9}(?:\.[0-9]{1,9})?)([dw])")
+_UNIT_HOURS = {"d": 24, "w": 7 * 24}
 _MAX_INT64 = 2**63 - 1
 
 
@@ -44,3 +46,19 @@ def parse_duration(text: str) -> int:
     if total > _MAX_INT64:
         raise ValueError(f'time: invalid duration "{text}"')
     return sign * round(total)
+
+
+def in_go_units(text: str) -> str:
+    """Rewrites the days and weeks of a duration as hours, so that ``parse_duration`` reads it: ``1d30m`` becomes
+    ``24h30m``. A text that is no duration is returned unchanged, so that an error can quote it.
+    """
+    rewritten = _DAYS_OR_WEEKS.sub(_as_hours, text)
+    try:
+        parse_duration(rewritten)
+    except ValueError:
+        return text
+    return rewritten
+
+
+def _as_hours(part: re.Match[str]) -> str:
+    return _in_unit(round(float(part[1]) * _UNIT_HOURS[part[2]] * _UNIT_NS["h"]), "h")

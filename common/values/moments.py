@@ -3,7 +3,7 @@
 import re
 from datetime import datetime
 
-from pyswarm.common.values.durations import parse_duration
+from pyswarm.common.values.durations import in_go_units, parse_duration
 
 _EPOCH = re.compile(r"[0-9]+(\.[0-9]{1,9})?")
 _DATE = re.compile(r"[0-9]{4}-[0-9][0-9]-[0-9][0-9]([T ].*)?")
@@ -17,6 +17,6 @@ def parse_moment(text: str, now_s: float) -> str:
     try:
         if _DATE.fullmatch(text):
             return f"{datetime.fromisoformat(text).timestamp():.9f}"
-        return f"{max(now_s - parse_duration(text) / 10**9, 0):.9f}"
+        return f"{max(now_s - parse_duration(in_go_units(text)) / 10**9, 0):.9f}"
     except (ValueError, OverflowError):
         raise ValueError(f'failed to parse value as time or duration: "{text}"') from None

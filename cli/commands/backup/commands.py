@@ -17,6 +17,7 @@ from pyswarm.cli.api.rights import rights_of
 from pyswarm.cli.commands.backup.single_file import unwrapping
 from pyswarm.cli.deploy.storage import transfer
 from pyswarm.cli.parsing.base import command, is_confirmed, may_be_stale, pass_client
+from pyswarm.cli.parsing.spellings import DURATION_TEXT
 from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.output import Row, each, emit, emit_lines, list_rows, warn
 from pyswarm.cli.shared.units import ago, parse_time
@@ -43,7 +44,7 @@ _READER = click.option("--node", default="", help="Node that reads the backup [t
 @command("backup", "pyswarm volume backup data\npyswarm volume backup --max-pause 30s --to offsite h2/data")
 @click.argument("ref", metavar="[NODE/]VOLUME")
 @click.option("--to", "store", metavar="STORE", default="", help="Backup store [the volume's, or the default]")
-@click.option("--max-pause", metavar="DURATION", default="5m", help="Fail rather than pause for longer [5m]")
+@click.option("--max-pause", type=DURATION_TEXT, default="5m", help="Fail rather than pause for longer [5m]")
 @_DETACH
 @pass_client
 def create(client: Client, ref: str, store: str, max_pause: str, detach: bool) -> None:

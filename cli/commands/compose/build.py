@@ -5,11 +5,10 @@ import click
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.compose.process_options import variables
 from pyswarm.cli.commands.compose.project import current_project
-from pyswarm.cli.parsing.base import command, pass_client, refused
+from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.output import emit, warn
 
 
-@refused("builder", "check!", "m/memory", "print!", "provenance", "push!", "sbom")
 @command("build", "pyswarm compose build\npyswarm compose build --no-cache --build-arg VERSION=2 web")
 @click.argument("services", metavar="[SERVICE...]", nargs=-1)
 @click.option("--build-arg", "build_args", multiple=True, metavar="NAME[=VALUE]", help="Set build-time variables")

@@ -9,7 +9,8 @@ from pyswarm.cli.commands.compose.project import project_name
 from pyswarm.cli.deploy.history.lock import project_lock
 from pyswarm.cli.deploy.project_data.requests import ask, newest_backup, operation
 from pyswarm.cli.deploy.project_data.restore import plan_restore, run, show, wait_until_restarted
-from pyswarm.cli.parsing.base import ParsedType, command, is_confirmed, pass_client
+from pyswarm.cli.parsing.base import command, is_confirmed, pass_client
+from pyswarm.cli.parsing.spellings import duration_type
 from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.output import emit_lines
 from pyswarm.cli.tasks.log_stream import MOMENT
@@ -27,9 +28,7 @@ def _pause_s(text: str) -> float:
 
 @command("backup", "pyswarm compose backup\npyswarm compose -p shop backup --to offsite")
 @click.option("--to", "store", metavar="STORE", default="", help="Backup store [each volume's, or the default]")
-@click.option(
-    "--max-pause", type=ParsedType("duration", _pause_s), default="5m", help="Fail rather than pause longer [5m]"
-)
+@click.option("--max-pause", type=duration_type(_pause_s), default="5m", help="Fail rather than pause longer [5m]")
 @pass_client
 def backup(client: Client, store: str, max_pause: float) -> None:
     """Back up all volumes and paths of the project, and print the backups' IDs. These never expire.

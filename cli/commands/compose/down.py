@@ -16,7 +16,7 @@ from pyswarm.cli.deploy.applying.stopping import stop_before_removal
 from pyswarm.cli.deploy.current.deployed import deployed_services
 from pyswarm.cli.deploy.history.lock import project_lock, project_path
 from pyswarm.cli.deploy.storage.removal import external_volumes, own_volumes, remove_volumes, warn_of_unlabelled
-from pyswarm.cli.parsing.base import command, pass_client, refused
+from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.output import emit_lines, fail_with
 from pyswarm.common.command_lines import quoted_command
@@ -27,7 +27,6 @@ if TYPE_CHECKING:
     from pyswarm.cli.deploy.move_in.record import MoveInRecord
 
 
-@refused("rmi")
 @command("down", "pyswarm compose down\npyswarm compose down -v\npyswarm compose down web")
 @click.argument("services", metavar="[SERVICE...]", nargs=-1)
 @click.option("--remove-orphans", is_flag=True, hidden=True, expose_value=False)

@@ -1,8 +1,13 @@
 """``pyswarm compose``, and the options that all its commands share."""
 
+from copy import copy
+
 import click
 
+from pyswarm.cli.commands.compose.habits.completion import service_keys
+from pyswarm.cli.commands.compose.habits.options import undeclared_options
 from pyswarm.cli.parsing.base import LazyCommand, LazyGroup
+from pyswarm.cli.parsing.completion import ObjectNameType, kind_of
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.version import VERSION
 
@@ -78,9 +83,20 @@ LACKING_COMMANDS = {
 
 
 class _ComposeGroup(LazyGroup):
-    """The group of ``compose`` commands. It answers a command that only Docker Compose has with what to use
-    instead.
+    """The group of ``compose`` commands. It answers a command or an option that only Docker Compose has with what
+    to use instead, and completes services by their names in the project.
     """
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        declared = super().get_command(ctx, cmd_name)
+        if declared is None:
+            return None
+        command = copy(declared)
+        command.params = [*declared.params, *undeclared_options(cmd_name)]
+        for param in command.params:
+            if kind_of(param) == "SERVICE":
+                param.type = ObjectNameType(service_keys)
+        return command
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
@@ -90,15 +106,11 @@ class _ComposeGroup(LazyGroup):
         return super().resolve_command(ctx, args)
 
 
-def _refuse_dry_run(_ctx: click.Context, _param: click.Parameter, is_given: bool) -> None:
-    if is_given:
-        raise CliError("--dry-run is not supported: 'pyswarm compose diff' shows what 'up' would change")
-
-
 @click.group(
     "compose",
     cls=_ComposeGroup,
     entries=_COMMANDS,
+    params=[*undeclared_options("compose")],
     context_settings={"help_option_names": ["--help"]},
     no_args_is_help=True,
     epilog="\b\nExample:\n  pyswarm compose up",
@@ -108,7 +120,6 @@ def _refuse_dry_run(_ctx: click.Context, _param: click.Parameter, is_given: bool
 @click.option("--profile", "profiles", metavar="NAME", multiple=True, help="Enable a profile")
 @click.option("--env-file", "env_files", metavar="FILE", multiple=True, help="File with variables [.env]")
 @click.option("--project-directory", "directory", metavar="DIR", help="Base of relative paths [the first file's]")
-@click.option("--dry-run", is_flag=True, hidden=True, expose_value=False, callback=_refuse_dry_run)
 # Scripts for Compose have these. They change only how it draws its progress, and how much it does at once.
 @click.option("--ansi", "--progress", "--parallel", hidden=True, expose_value=False)
 @click.version_option(VERSION, "-v", "--version", hidden=True, message=VERSION_LINE)

@@ -12,7 +12,7 @@ import click
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.compose.project import project_name
 from pyswarm.cli.deploy.current.deployed import deployed_services
-from pyswarm.cli.parsing.base import command, pass_client, refused
+from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import truncated_id, write_bytes
 from pyswarm.cli.tasks.log_stream import MOMENT, LogLines, LogOrigin, log_options, received
@@ -27,7 +27,6 @@ if TYPE_CHECKING:
 _COLORS = ("cyan", "yellow", "green", "magenta", "blue")
 
 
-@refused("index")
 @command("logs", "pyswarm compose logs -f\npyswarm compose logs --tail 20 web db")
 @click.argument("names", metavar="[SERVICE...]", nargs=-1)
 @click.option("-f", "--follow", is_flag=True, help="Follow log output")

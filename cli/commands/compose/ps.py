@@ -48,6 +48,7 @@ _STATES = ("created", "restarting", "running", "paused", "exited")
 @click.option("--filter", "filters", multiple=True, help='Filter output ("status=running")')
 @click.option("--format", "form", help="'json', 'table TEMPLATE' or a Go template")
 @click.option("--no-trunc", is_flag=True, help="Do not truncate output")
+@click.option("--orphans", is_flag=True, default=None, hidden=True)
 @click.option("-q", "--quiet", is_flag=True, help="Only display container IDs")
 @click.option("--services", "only_services", is_flag=True, help="Only display the names of services")
 @click.option(
@@ -61,11 +62,16 @@ def ps(
     filters: tuple[str, ...],
     form: str | None,
     no_trunc: bool,
+    orphans: bool | None,
     quiet: bool,
     only_services: bool,
     states: tuple[str, ...],
 ) -> None:
     """List a project's tasks."""
+    if orphans is False:
+        raise UsageError(
+            "--orphans=false is not supported: name the services that 'compose config --services' lists"
+        )
     given = parse_filters(filters)
     wanted = {*states, *given.pop("status", ())}
     if given or not wanted <= set(_STATES):

@@ -17,7 +17,7 @@ from pyswarm.cli.commands.compose.process_options import process_options, variab
 from pyswarm.cli.commands.compose.project import current_project
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.project.model import Project
-from pyswarm.cli.parsing.base import command, pass_client, refused
+from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.parsing.typed_command import typed_up
 from pyswarm.cli.shared.errors import CliError, DaemonError, RemoteExit, UsageError
 from pyswarm.cli.shared.output import emit
@@ -27,10 +27,6 @@ if TYPE_CHECKING:
     from pyswarm.cli.deploy.one_off.job import OneOffJob
 
 
-@refused(
-    "cap-add", "cap-drop", "env-from-file", "l/label", "name", "p/publish", "pull", "remove-orphans!",
-    "use-aliases!", "v/volume",
-)  # fmt: skip
 @command(
     "run",
     "pyswarm compose run web python manage.py migrate\npyswarm compose run --no-deps --entrypoint sh web",

@@ -11,7 +11,7 @@ import click
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.compose.project import project_name
 from pyswarm.cli.commands.compose.selection import Selection, plan_options, selected
-from pyswarm.cli.parsing.base import command, pass_client, refused, together
+from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.parsing.typed_command import typed_command, typed_compose, typed_up
 from pyswarm.cli.shared.errors import UsageError
 from pyswarm.cli.shared.output import warn
@@ -20,20 +20,7 @@ from pyswarm.common.command_lines import command_line
 if TYPE_CHECKING:
     from pyswarm.cli.deploy.history.lock import HeldProjectLock
 
-#: Options that are accepted and ignored, as scripts for Docker Compose have them. They change output that ``up``
-#: does not have here.
-_without_effect = together(
-    *(
-        click.option(*names, is_flag=True, hidden=True, expose_value=False)
-        for names in (("--no-color",), ("--no-log-prefix",), ("--quiet-pull",), ("--timestamps",))
-    )
-)
 
-
-@refused(
-    "abort-on-container-exit!", "abort-on-container-failure!", "attach", "attach-dependencies!", "exit-code-from",
-    "menu!", "no-attach", "no-start!", "V/renew-anon-volumes!", "t/timeout", "w/watch!",
-)  # fmt: skip
 @command(
     "up",
     "pyswarm compose up\npyswarm compose up -d --build web\npyswarm compose up --pull always --remove-orphans\n"
@@ -63,7 +50,6 @@ _without_effect = together(
 @click.option("--wait-timeout", type=click.IntRange(min=0), metavar="SECONDS", help="Fail after waiting this long")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask before --move-in or --keep-live")
 @plan_options
-@_without_effect
 @pass_client
 def up(
     client: Client,

@@ -27,9 +27,10 @@ import click
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.network.packetfilter import ETHERNET_BYTES, EVERYTHING, MAX_FRAME_BYTES, bpf
 from pyswarm.cli.parsing.base import ParsedType, command, pass_client
+from pyswarm.cli.parsing.spellings import duration_type, parse_timeout_ns
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import emit
-from pyswarm.cli.shared.units import parse_duration, parse_uint
+from pyswarm.cli.shared.units import parse_uint
 from pyswarm.common.command_lines import command_line, option
 
 _ETH_P_ALL = 3
@@ -57,7 +58,7 @@ def _count(text: str) -> int:
 def _seconds(text: str) -> float:
     """Parses a positive duration such as ``10``, ``0.5`` or ``10s`` into seconds. Raises ValueError."""
     with contextlib.suppress(ValueError):
-        if (found := parse_duration(text if text[-1:].isalpha() else f"{text}s")) > 0:
+        if (found := parse_timeout_ns(text)) > 0:
             return found / 10**9
     raise ValueError("expected a number of seconds above 0, such as 10 or 0.5")
 
@@ -70,7 +71,7 @@ def _seconds(text: str) -> float:
 )
 @click.argument("network", metavar="NETWORK")
 @click.option("-c", "--count", type=ParsedType("number", _count), help="Exit after this many packets")
-@click.option("--timeout", "timeout_s", type=ParsedType("seconds", _seconds), help="Exit after this many seconds")
+@click.option("--timeout", "timeout_s", type=duration_type(_seconds), help="Exit after this time")
 @click.option(
     "-w", "--write", "path", metavar="FILE", help="Write the packets to a pcap file instead of showing them"
 )

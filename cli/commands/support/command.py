@@ -17,6 +17,7 @@ from pyswarm.cli.commands.support.hosts import local_run_dir, over_ssh, through_
 from pyswarm.cli.commands.support.redaction import Redactor
 from pyswarm.cli.commands.support.state import SwarmAnswers, swarm_state
 from pyswarm.cli.parsing.base import command, pass_client
+from pyswarm.cli.parsing.spellings import comma_separated
 from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon
 from pyswarm.cli.shared.output import emit_lines, warn
 from pyswarm.cli.shared.output_files import write_file
@@ -28,9 +29,21 @@ _REMEDY = "to include a missing host, add --ssh USER@HOST, or run 'pyswarm suppo
 
 @command("support", "pyswarm support\npyswarm support --node worker1 -o report.tar.gz")
 @click.option("--output", "-o", metavar="FILE", help="Write to this file [pyswarm-support-DATE.tar.gz]")
-@click.option("--node", "nodes", metavar="NODE", multiple=True, help="Of other nodes' logs, include only these")
 @click.option(
-    "--ssh", "destinations", metavar="[USER@]HOST", multiple=True, help="Get this host's logs and checks over SSH"
+    "--node",
+    "nodes",
+    metavar="NODE",
+    multiple=True,
+    callback=comma_separated,
+    help="Of other nodes' logs, include only these",
+)
+@click.option(
+    "--ssh",
+    "destinations",
+    metavar="[USER@]HOST",
+    multiple=True,
+    callback=comma_separated,
+    help="Get this host's logs and checks over SSH",
 )
 @pass_client
 def support(client: Client, output: str | None, nodes: tuple[str, ...], destinations: tuple[str, ...]) -> None:

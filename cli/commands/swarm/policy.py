@@ -8,6 +8,7 @@ from typing import Any
 import click
 
 from pyswarm.cli.parsing.base import ParsedType, together
+from pyswarm.cli.parsing.spellings import comma_separated
 from pyswarm.cli.shared.errors import UsageError
 
 Policy = dict[str, Any]
@@ -22,6 +23,11 @@ def _permission(text: str) -> str:
     return text
 
 
+def _permissions(ctx: click.Context, param: click.Parameter, texts: Iterable[str]) -> tuple[str, ...]:
+    checked = ParsedType("permission", _permission)
+    return tuple(checked.convert(name, param, ctx) for name in comma_separated(ctx, param, texts))
+
+
 def _permission_on(text: str) -> tuple[str, str]:
     name, separator, constraint = text.partition(":")
     if not separator or not constraint:
@@ -31,7 +37,7 @@ def _permission_on(text: str) -> tuple[str, str]:
 
 _OPTIONS = (
     click.option(
-        "--allow", multiple=True, type=ParsedType("permission", _permission), metavar="NAME",
+        "--allow", multiple=True, callback=_permissions, metavar="NAME",
         help="Allow services to use a host feature (privileged, device, ...)",
     ),
     click.option(
@@ -39,7 +45,7 @@ _OPTIONS = (
         help="Allow a host feature only on nodes that match the constraint",
     ),
     click.option(
-        "--disallow", multiple=True, type=ParsedType("permission", _permission), metavar="NAME",
+        "--disallow", multiple=True, callback=_permissions, metavar="NAME",
         help="Forbid services to use a host feature",
     ),
 )  # fmt: skip

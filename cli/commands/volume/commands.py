@@ -18,6 +18,7 @@ import click
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.volume.undelete import list_deleted
 from pyswarm.cli.parsing.base import command, may_be_stale, pass_client
+from pyswarm.cli.parsing.spellings import BOOLEAN_TEXT, DURATION_TEXT
 from pyswarm.cli.shared.errors import DaemonError, UsageError
 from pyswarm.cli.shared.messages import inform
 from pyswarm.cli.shared.output import Row, emit, list_rows, natural, parse_filters, warn
@@ -209,8 +210,11 @@ def inspect(client: Client, refs: tuple[str, ...], form: str | None) -> None:
 
 
 def _with_setting_flags(function: Callable[..., None]) -> Callable[..., None]:
+    types = {"DURATION": DURATION_TEXT, "true|false": BOOLEAN_TEXT}
     for setting in reversed(SETTINGS):
-        function = click.option(f"--{setting.name}", metavar=setting.metavar, help=setting.help)(function)
+        function = click.option(
+            f"--{setting.name}", type=types.get(setting.metavar), metavar=setting.metavar, help=setting.help
+        )(function)
     return function
 
 

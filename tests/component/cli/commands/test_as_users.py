@@ -1,17 +1,16 @@
 """Every command works or is refused for a viewer and an operator. None ends in an internal error, as it does when
 it expects more of an answer than such a user is shown."""
 
-from collections.abc import Iterator
 from pathlib import Path
 
 import click
 import pytest
 from msgspec.structs import replace
+from support.command_tree import all_commands
 from support.compose_swarm import compose_swarm
 from support.etcd_lab import free_port
 from support.programs import run
 
-from pyswarm.cli.main import root
 from pyswarm.common.types import ContainerStatus
 from pyswarm.manager.consensus.state import Transaction
 
@@ -79,14 +78,6 @@ def lines() -> list[str]:
     return [line.strip() for line in LINES.replace("\n", ";").split(";") if line.strip()]
 
 
-def commands(ctx: click.Context) -> Iterator[str]:
-    if not isinstance(ctx.command, click.Group):
-        yield ctx.command_path.removeprefix("pyswarm ")
-        return
-    for name in ctx.command.list_commands(ctx):
-        yield from commands(click.Context(ctx.command.get_command(ctx, name), ctx, name))
-
-
 def give_containers(tx: Transaction) -> None:
     for task in list(tx.view.tasks.values()):
         container = ContainerStatus(container_id=task.id.encode().hex().ljust(64, "0"))
@@ -94,7 +85,7 @@ def give_containers(tx: Transaction) -> None:
 
 
 def test_every_command_is_tried() -> None:
-    every = commands(click.Context(root, info_name="pyswarm"))
+    every = (path for path, command in all_commands().items() if not isinstance(command, click.Group))
     assert {name for name in every if not any(f"{line} ".startswith(f"{name} ") for line in lines())} == NOT_RUN
 
 

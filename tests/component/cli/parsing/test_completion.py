@@ -5,9 +5,12 @@ from collections.abc import AsyncIterator
 from functools import partial
 from pathlib import Path
 
+import click
 import pytest
 from click.testing import CliRunner
 from support.clients import pyswarm
+from support.command_tree import all_commands
+from support.compose_swarm import compose_swarm
 from support.gateway_fakes import Rig, running_gateway
 
 from pyswarm.cli.main import root
@@ -53,3 +56,34 @@ async def test_completion_offers_commands_and_options_without_a_manager(rig: Rig
     assert await offered(rig, "pyswarm service rm ") == []
     assert await offered(rig, "pyswarm ser") == ["service"]
     assert await offered(rig, "pyswarm service rm --h") == ["--help"]
+
+
+async def test_every_command_is_offered_only_its_kind_of_names(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with compose_swarm(tmp_path, monkeypatch) as swarm:
+        swarm.write({"web": {"image": "busybox"}})
+        await swarm.compose("up", "-d")
+        swarm.write({"web": {"image": "busybox"}, "new": {"image": "busybox"}})
+        await swarm.api.new_user("ann", "viewer")
+        by_offer: dict[str, set[str]] = {}
+        for path, command in all_commands().items():
+            if not isinstance(command, click.Group):
+                for name in await offered(swarm.api.rig, f"pyswarm {path} "):
+                    by_offer.setdefault(name, set()).add(path)
+        assert await offered(swarm.api.rig, "pyswarm compose -p app logs ") == ["web"]
+        assert await offered(swarm.api.rig, "pyswarm compose -f - logs ") == []
+        assert "h1" in await offered(swarm.api.rig, "pyswarm volume move data ")
+    owners = {
+        "web": "compose",
+        "app_web": "service",
+        "app": "stack",
+        "h1": "node",
+        "ann": "user",
+        "app_default": "network",
+    }
+    for name, group in owners.items():
+        assert {path.split()[0] for path in by_offer[name]} == {group}, name
+    assert {"compose up", "compose run"} <= by_offer["new"]
+    assert {"compose logs", "compose exec"} <= by_offer["web"] - by_offer["new"]
+    assert "service scale" not in by_offer["app_web"]

@@ -17,7 +17,7 @@ def test_the_help_command_prints_the_same_as_the_help_option(words: list[str]) -
     assert CliRunner().invoke(root, ["help", *words], prog_name="pyswarm").output == by_option
 
 
-@pytest.mark.parametrize("words", [["nothing"], ["service", "nothing"], ["version", "more"]])
+@pytest.mark.parametrize("words", [["xyzzy"], ["service", "nothing"], ["version", "more"]])
 def test_help_for_an_unknown_command_is_refused(words: list[str]) -> None:
     refusal = CliRunner().invoke(root, ["help", *words]).exception
     assert isinstance(refusal, UsageError)
