@@ -10,7 +10,7 @@ from urllib.parse import quote, urlsplit
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.endpoint import DEFAULT_CONTEXT
-from pyswarm.cli.dashboard import actions, logs, rolling_update, shell
+from pyswarm.cli.dashboard import actions, logs, project_data, rolling_update, shell
 from pyswarm.cli.dashboard.changes import EVENT_FILTERS
 from pyswarm.cli.dashboard.request import PageRequest, PageRoute
 from pyswarm.cli.shared.errors import DaemonError, UsageError
@@ -143,6 +143,7 @@ ROUTES = (
     *(_passed_on(*call.split()) for call in PASSED_ON),
     *actions.ROUTES,
     *logs.ROUTES,
+    *project_data.ROUTES,
     *rolling_update.ROUTES,
     *shell.ROUTES,
 )

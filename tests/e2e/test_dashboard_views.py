@@ -1,6 +1,7 @@
 """The dashboard's views, actions, roles and connections, in a browser."""
 
 import re
+import shlex
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -281,6 +282,34 @@ def test_a_path_is_written_with_its_host_and_a_deployments_backup_is_called_so(
     expect(backups).to_contain_text(["h2:/srv/data"])
     act(page, "Back up", "pyswarm volume backup h2:/srv/data")
     pyswarm(swarm, *compose, "down")
+
+
+def test_a_project_shows_its_data_with_commands_that_work(swarm: Cluster, page: Page, tmp_path: Path) -> None:
+    def row(table: str, text: str) -> Locator:
+        return page.get_by_role("table", name=table, exact=True).get_by_role("row").filter(has_text=text)
+
+    def run_command(table: str, text: str, *flags: str) -> None:
+        page.reload()
+        pyswarm(swarm, *shlex.split(row(table, text).locator("code").inner_text())[1:], *flags)
+
+    (swarm.lab.srv("h2") / "notes").mkdir()
+    compose = ("compose", "--project-name=notes", f"--file={tmp_path}/compose.yaml")
+    project = PATH_PROJECT.replace('"/srv/data:/data"', '"db:/data", "/srv/notes:/files", "/cache"')
+    (tmp_path / "compose.yaml").write_text(project + "volumes: {db: {}}")
+    pyswarm(swarm, *compose, "up")
+    pyswarm(swarm, *compose, "backup")
+    shows(page, "/stacks/notes", "No drill has tested")
+    expect(row("Data", "notes_db")).to_contain_text(re.compile(r"h2\d+\s?B"))
+    expect(row("Data", "h2")).to_have_count(3)
+    run_command("Data", "web: /cache")
+
+    pyswarm(swarm, *compose, "restore", "--force")
+    run_command("Set aside", "/srv/notes", "--force")
+    pyswarm(swarm, *compose, "down", "-v")
+    run_command("Set aside", "notes_db")
+    run_command("Trash", "notes_db")
+    run_command("Trash", "cache")
+    expect(row("Data", "notes_db")).to_be_visible()
 
 
 def test_zones_and_notification_targets_show_their_state_and_no_secret(

@@ -90,7 +90,11 @@ _PREVIEWS = {
 
 def undeclared_options(command: str) -> list[click.Option]:
     """Returns the hidden options to add to a command such as ``up``, or to the group ``compose`` itself."""
-    options = [click.Option([name], is_flag=True, hidden=True, expose_value=False) for name in _IGNORED.get(command, ())]
+    options = [
+        click.Option([name], is_flag=True, hidden=True, expose_value=False) for name in _IGNORED.get(command, ())
+    ]
     options += [unsupported_option(text, advice) for text, advice in _SUBSTITUTES.get(command, {}).items()]
-    options += [unsupported_option("dry-run!", advice) for names, advice in _PREVIEWS.items() if command in names.split()]
+    options += [
+        unsupported_option("dry-run!", advice) for names, advice in _PREVIEWS.items() if command in names.split()
+    ]
     return options

@@ -23,14 +23,15 @@ export function DrillResult({ drill }) {
   return html`<${Badge} tone=${TONES[drill.Outcome]}>${drill.Outcome === "passed" ? level : drill.Outcome}<//> <${Ago} time=${drill.At} />`;
 }
 
-/** Renders a project's last drill, with what it has left out. Renders nothing for a project without a drill. */
-export function LastDrill({ project }) {
+/** Renders a project's last drill, with what it has left out. Without one, suggests a drill if it `isPossible`. */
+export function LastDrill({ project, isPossible }) {
   const drill = useDrills().get(project);
-  if (!drill) return null;
+  const start = html`<${Command} text=${command("pyswarm", "compose", "-p", project, "drill")} />`;
+  if (!drill) return isPossible && html`<${Card} title="Last drill" actions=${start}><p class="muted">No drill has tested the backups yet.</p><//>`;
   const leftOut = (drill.Plan.LeftOut ?? []).map(({ Name, Reason }) => `${Name} was left out: ${Reason}`);
   const lines = [drill.Summary, drill.Error, ...leftOut, ...(drill.Plan.Notes ?? [])].filter(Boolean);
   return html`
-    <${Card} title="Last drill" actions=${html`<${Command} text=${command("pyswarm", "compose", "-p", project, "drill")} />`}>
+    <${Card} title="Last drill" actions=${start}>
       <p><${DrillResult} drill=${drill} /></p>
       ${lines.map((line) => html`<p class="muted long">${line}</p>`)}
     <//>`;

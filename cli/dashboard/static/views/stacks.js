@@ -1,10 +1,11 @@
 // The views of the list of stacks and of a single stack. A stack consists of the services that have its label.
 
-import { DrillResult, LastDrill, useDrills } from "../components/drills.js";
+import { DrillResult, useDrills } from "../components/drills.js";
 import { History } from "../components/history.js";
 import { Card, Empty, Loaded, Page } from "../components/page.js";
 import { UsagePlots } from "../components/plot.js";
 import { Problems, useProblems } from "../components/problems.js";
+import { ProjectData, useProjectData } from "../components/project_data.js";
 import { nameOf, Running, ServiceTable, STACK_LABEL, stackHref, stackOf, useServices, useUsageColumns } from "../components/services.js";
 import { compare, Table } from "../components/table.js";
 import { count } from "../lib/format.js";
@@ -44,15 +45,20 @@ export function StackDetails({ params: { name } }) {
   const services = result.data ?? [];
   const problems = useProblems("service", services.map(nameOf));
   const exists = services.length > 0;
+  const data = useProjectData(name);
+  const dataCards = html`<${ProjectData} project=${name} result=${data} shownProblems=${problems} isDeployed=${exists} />`;
+  const removed = data.hasData
+    ? html`<p class="notice">This project has no services, but it has left data.</p>${dataCards}`
+    : html`<${Card}><${Empty} title="No such stack">It may have been removed. See all <a href=${href("/stacks")}>stacks</a>.<//><//>`;
   return html`
     <${Page} title=${name} parent=${{ title: "Stacks", href: href("/stacks") }} badge=${exists && html`<${Running} services=${services} />`}
       actions=${exists && html`<a class="button" href=${href("/logs", { stack: name })}>Logs</a>`}>
       <${Loaded} result=${result}>${() => !exists
-        ? html`<${Card}><${Empty} title="No such stack">It may have been removed. See all <a href=${href("/stacks")}>stacks</a>.<//><//>`
+        ? removed
         : html`
           <${Problems} problems=${problems} />
           <${Card} title="Services" flush><${ServiceTable} services=${services} /><//>
-          <${LastDrill} project=${name} />
+          ${dataCards}
           <${History} project=${name} />
           <${UsagePlots} of=${{ stack: name }} />`}
       <//>

@@ -3,8 +3,9 @@
 import { Action } from "../components/action.js";
 import { stepProgress } from "../components/operations.js";
 import { Card, Empty, Loaded, Page } from "../components/page.js";
-import { Ago, Badge, Meter } from "../components/parts.js";
+import { Ago, Badge } from "../components/parts.js";
 import { compare, Table } from "../components/table.js";
+import { lastBackup, usage } from "../components/volume_cells.js";
 import { may, post, status, useApi, useSession } from "../lib/api.js";
 import { bytes, capitalized, command, duration, onHost, sentenceCase } from "../lib/format.js";
 import { href } from "../lib/router.js";
@@ -24,20 +25,6 @@ function usedBy(volume) {
   const containers = volume.Pyswarm.UsedBy.length;
   if (!volume.Pyswarm.Claims.length) return html`<span class="muted">${containers ? `${containers} container${containers > 1 ? "s" : ""}` : "unused"}</span>`;
   return slotsOf(volume).map(([id, name], index) => html`${index > 0 && ", "}<a href=${href(`/services/${id}`)}>${name}</a>`);
-}
-
-function usage({ Name, Pyswarm: { Usage } }) {
-  if (Usage?.IsDamaged) return html`<${Badge} tone="error">damaged<//>`;
-  if (!Usage?.SizeBytes) return html`<span class="muted" title="Only volumes with a size are measured">no size</span>`;
-  return html`<${Meter} value=${Usage.UsedBytes} max=${Usage.SizeBytes} label="Usage of ${Name}" text="${bytes(Usage.UsedBytes)} of ${bytes(Usage.SizeBytes)}" />`;
-}
-
-function lastBackup({ Pyswarm: { LastBackupAt, Protection, Settings } }) {
-  const everyS = (Protection ?? Settings)?.BackupEvery;
-  const isOverdue = everyS && LastBackupAt && Date.now() - new Date(LastBackupAt) > 2000 * everyS;
-  return html`
-    ${LastBackupAt ? html`<${Ago} time=${LastBackupAt} />` : html`<span class="muted">never</span>`}
-    ${isOverdue ? html` <${Badge} tone="warning">overdue<//>` : everyS ? html`<span class="muted wide">, every ${duration(everyS)}</span>` : ""}`;
 }
 
 function synchronous({ Hostname, State, OutOfSyncBytes, Warnings }) {
