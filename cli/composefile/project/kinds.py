@@ -28,10 +28,9 @@ from pyswarm.cli.composefile.syntax.shared import hosts_from_list, not_negative
 from pyswarm.cli.composefile.syntax.value import ComposeError, Value
 from pyswarm.cli.shared.units import go_duration, parse_duration, parse_size
 from pyswarm.common.text import excerpt
+from pyswarm.common.values.durations import in_go_units
 
 _INTEGER = re.compile(r"[-+]?[0-9]{1,19}")
-_DAYS = re.compile(r"(?<![0-9.])([0-9]{1,9}(?:\.[0-9]{1,9})?)([dw])")
-_HOURS = {"d": 24, "w": 7 * 24}
 
 
 class Struct(Fields):
@@ -105,7 +104,7 @@ def _duration(text: str) -> str:
     """Converts a duration to the text that Go prints for it, such as ``1m30s``. As in Compose, it may also have
     days and weeks. Raises ValueError.
     """
-    return go_duration(parse_duration(_DAYS.sub(lambda part: f"{float(part[1]) * _HOURS[part[2]]:f}h", text)))
+    return go_duration(parse_duration(in_go_units(text)))
 
 
 def _file_mode(given: int | str) -> str:
