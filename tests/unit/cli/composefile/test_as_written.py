@@ -117,6 +117,9 @@ def test_host_addresses_and_ipv4_addresses_are_ignored_with_a_warning() -> None:
         ("pull_policy: always", "pull_policy: {}: nodes pull what they lack; "),
         ("profiles: [debug]", "profiles: {}: all services of a stack are deployed; "),
         ("scale: 3", "scale: {}: use deploy.replicas"),
+        ("pre_start: [{command: run}]", "pre_start: {}: run the hook as a service"),
+        ("depends_on: {db: {restart: true}}", "depends_on.db.restart: {}: leave it out"),
+        ("volumes: [/a, {type: image, image: {}}]", "volumes.1.image: {}: copy the files"),
         (
             "deploy: {resources: {reservations: {devices: [{capabilities: [gpu]}]}}}",
             "deploy.resources.reservations.devices: {}: use generic_resources",
