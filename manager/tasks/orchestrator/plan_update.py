@@ -360,7 +360,8 @@ def _missed_deadline(planning: PlanContext, slots: Sequence[PlannedSlot], config
 
     The deadline counts from the latest progress in the store, for example when the update began, created a task,
     or saw one of its tasks begin to run. It also starts again under a new leader, and does not apply while the
-    update waits for other services.
+    update waits for other services, or for the running container of a task that may start slowly. Such a task
+    becomes ready or fails by its own terms, and resuming a paused update would restart it.
     """
     deadline_ns = planning.service.spec.pyswarm.progress_deadline_ns
     waiting = (slot for slot in slots if not (slot.settled or slot.gave_up or _is_updated(planning, slot)))
@@ -373,6 +374,8 @@ def _missed_deadline(planning: PlanContext, slots: Sequence[PlannedSlot], config
     last_s = max((planning.leading_since_s, *(planning.past_s(at) for at in begun if at is not None)))
     for slot in slots:
         for task in _made_and_wanted(planning, slot):
+            if task.may_start_slowly and task.status.state is TaskState.STARTING and task.status.has_process:
+                return ""
             if task.reason == act.UPDATE:
                 last_s = max(last_s, planning.past_s(task.created_at))
             elif _in_progress(planning, slot, config):

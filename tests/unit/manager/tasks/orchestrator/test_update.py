@@ -7,6 +7,7 @@ from support.plans import node_of, nodes_of, ran, summary
 from pyswarm.common.types import (
     SECOND_NS,
     ContainerSpec,
+    ContainerStatus,
     Dependency,
     Node,
     NodeState,
@@ -231,6 +232,14 @@ class TestDeadline:
         tasks = [new(1, "pending", created_at=timestamp(NOW_S - 40)), old(2)]
         assert plan(met, tasks) == Plan((), NOW_S + 20)
         assert statuses(plan(met, tasks, NOW_S + 20))
+
+    @pytest.mark.parametrize(
+        ("may_start_slowly", "pid", "is_paused"), [(True, 7, False), (True, 0, True), (False, 7, True)]
+    )
+    def test_the_deadline_spares_a_slow_start(self, may_start_slowly: bool, pid: int, is_paused: bool) -> None:
+        starting = TaskStatus(state=TaskState.STARTING, container_status=ContainerStatus(pid=pid))
+        tasks = [new(1, status=starting, may_start_slowly=may_start_slowly), old(2)]
+        assert bool(statuses(plan(updating(deadline_s=600), tasks, NOW_S + 3600))) is is_paused
 
     def test_the_message_has_the_tasks_error(self) -> None:
         stuck = TaskStatus(state=TaskState.PENDING, err="no suitable node (insufficient resources on 4 nodes)")
