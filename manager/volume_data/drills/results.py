@@ -2,7 +2,8 @@
 
 - A project with a check is expected to reach the level *checked*. Any other project is expected to reach the best
   level that it has reached before, because some applications never start without the internet.
-  Scheduled drills are at least expected to restore the backups.
+  But a scheduled drill that fails or cannot run is always below what is expected, and a drill that passes
+  while a label leaves a service out only has to restore the backups.
 - A drill that has left out a check reaches only the level *started*, unless a label has asked for that. It fails
   if the plan calls that check *blocked*.
 - A failed restore is remembered until a drill has restored that volume, or the project has it no more.
@@ -95,7 +96,10 @@ def expected_level(view: View, drills: ProjectDrills) -> DrillLevel:
         return DrillLevel.NONE
     if _with_check(view, drills.id):
         return DrillLevel.CHECKED
-    if drills.best_level is DrillLevel.NONE and intervals_s(view).get(drills.id):
+    has_passed = drills.last.outcome == "passed"
+    if not has_passed and intervals_s(view).get(drills.id):
+        return DrillLevel.STARTED
+    if has_passed and any(is_skipped(service.spec) for service in present_services(view, drills.id)):
         return DrillLevel.RESTORED
     return DrillLevel.STARTED if drills.best_level is DrillLevel.CHECKED else drills.best_level
 
@@ -106,14 +110,13 @@ def record(tx: Transaction, project: str, result: DrillResult) -> None:
         plan = replace(result.plan, volume_count=0, untested=(), blocked=())
         result = replace(result, plan=plan, report=replace(result.report, unrestored=()))
     stored = tx.view.drills.get(project)
-    drills, level = stored or ProjectDrills(id=project), result.report.level
+    drills, level = replace(stored or ProjectDrills(id=project), last=result), result.report.level
     if result.report.cause is DrillCause.RESTORE:
         drills = replace(drills, failed_restore=result)
     elif level is not DrillLevel.NONE and _unrestored(tx.view, drills).issubset(result.plan.backups):
         drills = replace(drills, failed_restore=None)
     drills = replace(
         drills,
-        last=result,
         best_level=max(drills.best_level, level, key=lambda reached: reached.rank),
         shortfalls=drills.shortfalls + 1 if level.rank < expected_level(tx.view, drills).rank else 0,
     )

@@ -305,7 +305,25 @@ def test_a_failed_check_shows_its_output_and_warns_the_second_time(world: World,
     assert not problems(world)
 
 
-def test_a_project_that_has_never_started_causes_no_warning(world: World, hosts: DrillHosts) -> None:
+@pytest.mark.parametrize("has_started_before", [False, True])
+def test_scheduled_copies_that_do_not_start_warn_until_they_are_left_out(
+    world: World, hosts: DrillHosts, has_started_before: bool
+) -> None:
+    labels = {"pyswarm.drill.every": "7d"}
+    backed_up(world, db={**DB, "labels": labels})
+    if has_started_before:
+        ok(world, "compose", "drill")
+    hosts.report = DrillReport(level=DrillLevel.RESTORED, cause=DrillCause.START, error="app_db exited with 1")
+    for warnings in (0, 1):
+        refused(world, "compose", "drill")
+        assert len(problems(world)) == warnings
+    hosts.report = None
+    up(world, db={**DB, "labels": {**labels, "pyswarm.drill.skip": "true"}})
+    ok(world, "compose", "drill")
+    assert not problems(world)
+
+
+def test_an_unscheduled_project_that_has_never_started_causes_no_warning(world: World, hosts: DrillHosts) -> None:
     backed_up(world, db=DB)
     unhealthy = DrillReport(level=DrillLevel.RESTORED, cause=DrillCause.START, error="app_db exited with 1")
     for report, warnings in (
