@@ -20,6 +20,8 @@ from pyswarm.common.command_lines import command_line
 if TYPE_CHECKING:
     from pyswarm.cli.deploy.history.lock import HeldProjectLock
 
+_WAIT_LONGER = "The task keeps running. To wait longer, run 'up' again with --wait-timeout SECONDS."
+
 
 @command(
     "up",
@@ -129,6 +131,7 @@ def up(
                     is_changed=not plan.is_empty,
                     timeout_s=wait_timeout,
                     way_back=way_back,
+                    listen_advice=_WAIT_LONGER if choices.takeover is None else "",
                 )
         else:
             warn(None, lost_host_warnings(client, snapshot, names))

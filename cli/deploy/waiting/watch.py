@@ -51,13 +51,15 @@ def wait_until_up(
     is_changed: bool,
     timeout_s: int | None = None,
     way_back: Callable[[], str] = str,
+    listen_advice: str = "",
 ) -> ProjectSnapshot:
     """Shows the progress of the services ``names``, and returns a snapshot of the stack once all are up.
 
     ``before`` is the stack's state before the deployment, and ``is_changed`` says whether the deployment has
     changed anything. Prints the reason and raises CliError if a service fails, is stuck or is not up within
     ``timeout_s``. Raises Detached for Ctrl-C. ``way_back`` returns the command that undoes the deployment, if
-    there is one, which is shown while a service is down.
+    there is one, which is shown while a service is down. ``listen_advice`` follows the error about a task that
+    does not listen.
     """
     display = Display(quiet=False)
     # Lines that have scrolled out of the terminal cannot be updated.
@@ -85,11 +87,12 @@ def wait_until_up(
             if not late:
                 break
             if failed := health.in_phase(Phase.FAILED):
-                fail_with(_report(client, health, failed, "failed"))
+                fail_with(_report(client, health, failed, "failed", listen_advice))
             if health.is_stuck(now):
                 fail_with(_report(client, health, _causes(late, snapshot), "cannot start"))
             if timeout_s and time.monotonic() - began_s >= timeout_s:
-                fail_with(_report(client, health, _causes(late, snapshot), f"is not up after {timeout_s}s"))
+                what = f"is not up after {timeout_s}s"
+                fail_with(_report(client, health, _causes(late, snapshot), what, listen_advice))
             notices.show(health.statuses)
     except KeyboardInterrupt:
         display.say(
@@ -204,7 +207,9 @@ def lacks_credentials(error: str) -> bool:
     return any(words in error.lower() for words in _NO_ACCESS)
 
 
-def _report(client: Client, health: ProjectHealth, names: list[str], what: str) -> list[str]:
+def _report(
+    client: Client, health: ProjectHealth, names: list[str], what: str, listen_advice: str = ""
+) -> list[str]:
     """Returns the error lines for the services ``names``, each with the leader's reasons and the end of a task's
     log. ``what`` says what went wrong, such as "failed".
     """
@@ -218,8 +223,8 @@ def _report(client: Client, health: ProjectHealth, names: list[str], what: str) 
             lines += _details(client, name, status)
         except CliError as exc:
             lines.append(f"  No details: {exc}")
-        if status.task is not None and awaits_port(status.task):
-            lines.append("  The task keeps running. To wait longer, run 'up' again with --wait-timeout SECONDS.")
+        if listen_advice and status.task is not None and awaits_port(status.task):
+            lines.append(f"  {listen_advice}")
     return lines
 
 

@@ -195,10 +195,10 @@ def _trouble(
         is_late = now - task.created_at > PLACEMENT_GRACE
         return SlotTrouble(Symptom.UNPLACED, task, task.created_at) if is_late else None
     failures = _consecutive_failures(view, service, task)
+    if is_overdue(status.err) and (not failures or _has_outlived(task, failures[0], now)):
+        return SlotTrouble(Symptom.UNREADY, task, task.created_at)
     if failures and not (task.is_serving and _has_recovered(task, failures, now)):
         return SlotTrouble(Symptom.FAILING, task, ended_at(failures[-1]), failures)
-    if is_overdue(status.err):
-        return SlotTrouble(Symptom.UNREADY, task, task.created_at)
     # The node's clock may be behind, so the time of the task's state alone is not enough.
     preparing_since = max(task.created_at, status.timestamp)
     if image_grace is not None and _waits_for_image(task) and now - preparing_since > image_grace:
@@ -208,6 +208,13 @@ def _trouble(
     if is_starting and not task.is_successor and now - task.created_at > START_GRACE + delay:
         return SlotTrouble(Symptom.SLOW, task, task.created_at)
     return None
+
+
+def _has_outlived(task: Task, failed: Task, now: datetime) -> bool:
+    """Returns whether a task has lasted twice as long as the ``failed`` task before it, so that this failure no
+    longer explains why the task is not ready.
+    """
+    return now - task.created_at > 2 * (ended_at(failed) - failed.created_at)
 
 
 def _has_outdated_volume(view: View, task: Task) -> bool:

@@ -2,12 +2,15 @@
 
 from datetime import UTC, datetime, timedelta
 from typing import Any
+from unittest import mock
 
 import pytest
 
 from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
 from pyswarm.cli.deploy.reporting.addresses import addresses_of, swarm_address
 from pyswarm.cli.deploy.waiting.health import Phase, ProjectHealth
+from pyswarm.cli.deploy.waiting.watch import wait_until_up
+from pyswarm.cli.shared.errors import CliError
 
 START = datetime(2030, 1, 1, tzinfo=UTC)
 NODES = {
@@ -203,3 +206,14 @@ def test_a_hosts_public_address_is_shown_instead_of_its_private_one() -> None:
         node["Description"]["PublicAddrs"] = [f"203.0.113.{node['Description']['Hostname'][1:]}", "2001:db8::1"]
     assert swarm_address("", [], seen) == "203.0.113.1"
     assert addresses_of(seen.services["web"], seen, "") == ["https://203.0.113.2:9000"]
+
+
+@pytest.mark.parametrize("advice", ["", "Wait longer."])
+def test_only_the_caller_advises_on_a_task_that_does_not_listen(
+    advice: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    silent = snapshot(task("web", "starting", Message="waiting for it to listen on port 80"))
+    client = mock.Mock(get=mock.Mock(side_effect=CliError("no leader")))
+    with mock.patch("pyswarm.cli.deploy.waiting.health.LISTEN_WAIT_S", 0), pytest.raises(CliError):
+        wait_until_up(client, "shop", ["web"], silent, is_changed=False, listen_advice=advice)
+    assert capsys.readouterr().err.splitlines()[-1].endswith(advice or "no leader")

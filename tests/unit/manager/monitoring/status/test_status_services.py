@@ -214,3 +214,11 @@ def test_the_cause_of_a_missed_deadline_quotes_no_output() -> None:
     web = replace(WEB, update_status=UpdateStatus(state="paused", started_at=ago(700), message=message))
     (problem,) = status_of(web, running(web)).problems
     assert ("busy" in problem.cause, "busy" in problem.detail) == (False, True)
+
+
+@pytest.mark.parametrize(("lifetime_s", "cause"), [(5, "does not listen"), (90, "exit code 3")])
+def test_an_early_crash_does_not_hide_that_the_next_task_does_not_listen(lifetime_s: int, cause: str) -> None:
+    crashed = replace(failed(WEB, age_s=75), created_at=ago(75 + lifetime_s))
+    silent = TaskStatus(state=TaskState.STARTING, err="does not listen on port 80", timestamp=ago(70))
+    (problem,) = status_of(WEB, crashed, task(WEB, silent, age_s=70, restarts=1)).problems
+    assert cause in problem.cause
