@@ -165,6 +165,22 @@ def test_the_way_back_replaces_a_network_only_if_it_is_the_swarms(
     assert [line for line in requests if not line.startswith("GET")] == changes
 
 
+def test_a_stop_ends_with_an_inspection_which_waits_until_the_engine_has_recorded_it(shop: Path) -> None:
+    requests = []
+
+    def request(_method: str, path: str, *_arguments: object, **_options: object) -> None:
+        requests.append(path.removeprefix("/pyswarm/nodes/n1/engine"))
+
+    client: Any = SimpleNamespace(request=request, another=lambda _timeout_s: client, close=lambda: None)
+    container = OldContainer(
+        "c1", "shop-web-1", "web", was_running=True, restart_policy={"Name": "no"}, networks={}
+    )
+
+    OldProject(client, with_volumes(shop), MoveInRecord("n1", (container,), (), {}, {}, ())).stop()
+
+    assert requests == ["/containers/c1/stop", "/containers/c1/json"]
+
+
 def test_containers_in_a_cycle_of_disabled_services_start_last(shop: Path) -> None:
     text = """
 services:
