@@ -89,12 +89,16 @@ class ProjectData(Object, frozen=True):
     left_out: tuple[Part, ...] = ()
     #: The IDs of the operations that were begun.
     operations: tuple[str, ...] = ()
-    #: Names a backup or a measurement that is in progress. If it is set, nothing was begun, and the client asks
-    #: again.
+    #: Names a backup, a measurement or a search that is in progress. If it is set, nothing was begun, and the
+    #: client asks again.
     waits_for: str = ""
     #: What the user has to know about the operations that were begun.
     warnings: tuple[str, ...] = ()
     #: The parts that are mount points, whose backups are restored while the project is stopped.
     mount_points: tuple[str, ...] = ()
+    #: The backup stores and hosts that the plan of a restore could not search for newer backups.
+    unread_stores: tuple[str, ...] = ()
+    #: The volumes that the backup before a deployment does not cover, because they have no backup schedule.
+    unscheduled: tuple[str, ...] = ()
     #: The project that is stopped while unsent data returns. Empty unless all its services are in one project.
     project: str = ""

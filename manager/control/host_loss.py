@@ -11,6 +11,7 @@ from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import list_reply
+from pyswarm.manager.control.unread_stores import unread_for_caller
 from pyswarm.manager.monitoring.status.host_losses import HostLosses
 from pyswarm.manager.volume_data.backups.keeping.catalog import StoresRead
 from pyswarm.manager.volume_data.recovery.loss_wording import visible_part, with_texts
@@ -40,8 +41,7 @@ class HostLossControl:
             node_id = find_node_id(view, request.node)
             unread = await self._stores_read(node_id)
             plan = await self._losses.current(node_id, is_consistent=request.consistent)
-            # Only admins may list the stores.
-            plans = [replace(plan, unread_stores=unread) if caller is None or caller.role == "admin" else plan]
+            plans = [replace(plan, unread_stores=unread_for_caller(caller, unread))]
         else:
             await self._losses.refresh_paths()
             plans = list(await self._losses.recent())

@@ -152,7 +152,7 @@ class ControlServicer:
             volume_copies,
             volumes,
             Baselines(store, raft, queries),
-            ProjectDataControl(store, raft, surveys, queries),
+            ProjectDataControl(store, raft, surveys, queries, stores_read),
             ClusterControl(store, raft, CAChanges(identity, clock)),
             DrillControl(store, raft, usage),
             EngineReach(store, queries, engines, self._leader, identity.node_id),

@@ -97,6 +97,8 @@ class DeploymentBackup:
         else:
             self._storing_ids = begun
         warn_last(_left_out_warnings(answer.get("LeftOut", [])))
+        if self._is_required and (unscheduled := abridged(answer.get("Unscheduled", []), _MAX_NAMED)):
+            warn_last([escaped(f"'rollback --data' will not work for data without a schedule: {unscheduled}")])
         return tuple(backup_id for backup in captured for backup_id in backup["Result"].split())
 
     def _require_complete(self, answer: Any) -> None:

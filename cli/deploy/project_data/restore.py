@@ -13,6 +13,7 @@ from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.messages import warn_last
 from pyswarm.cli.shared.output import emit, note, table, truncated_id, warn
 from pyswarm.cli.shared.units import ago, parse_time
+from pyswarm.cli.shared.unread_stores import unread_store_warnings
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.tasks.progress.operation import follow
 from pyswarm.cli.tasks.states import is_stopped
@@ -33,6 +34,7 @@ class RestorePlan(NamedTuple):
     replaced: str
     running_id: str
     mount_points: Sequence[str] = ()
+    store_warnings: Sequence[str] = ()
 
 
 def plan_restore(
@@ -47,13 +49,21 @@ def plan_restore(
     body = {"Backups": list(backup_ids), "Replaced": replaced} | ({"At": _rfc3339(at)} if at else {})
     answer = ask(client, project, "restore", body, plan="1")
     parts, left_out, running = (answer.get(key, []) for key in ("Parts", "LeftOut", "Operations"))
+    store_warnings = unread_store_warnings(answer)
     if not parts and not running:
+        warn(None, store_warnings)
         reasons = [f"{part['Volume']}: {_why_left_out(part)}" for part in left_out]
         # The longest reason is the one that names a command, if any does.
         reason = max(reasons, key=len, default="it has no data")
         raise CliError(escaped(f"nothing of project {project} can be restored: {reason}"))
     return RestorePlan(
-        project, parts, left_out, replaced, running[0] if running else "", answer.get("MountPoints", [])
+        project,
+        parts,
+        left_out,
+        replaced,
+        running[0] if running else "",
+        answer.get("MountPoints", []),
+        store_warnings,
     )
 
 
@@ -85,6 +95,7 @@ def show(plan: RestorePlan) -> None:
         if part.get("Note"):
             emit(escaped(f"{part['Volume']}: {part['Note']}."))
     warn(None, [escaped(f"{part['Volume']} stays as it is: {_why_left_out(part)}") for part in plan.left_out])
+    warn(None, list(plan.store_warnings))
     if not plan.replaced:
         since = min(parse_time(part["At"]) for part in plan.parts).astimezone()
         emit(f"This undoes all writes since {since:%Y-%m-%d %H:%M:%S %Z}.")
@@ -128,6 +139,7 @@ def run(client: Client, plan: RestorePlan, *, stay_stopped: bool) -> None:
     time = follow(client, read_with_retries(lambda: operation(client, operation_id), note))["Result"]
     if left_out := abridged([part["Volume"] for part in plan.left_out]):
         warn_last([escaped(f"the restore has left out {left_out}")])
+    warn_last(plan.store_warnings)
     # The replaced data of a host that is gone stays there, where no restore finds it.
     if plan.running_id or not all(part.get("NewHost") for part in plan.parts):
         show_replaced(plan.project, time)

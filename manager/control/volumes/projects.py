@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from pyswarm.common.compatibility import features
-from pyswarm.common.errors import InvalidArgument, NotFound, PermissionDenied
+from pyswarm.common.errors import InvalidArgument, NotFound, PermissionDenied, Unavailable
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import User, Volume
@@ -19,9 +19,11 @@ from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.requests import decoded
+from pyswarm.manager.control.unread_stores import unread_for_caller
 from pyswarm.manager.control.volumes.foreign_users import require_no_foreign_user
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.presence import ask_before_restore
+from pyswarm.manager.volume_data.backups.keeping.catalog import StoresRead
 from pyswarm.manager.volume_data.backups.scheduling.surveys import Surveys
 from pyswarm.manager.volume_data.backupstores import ensure_recovery_key, require_store
 from pyswarm.manager.volume_data.operations.restorability import PathReports
@@ -35,7 +37,10 @@ class ProjectDataControl:
     leader only.
     """
 
-    def __init__(self, store: Store, raft: RaftLeadership, surveys: Surveys, queries: QueryBroker) -> None:
+    def __init__(
+        self, store: Store, raft: RaftLeadership, surveys: Surveys, queries: QueryBroker, stores_read: StoresRead
+    ) -> None:
+        self._stores_read = stores_read
         self._queries = queries
         self._store = store
         self._raft = raft
@@ -73,15 +78,20 @@ class ProjectDataControl:
     @handles(calls.PLAN_RESTORE)
     async def plan(self, request: pb.ProjectDataRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Returns which volumes and host paths a restore of the project would put back, and from where. If a
-        restore is in progress, returns the ID of its operation instead.
+        restore is in progress, returns the ID of its operation instead. While the stores are being searched for
+        backups to choose from, the reply only says to wait for that.
         """
         await self._raft.read_barrier()
+        wanted = decoded(request.options, ProjectRestoreRequest)
+        try:
+            unread = await self._unread_stores(request.name, wanted)
+        except Unavailable:
+            return object_reply(ProjectData(waits_for="search for backups in the stores"))
         reports = await self._ask_about_paths(request.name)
         view = self._store.view
         caller = _caller(view, request.name)
         if (running := restore.running_for(view, request.name)) is not None:
             return object_reply(ProjectData(operations=(running.id,)))
-        wanted = decoded(request.options, ProjectRestoreRequest)
         chosen = _choose(view, caller, request.name, wanted)
         plans = choice.plan_replacements(view, chosen.sources, reports)
         parts, mount_points = [], []
@@ -91,7 +101,18 @@ class ProjectDataControl:
             if planned.is_mount_point and isinstance(planned.source, Backup):
                 mount_points.append(data.shown(view, planned.volume))
         await require_no_foreign_user(self._queries, plans)
-        return object_reply(replace(chosen.plan, parts=tuple(parts), mount_points=tuple(mount_points)))
+        return object_reply(
+            replace(chosen.plan, parts=tuple(parts), mount_points=tuple(mount_points), unread_stores=unread)
+        )
+
+    async def _unread_stores(self, project: str, wanted: ProjectRestoreRequest) -> tuple[str, ...]:
+        """Waits until the stores are searched if the restore has to choose its backups, and returns the stores
+        that could not be read. Raises Unavailable if the search is still going on after some seconds.
+        """
+        caller = _caller(self._store.view, project)
+        if wanted.backups or wanted.replaced or not data.volumes_of(self._store.view, project):
+            return ()
+        return unread_for_caller(caller, await self._stores_read(""))
 
     async def _ask_about_paths(self, project: str) -> PathReports:
         view = self._store.view

@@ -104,9 +104,11 @@ def begin(
         members = [_member(view, candidate, request, measurements) for candidate in together]
         max_pause_s = _scheduled_pause_s(view, members) if request.is_for_deployment else request.max_pause_s
         operations.append(create.begin_for_project(tx, members, max_pause_s, request.store, about).id)
+    covered_ids = {candidate.volume.id for candidate in candidates}
     return ProjectData(
         parts=tuple(part for part in parts if not part.reason),
         left_out=tuple(part for part in parts if part.reason),
+        unscheduled=tuple(data.shown(view, volume) for volume in volumes if volume.id not in covered_ids),
         operations=tuple(operations),
         warnings=tuple(_split_warnings(view, [candidate.volume for candidate in ready])),
     )

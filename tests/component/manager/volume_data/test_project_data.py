@@ -1,5 +1,6 @@
 """On a simulated swarm: ``compose backup``, ``compose restore``, and the backup before ``up``."""
 
+import asyncio
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -11,6 +12,7 @@ from unittest import mock
 
 import pytest
 from support.simulated import jobs
+from support.simulated.agents import Network
 from support.simulated.host import Data, Host
 from support.simulated.world import World, simulated_swarm
 
@@ -23,6 +25,7 @@ from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.deployment import Deployment, DeploymentState, ProjectLock
 from pyswarm.manager.tasks.deployments.history import history_of
 from pyswarm.manager.volume_data.backups import records
+from pyswarm.manager.volume_data.backups.keeping.catalog import BackupCatalog
 from pyswarm.manager.volume_data.backups.keeping.retention import past_deployments
 from pyswarm.manager.volume_data.operations.steps import unfinished
 from pyswarm.proto.jobs import CAPTURE_VOLUMES, CREATE_BACKUP_SET
@@ -328,6 +331,31 @@ def test_a_required_backup_needs_a_schedule(world: World) -> None:
     write(world, 1)
     outcome = world.pyswarm("compose", "up", "-d", "--force-recreate", "--require-backup")
     assert (outcome.is_ok, "has a backup schedule" in outcome.output) == (False, True)
+
+
+def test_a_required_backup_names_the_data_without_a_schedule(world: World) -> None:
+    up(world, volumes=["/uploads"])
+    write(world, 1)
+    output = ok(world, "compose", "up", "-d", "--force-recreate", "--require-backup")
+    assert re.search(r"will not work for data without a schedule: [^,]*web[^,]*$", output.splitlines()[-1]), output
+
+
+def test_a_restore_waits_for_the_stores_and_names_a_silent_one(tmp_path: Path) -> None:
+    async def never_answer(*_request: object) -> None:
+        await asyncio.Event().wait()
+
+    with mock.patch.object(Network, "use_store", never_answer), simulated_swarm(tmp_path, 1, mock.Mock()) as world:
+        up(world, labels={})
+        output = world.pyswarm("compose", "restore", "-f").output
+        assert "Waiting for the search for backups" in output
+        assert "could not look for newer backups on h" in output
+
+
+def test_a_restore_ends_with_the_stores_that_it_could_not_search(tmp_path: Path) -> None:
+    unread = mock.patch.object(BackupCatalog, "wait_until_read", return_value=("offsite",))
+    with unread, simulated_swarm(tmp_path, 1, mock.Mock()) as world:
+        backed_up(world)
+        assert ok(world, "compose", "restore", "-f").splitlines()[-1].endswith("newer backups on offsite")
 
 
 def test_a_backup_does_not_expire_while_its_deployment_still_waits(world: World) -> None:
