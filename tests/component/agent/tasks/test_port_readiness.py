@@ -41,6 +41,16 @@ async def test_a_task_that_listens_on_loopback_only_is_ready_after_the_timeout()
         assert not await readiness.missing(os.getpid(), required(port))
 
 
+async def test_the_wait_of_a_release_that_must_listen_has_no_timeout() -> None:
+    clock = VirtualClock()
+    readiness = PortReadiness(clock)
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        ports = AwaitedPorts(any_of=frozenset({("tcp", server.getsockname()[1])}))
+        assert await readiness.missing(os.getpid(), ports) == ports.any_of
+        await clock.advance(LISTEN_TIMEOUT_S)
+        assert await readiness.missing(os.getpid(), ports) == ports.any_of
+
+
 async def test_a_task_waits_for_the_port_of_each_domain(tmp_path: Path) -> None:
     with socket.create_server(("", 0)) as first, socket.socket() as second:
         second.bind(("", 0))
