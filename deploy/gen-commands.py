@@ -24,8 +24,8 @@ _DIFFERENCES_HEAD = """\
 
 <!-- Generated from cli/composefile/cluster/differences.py by `make docs`. Do not edit. -->
 
-`compose up` prints a notice for each of these differences that affects your project, and names the affected
-services or networks. So does `up --move-in`, which takes a running project over from Docker Compose.
+`compose up` prints a notice when one of these differences [first affects](compose.md#what-up-prints) a service
+or a network. So does `up --move-in`, which takes a running project over from Docker Compose.
 [Compose files](compose.md) has the details, and lists the keys that a swarm ignores or refuses.
 
 The second and third columns have the words of that notice. So "restarts on failure" means that the affected

@@ -54,6 +54,8 @@ def _lacking(info: Mapping[str, Any], cgroups: Path) -> Iterator[str]:
         security = {text.partition(",")[0] for text in info["SecurityOptions"] or ()}
         if "name=seccomp" not in security:
             yield "seccomp=custom"
+        if "name=selinux" not in security:
+            yield "selinux"
         if "name=userns" in security:
             yield from NOT_WITH_USERNS
 

@@ -24,7 +24,6 @@ from pyswarm.cli.deploy.planning.unapplied import nothing_to_do
 from pyswarm.cli.deploy.project_data.capture import DeploymentBackup
 from pyswarm.cli.deploy.reporting.addresses import addresses_of, swarm_address
 from pyswarm.cli.deploy.storage.data_guard.apply import apply_renames
-from pyswarm.cli.shared.messages import warn_last
 from pyswarm.cli.shared.output import emit, table, warn
 from pyswarm.cli.specs.domains import warn_if_not_served, warn_if_unavailable
 from pyswarm.cli.tasks.states import is_stopped
@@ -78,10 +77,8 @@ def deploy_project(
         moves, planner = planner.moves, Planner(client, project, translation, choices)
         planner.moves = moves
         plan = planner.plan()
-    _print_warnings(plan, choices)
+    warn(None, [escaped(warning) for warning in plan.warnings if warning not in choices.shown_warnings])
     stopped = to_start(plan, translation, choices)
-    if plan.is_empty and not stopped:
-        emit(unchanged_line(project, translation, choices, plan, builds=build != "never"))
     if recorder is not None and (not plan.is_empty or (recorder.follows_half_done and not choices.is_partial)):
         recorder.begin(describe(project.name, project.directory, plan, renames), backup_ids)
     takeover.vacate()
@@ -95,14 +92,6 @@ def deploy_project(
         planner.apply(plan)
         start_services(client, plan.before, later)
     return plan
-
-
-def _print_warnings(plan: ProjectPlan, choices: Choices) -> None:
-    """Prints the plan's warnings that were not shown yet. What a deployment skips is kept for the last lines."""
-    warnings = [warning for warning in plan.warnings if warning not in choices.shown_warnings]
-    last = () if plan.is_empty else plan.skipped
-    warn(None, [escaped(warning) for warning in warnings if warning not in last])
-    warn_last(escaped(warning) for warning in warnings if warning in last)
 
 
 def build_mode(*, build: bool, no_build: bool) -> Literal["changed", "always", "never"]:

@@ -6,8 +6,8 @@ import time
 
 from pyswarm.common.text import escaped
 
-#: How often a log gets a line about something that is merely under way.
-_PASSING_INTERVAL_S = 10.0
+#: When a log gets the first line about something that is merely under way. Later pauses grow, up to a limit.
+_PASSING_INTERVAL_S, _MAX_PASSING_INTERVAL_S = 10.0, 60.0
 
 
 class Display:
@@ -19,8 +19,8 @@ class Display:
         self._quiet = quiet
         self.is_terminal = sys.stdout.isatty()
         self._lines: dict[str, str] = {}
-        #: For each key with passing states, since when a log has got no line about them.
-        self._silent_since_s: dict[str, float] = {}
+        #: For each key with passing states: when a log may get its next line, and the pause before that line.
+        self._due: dict[str, tuple[float, float]] = {}
 
     def set(self, key: str, text: str) -> None:
         """Shows ``key: text`` in place of the line that ``key`` had before."""
@@ -47,8 +47,10 @@ class Display:
     def set_passing(self, key: str, text: str) -> None:
         """Shows a state that passes by itself. A log gets it only if the work takes long, and then rarely."""
         now_s = time.monotonic()
-        if self.is_terminal or now_s - self._silent_since_s.setdefault(key, now_s) >= _PASSING_INTERVAL_S:
-            self._silent_since_s[key] = now_s
+        due_s, pause_s = self._due.setdefault(key, (now_s + _PASSING_INTERVAL_S, _PASSING_INTERVAL_S))
+        if self.is_terminal or (now_s >= due_s and escaped(text) != self._lines.get(key)):
+            pause_s = min(2 * pause_s, _MAX_PASSING_INTERVAL_S)
+            self._due[key] = (now_s + pause_s, pause_s)
             self.set(key, text)
 
     def settle(self, key: str, text: str) -> None:

@@ -1,6 +1,7 @@
 """Collects and prints what a command has to tell its user: warnings, notices, and its last lines.
 
-- A command prints each warning and each notice once.
+- A command prints each warning and each notice once. Only ``warn_last`` repeats a warning, which is for one that
+  had to precede a question.
 - A command ends with what needs attention (``warn_last``), what has happened (``conclude``), and the next command
   (``advise``), even if it fails or is interrupted. In that order, no number of warnings hides the outcome. Only
   the line of a raised error follows.
@@ -28,18 +29,18 @@ class _Messages:
         self.outcome: list[tuple[str, TextIO]] = []
         self.warnings: list[str] = []
         self.advice: list[str] = []
-        self._printed: set[str] = set()
+        self.printed: set[str] = set()
 
     def print_once(self, texts: Iterable[str]) -> None:
         """Prints those of the texts to stderr that the command has not printed yet."""
         for text in texts:
-            if text not in self._printed:
-                self._printed.add(text)
+            if text not in self.printed:
+                self.printed.add(text)
                 print(escaped(text, keep="\n\t"), file=sys.stderr, flush=True)
 
     def print_last_lines(self) -> None:
         """Prints the warnings, the outcome and the advice."""
-        count = len(set(self.warnings) - self._printed)
+        count = len(set(self.warnings) - self.printed)
         self.print_once(self.warnings)
         for line, stream in self.outcome:
             print(escaped(line), file=stream, flush=True)
@@ -81,6 +82,8 @@ def add_warnings(warnings: Iterable[str], *, is_last: bool = False) -> None:
     """Prints warnings to stderr: at once, or in the last lines with ``is_last`` or inside ``warnings_last``."""
     lines = [f"WARNING: {warning}" for warning in warnings]
     with _messages() as messages:
+        if is_last:
+            messages.printed.difference_update(lines)
         if is_last or messages.holds_warnings:
             messages.warnings += lines
         else:
@@ -90,6 +93,12 @@ def add_warnings(warnings: Iterable[str], *, is_last: bool = False) -> None:
 def warn_last(warnings: Iterable[str]) -> None:
     """Keeps warnings for the last lines. Use it for what a command has left out or has stopped waiting for."""
     add_warnings(warnings, is_last=True)
+
+
+def will_warn_of(*words: str) -> bool:
+    """Returns whether one of the warnings for the last lines has all these words."""
+    with _messages() as messages:
+        return any(set(words) <= set(warning.split()) for warning in messages.warnings)
 
 
 @contextmanager

@@ -166,6 +166,8 @@ PRUNE_GUARDS: Final = 8
 COMPARED_BACKUPS: Final = 8
 #: The result of a drill says how many volumes and checks it has not tested.
 DRILL_COUNTS: Final = 8
+#: A project's history remembers which notices ``compose up`` has printed.
+SHOWN_NOTICES: Final = 8
 #: Tasks record whether they have listened, what their start has to prove, and the failures before them.
 START_TERMS: Final = 8
 #: The record of a path has the disks that are mounted inside it, and its unsent copy remembers all its disks.

@@ -22,6 +22,8 @@ PLAIN_TMPFS_OPTION: Final = re.compile(r"(no)?exec|[ug]id=[0-9]+")
 
 _NO_OPTIONS = HostOptions()
 _LACKS_PREFIX, _CPUS_PREFIX = "no-", "cpus-"
+#: The entry of a node whose engine does not confine containers with SELinux.
+LACKS_SELINUX: Final = f"{_LACKS_PREFIX}selinux"
 #: Matches a list of CPUs that is short enough to be stored whole, and whose numbers are small enough to be
 #: expanded into a set.
 _CPU_LIST = re.compile(r"\d{1,4}(-\d{1,4})?(,\d{1,4}(-\d{1,4})?){0,99}", re.ASCII)

@@ -15,6 +15,8 @@ from pyswarm.common.types.service import ServiceSpec
 #: A lock ends this long after its last renewal. Beside an election, that covers the client's pauses before and
 #: after it, and a renewal that gets no answer. Release 0.6 ignores a lock that lasts for more than 30 s.
 LOCK_TIMEOUT_S = LONGEST_ELECTION_S + 13.0
+#: The length of a key in ``Deployment.shown_notices``.
+NOTICE_KEY_CHARS = 10
 
 
 class DeploymentState(enum.Enum):
@@ -86,6 +88,8 @@ class Deployment(Object, frozen=True):
     note: DeploymentNote = DeploymentNote()
     #: The ids of the backups that were started when the next deployment began. Some may have failed.
     backups: tuple[str, ...] = ()
+    #: The keys of the notices that ``compose up`` has printed for the project so far, the oldest first.
+    shown_notices: Annotated[tuple[str, ...], Since(8)] = ()
 
 
 class DeploymentFile(Object, frozen=True):

@@ -23,6 +23,10 @@ class _NewDeployment(Object, frozen=True):
     backups: tuple[str, ...] = ()
 
 
+class _LockRelease(Object, frozen=True):
+    shown_notices: tuple[str, ...] = ()
+
+
 def _name_and_token(request: web.Request) -> tuple[str, str]:
     """Returns the Compose project's name from the request's path, and from the query the token that identifies the
     client's hold on the project's deployment lock.
@@ -38,14 +42,18 @@ async def lock(request: web.Request) -> web.Response:
     asked = pb.LockProjectRequest(name=name, token=token, store=flag(request, "store"))
     asked.command, asked.client = query.get("command", ""), query.get("client", "")
     reply = await (await request.app[BACKEND].control()).call(calls.LOCK_PROJECT, asked)
-    return json_response({"Holder": reply.holder} | ({"IsHalfDone": True} if reply.is_half_done else {}))
+    optional = {"IsHalfDone": reply.is_half_done, "ShownNotices": list(reply.shown_notices)}
+    return json_response({"Holder": reply.holder} | {key: value for key, value in optional.items() if value})
 
 
 async def unlock(request: web.Request) -> web.Response:
-    """Releases a project's deployment lock, if it is held with the query's ``token``."""
+    """Releases a project's deployment lock, if it is held with the query's ``token``. The optional body has the
+    keys of the notices that the command has printed (``ShownNotices``), which later holders of the lock get.
+    """
     name, token = _name_and_token(request)
+    shown = convert(decode_json(await request.read() or b"{}"), _LockRelease, "lock").shown_notices
     control = await request.app[BACKEND].control()
-    await control.call(calls.UNLOCK_PROJECT, pb.LockProjectRequest(name=name, token=token))
+    await control.call(calls.UNLOCK_PROJECT, pb.LockProjectRequest(name=name, token=token, shown_notices=shown))
     return web.Response(status=204)
 
 

@@ -433,26 +433,30 @@ class ReadVolumeBackupRequest(_message.Message):
     def __init__(self, ref: _Optional[str] = ..., node: _Optional[str] = ..., path: _Optional[str] = ...) -> None: ...
 
 class LockProjectRequest(_message.Message):
-    __slots__ = ("name", "token", "command", "client", "store")
+    __slots__ = ("name", "token", "command", "client", "store", "shown_notices")
     NAME_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     COMMAND_FIELD_NUMBER: _ClassVar[int]
     CLIENT_FIELD_NUMBER: _ClassVar[int]
     STORE_FIELD_NUMBER: _ClassVar[int]
+    SHOWN_NOTICES_FIELD_NUMBER: _ClassVar[int]
     name: str
     token: str
     command: str
     client: str
     store: bool
-    def __init__(self, name: _Optional[str] = ..., token: _Optional[str] = ..., command: _Optional[str] = ..., client: _Optional[str] = ..., store: _Optional[bool] = ...) -> None: ...
+    shown_notices: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., token: _Optional[str] = ..., command: _Optional[str] = ..., client: _Optional[str] = ..., store: _Optional[bool] = ..., shown_notices: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class LockProjectReply(_message.Message):
-    __slots__ = ("holder", "is_half_done")
+    __slots__ = ("holder", "is_half_done", "shown_notices")
     HOLDER_FIELD_NUMBER: _ClassVar[int]
     IS_HALF_DONE_FIELD_NUMBER: _ClassVar[int]
+    SHOWN_NOTICES_FIELD_NUMBER: _ClassVar[int]
     holder: str
     is_half_done: bool
-    def __init__(self, holder: _Optional[str] = ..., is_half_done: _Optional[bool] = ...) -> None: ...
+    shown_notices: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, holder: _Optional[str] = ..., is_half_done: _Optional[bool] = ..., shown_notices: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class DeploymentRequest(_message.Message):
     __slots__ = ("name", "token", "note", "backups", "state")

@@ -66,7 +66,8 @@ def failed_probes(probes: Mapping[str, list[KeyProbe]], run: Run, lacking: Colle
 
 def has_notice(run: Run, row: str, service: str) -> bool:
     text = re.sub(r"\\{\w+\\}", ".+", re.escape(DIFFERENCES[row].differs))
-    return re.search(rf"^(.*, )?{re.escape(service)}(, [^:]*)?: {text}", run.said, re.MULTILINE) is not None
+    subjects = rf"(WARNING: |.*, )?{re.escape(service)}((, | \().*)?"
+    return re.search(rf"^{subjects}: {text}", run.said, re.MULTILINE) is not None
 
 
 def undeclared_differences(docker: Run, swarm: Run) -> Iterator[str]:

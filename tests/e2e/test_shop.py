@@ -44,7 +44,7 @@ def test_the_shop_keeps_its_orders_through_an_update_a_new_password_and_a_lost_h
             (shop.directory / "compose.override.yaml").write_text(PLACEMENT)
             shop.compose("up")
         assert sorted(task.node for task in swarm.running("shop_web")) == hosts
-        assert shop.compose("up").startswith("Project shop is up to date")
+        assert "Project shop is up to date" in shop.compose("up")
         assert re.search(r"^web-h2 +\| .*Starting gunicorn", shop.compose("logs", laptop=laptop), re.MULTILINE)
         count = ("psql", "shop", "--tuples-only", "--no-align", "--command=SELECT count(*) FROM migrations")
         assert shop.compose("exec", "db", *count) == "1\n"

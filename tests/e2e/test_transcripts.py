@@ -7,11 +7,14 @@ import pytest
 from support.cluster import Cluster
 from support.env import require_binary, require_root, wait_until
 from support.lab import Lab
-from support.library import HOME, Library
+from support.library import COLUMNS, HOME, Library
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 UP = "pyswarm compose up --pull never"
+ROLLBACK = "pyswarm compose -p library rollback"
+#: The most lines for an update of one service, and for the status after a failover.
+MAX_LINES = 15
 
 
 @pytest.fixture
@@ -32,28 +35,48 @@ def test_each_command_ends_with_what_matters(swarm: Cluster, tmp_path: Path, out
     library = Library(swarm, tmp_path, on_terminal=output == "terminal")
     library.prepare()
     set_other_hosts(library, "pause")
-    library.run(UP, saved_as="1-first-up")
+    first_up = library.run(UP, saved_as="1-first-up")
     set_other_hosts(library, "active")
     library.run("pyswarm compose backup")
 
     library.release("2")
-    library.run(UP, saved_as="2-update")
+    update = library.run(UP, saved_as="2-update")
 
     library.release("broken")
-    library.run(UP, saved_as="3-failed-update", code=1)
-    library.run("pyswarm compose -p library rollback")
+    failed_update = library.run(UP, saved_as="3-failed-update", code=1)
+    library.run(ROLLBACK)
 
-    library.run("pyswarm compose drill", saved_as="4-drill")
+    drill = library.run("pyswarm compose drill", saved_as="4-drill")
 
     swarm.lab.off(HOME)
     wait_until(lambda: swarm.node_state(HOME) == "down", 60, f"{HOME} is down")
-    library.run(f"pyswarm node failover --force {HOME}", saved_as="5-failover")
+    failover = library.run(f"pyswarm node failover --force {HOME}", saved_as="5-failover")
 
     swarm.lab.up(3)
     wait_until(lambda: has_only_unsent_data(swarm), 120, f"{HOME} has set its data aside", interval_s=2)
-    library.run("pyswarm status", saved_as="6-status")
+    status = library.run("pyswarm status", saved_as="6-status")
 
-    library.run("pyswarm compose down -v", saved_as="7-down")
+    down = library.run("pyswarm compose down -v", saved_as="7-down")
+
+    # The checks come last, so that one wrong line does not cost the later transcripts.
+    for cause, count in (("SELinux", 0), ("sent as a secret", 1), ("VOLUME of its image", 1), ("everybody", 1)):
+        assert sum(cause in line for line in first_up) == count, cause
+    assert_ends_with(first_up, "Project library is up: created 13 services")
+    assert_ends_with(update, "earlier notices still apply", "Project library is up: updated catalog")
+    assert len(update) <= MAX_LINES
+    assert_ends_with(failed_update, "library_catalog failed", "12 of 13 services are up", ROLLBACK)
+    assert_ends_with(drill, "The drill passed. Restored 10 of 10 volumes, started 13 of 13 services")
+    assert_ends_with(failover, f"The services of {HOME} run on other nodes", "pyswarm status")
+    assert sum("restore-unsent" in line for line in status) == 1
+    assert len(status) <= MAX_LINES
+    assert_ends_with(down, "Project library is removed", "pyswarm volume undelete library@")
+
+
+def assert_ends_with(lines: list[str], *texts: str) -> None:
+    """Asserts that the texts are in the last five rows of a terminal that wraps the lines."""
+    rows = [line[start : start + COLUMNS] for line in lines for start in range(0, len(line) or 1, COLUMNS)]
+    for text in texts:
+        assert text in "".join(rows[-5:]), rows[-5:]
 
 
 def set_other_hosts(library: Library, availability: str) -> None:

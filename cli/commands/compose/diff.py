@@ -26,10 +26,12 @@ def diff(client: Client, exit_code: bool, **options: Any) -> None:
     from pyswarm.cli.deploy.builds.images import outdated
     from pyswarm.cli.deploy.planning.plan import Planner
     from pyswarm.cli.deploy.planning.protection import removed_protection
+    from pyswarm.cli.deploy.reporting.news import News
     from pyswarm.cli.deploy.rollout import to_start, unchanged_line
     from pyswarm.cli.deploy.storage.data_guard.facts import DataChoice
 
     project, translation, choices = selected(client, options)
+    News(set()).show_project(client, translation)
     choices = choices._replace(data=DataChoice(command=typed_up(), may_pull=False), command=typed_up())
     planner = Planner(client, project, translation, choices)
     plan = planner.plan()

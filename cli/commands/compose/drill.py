@@ -12,12 +12,15 @@ from pyswarm.cli.deploy.history.lock import project_path
 from pyswarm.cli.deploy.project_data.requests import operation
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import CliError, RemoteExit
-from pyswarm.cli.shared.output import emit, emit_lines, note, table, warn
+from pyswarm.cli.shared.messages import advise, conclude, warn_last
+from pyswarm.cli.shared.output import emit, emit_lines, note, table
 from pyswarm.cli.shared.units import ago
 from pyswarm.cli.tasks.progress.operation import show_until_ended, wait_ended
 from pyswarm.common.docker.labels import DRILL_SKIP_LABEL
 
 _INTERRUPTED_EXIT_CODE = 130
+#: More backups than this are counted, and only ``--dry-run`` lists them.
+_MAX_LISTED = 3
 
 
 @command("drill", "pyswarm compose drill\npyswarm compose -p shop drill --dry-run")
@@ -41,7 +44,7 @@ def drill(client: Client, includes_large: bool, dry_run: bool) -> None:
         _show_services(plan, dict.fromkeys(plan.get("Services", ()), "would start") | checked)
         return
     try:
-        _show_backups(plan, "Restoring")
+        _show_backups(plan, "Restoring", is_brief=len(plan["Backups"]) > _MAX_LISTED)
         ended = show_until_ended(client, operation(client, plan["OperationID"]))
     except KeyboardInterrupt:
         _cancel(client, plan["OperationID"])
@@ -52,11 +55,14 @@ def drill(client: Client, includes_large: bool, dry_run: bool) -> None:
     _show_result(result)
 
 
-def _show_backups(plan: Any, verb: str) -> None:
+def _show_backups(plan: Any, verb: str, *, is_brief: bool = False) -> None:
     now = datetime.now(UTC)
     lines = [f"  {name}, from {ago(at, now).lower()}" for name, at in sorted(plan["Backups"].items())]
+    if is_brief:
+        oldest = ago(min(plan["Backups"].values()), now).lower()
+        lines = [f"  {len(lines)} volumes, the oldest from {oldest}"]
     emit_lines([f"{verb} these backups on {plan['Hostname']}:", *lines])
-    warn(None, plan.get("Notes", ()))
+    warn_last(plan.get("Notes", ()))
 
 
 def _show_services(plan: Any, texts: dict[str, str]) -> None:
@@ -91,11 +97,13 @@ def _show_result(result: Any) -> None:
     # A swarm with a manager of release 0.7 does not count.
     summary = result.get("Summary") or f"It reached the level '{result['Level']}'"
     if result["Outcome"] == "passed":
-        emit(f"The drill passed{' in part' if result.get('Partial') else ''}. {summary}.")
+        conclude(f"The drill passed{' in part' if result.get('Partial') else ''}. {summary}.")
         return
     unstarted = (copy for copy in result["Services"] if copy.get("Error") and "HealthyAfter" not in copy)
     if result.get("Summary") and any(copy["Name"] not in plan.get("Checked", ()) for copy in unstarted):
-        emit(f"To leave out a service that needs the internet, deploy it with the label {DRILL_SKIP_LABEL}=true.")
+        advise(
+            f"To leave out a service that needs the internet, deploy it with the label {DRILL_SKIP_LABEL}=true."
+        )
     raise CliError(f"the drill failed: {result['Error'].rstrip('.')}. {summary}.")
 
 

@@ -13,6 +13,7 @@ from pyswarm.cli.deploy.history.lock import project_lock
 from pyswarm.cli.deploy.history.record import Recorder, deployments
 from pyswarm.cli.parsing.base import command, is_confirmed, pass_client
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.messages import conclude
 from pyswarm.cli.shared.output import Row, emit, emit_lines, list_rows, note, truncated_id, warn
 from pyswarm.cli.shared.units import ago
 from pyswarm.common.command_lines import command_line, option, quoted_command
@@ -116,7 +117,7 @@ def rollback(client: Client, number: int | None, data: bool, dry_run: bool, forc
         with recorder.waiting():
             wait_until_up(client, project, list(plan.running), before, is_changed=True)
             remove_added(client, lock, plan)
-    emit(f"Project {project} is back at deployment {plan.number}")
+    conclude(f"Project {project} is back at deployment {plan.number}")
 
 
 def _show(

@@ -15,7 +15,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import listed, swarm_if_admin
 from pyswarm.cli.commands.compose.down import remove_project
 from pyswarm.cli.commands.compose.group import LACKING_COMMANDS
-from pyswarm.cli.commands.compose.selection import Selection, checked_project, print_notices, selection_of
+from pyswarm.cli.commands.compose.selection import Selection, checked_project, selection_of
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.deploy.move_in.backup import back_up
 from pyswarm.cli.deploy.move_in.guard import LeftBridge, query_of, remove_bridges, require_vacated, silent_hosts
@@ -31,6 +31,7 @@ from pyswarm.cli.deploy.planning.plan import Planner
 from pyswarm.cli.deploy.stack.takeover import Takeover
 from pyswarm.cli.parsing.base import is_confirmed
 from pyswarm.cli.shared.errors import CliError, Detached, NoDaemon, ReportedError, UsageError
+from pyswarm.cli.shared.messages import advise, conclude
 from pyswarm.cli.shared.output import emit, emit_lines, note, warn
 from pyswarm.common.docker.ownership import is_network_of_project
 from pyswarm.common.text import escaped
@@ -76,7 +77,7 @@ def moving_in(client: Client, request: MoveRequest) -> Iterator[Selection]:
             yield selection
     except (CliError, Detached, KeyboardInterrupt, Abort):
         if mover.is_unfinished:
-            note(unfinished_move(project.name, request.command))
+            advise(unfinished_move(project.name, request.command))
         raise
 
 
@@ -113,7 +114,6 @@ def _after_move(
     """
     record, new_paths = with_live_paths(client, record, live_spellings(project, request.live_paths))
     project, translation, choices = selection_of(client, with_record(project, record), request.options)
-    print_notices(client, translation)
     if new_paths:
         translation = translation._replace(storage=translation.storage._replace(home=record.node_id))
         # A refusal must come before the question, and before the record changes.
@@ -172,7 +172,7 @@ class _Mover:
         bridges.attach_standalone()
         back_up(client, self._name)
         self._finish(found.move)
-        emit(escaped(f"{self._name} has moved in. 'docker compose up' would now start it twice on the same data."))
+        conclude(f"{self._name} has moved in. 'docker compose up' would now start it twice on the same data.")
 
     def _announce_plan(self, found: FoundProject) -> tuple[MovePlan, SharedBridges, Selection]:
         """Plans the takeover of the project from Docker Compose, and prints the plan. Returns the plan, the bridge
@@ -225,6 +225,9 @@ class _Mover:
         Always raises CliError, whose text says how that went.
         """
         client, found = self._client, plan.found
+        # What was to be said about the services in the swarm is outdated by their removal.
+        conclude()
+        advise()
         if not isinstance(failure, ReportedError):
             note(f"{failure.prefix}{failure}")
         # A client that has slept has lost the lock, and the old containers may be gone.

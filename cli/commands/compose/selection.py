@@ -9,8 +9,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.compose.project import current_project
 from pyswarm.cli.parsing.base import ParsedType, together
 from pyswarm.cli.shared.errors import CliError, UsageError
-from pyswarm.cli.specs.ipv6_ports import TURN_ON_IPV6_PORTS, has_ipv6_ports
-from pyswarm.common.text import escaped, is_number
+from pyswarm.common.text import is_number
 
 if TYPE_CHECKING:
     from pyswarm.cli.composefile.cluster.translate import Translation
@@ -60,38 +59,11 @@ class Selection(NamedTuple):
 
 def selected(client: Client, options: dict[str, Any]) -> Selection:
     """Loads the Compose project as the command-line ``options`` of ``up`` or ``diff`` say, and translates it to a
-    stack. Prints the notices about differences from Docker Compose, and returns the project, the translation and
-    the deployment's options.
+    stack. Returns the project, the translation and the deployment's options.
     """
     from pyswarm.cli.deploy.move_in.record import moved_project
 
-    selection = selection_of(client, moved_project(client, checked_project(options)), options)
-    print_notices(client, selection.translation)
-    return selection
-
-
-def _ipv6_notices(client: "Client", translation: "Translation") -> list[str]:
-    """Returns the notices that depend on whether the swarm's published ports answer over IPv6: for ports on
-    ``[::]`` if they do not, and for a relayed port 25.
-    """
-    from pyswarm.cli.composefile.cluster.ports import smtp_notices
-
-    # Most projects need no request for the setting.
-    if not translation.ipv6_services and not smtp_notices(translation.stack, has_ipv6_ports=True):
-        return []
-    cluster = client.get("/info")["Swarm"].get("Cluster")
-    is_on = cluster is None or has_ipv6_ports(cluster["Spec"])
-    notices = smtp_notices(translation.stack, has_ipv6_ports=is_on)
-    if translation.ipv6_services and not is_on:
-        notice = f"ports on [::] answer over IPv4 and not over IPv6, until an admin runs {TURN_ON_IPV6_PORTS}"
-        notices.append(f"{', '.join(translation.ipv6_services)}: {notice}")
-    return notices
-
-
-def print_notices(client: "Client", translation: "Translation") -> None:
-    """Prints the notices about where the swarm treats the project differently from Docker Compose."""
-    for notice in (*translation.notices, *_ipv6_notices(client, translation)):
-        click.echo(escaped(notice), err=True)
+    return selection_of(client, moved_project(client, checked_project(options)), options)
 
 
 def checked_project(options: dict[str, Any]) -> "Project":
@@ -120,8 +92,9 @@ def selection_of(client: Client, project: "Project", options: dict[str, Any]) ->
     from pyswarm.cli.composefile.convert.names import service_name
     from pyswarm.cli.deploy.current.networks import known_networks
     from pyswarm.cli.deploy.planning.plan import Choices
+    from pyswarm.cli.deploy.reporting.news import for_these_hosts
 
-    translation = translate(project, known_networks(client, project))
+    translation = for_these_hosts(client, translate(project, known_networks(client, project)))
     everything = {spec["Name"] for spec in translation.stack.services}
     named = {service_name(project.name, service) for service in options["services"]} or everything
     forced = set(named if options["force_recreate"] else ())

@@ -14,11 +14,15 @@ from pyswarm.cli.commands.compose.selection import Selection, plan_options, sele
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.parsing.typed_command import typed_command, typed_compose, typed_up
 from pyswarm.cli.shared.errors import UsageError
+from pyswarm.cli.shared.messages import advise, conclude, warnings_last, will_warn_of
 from pyswarm.cli.shared.output import warn
-from pyswarm.common.command_lines import command_line
+from pyswarm.common.command_lines import command_line, option
+from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL
 
 if TYPE_CHECKING:
+    from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
     from pyswarm.cli.deploy.history.lock import HeldProjectLock
+    from pyswarm.cli.deploy.planning.plan import ProjectPlan
 
 _WAIT_LONGER = "The task keeps running. To wait longer, run 'up' again with --wait-timeout SECONDS."
 
@@ -48,6 +52,7 @@ _WAIT_LONGER = "The task keeps running. To wait longer, run 'up' again with --wa
     help="Copy an edited file, or a directory's edits, to its live path on a host",
 )
 @click.option("--start-empty", is_flag=True, help="Start empty where --keep-data would take data along")
+@click.option("--verbose", is_flag=True, help="Print all notices, and not only the new ones")
 @click.option("--wait", is_flag=True, help="Wait for the services, even with --detach")
 @click.option("--wait-timeout", type=click.IntRange(min=0), metavar="SECONDS", help="Fail after waiting this long")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask before --move-in or --keep-live")
@@ -65,6 +70,7 @@ def up(
     require_backup: bool,
     send: tuple[str, ...],
     start_empty: bool,
+    verbose: bool,
     wait: bool,
     wait_timeout: int | None,
     yes: bool,
@@ -75,6 +81,7 @@ def up(
     from pyswarm.cli.deploy.history.record import Recorder
     from pyswarm.cli.deploy.project_data.capture import DeploymentBackup
     from pyswarm.cli.deploy.reporting.lost_hosts import lost_host_warnings
+    from pyswarm.cli.deploy.reporting.news import News
     from pyswarm.cli.deploy.rollout import build_mode, deploy_project, print_addresses
     from pyswarm.cli.deploy.storage.data_guard.facts import DataChoice
     from pyswarm.cli.deploy.storage.data_guard.image_volumes import kept_with_data
@@ -101,6 +108,12 @@ def up(
     locked = _locked_selection(client, options, bare_command, keep_live, move_in=move_in, asks=not yes)
     with locked as (selection, lock), ExitStack() as afterwards:
         project, translation, choices = selection
+        click.get_current_context().with_resource(warnings_last())
+        news = News(lock.shown_notices, is_verbose=verbose)
+        if choices.takeover is None:
+            news.show_project(client, translation)
+        else:
+            news.mark_shown(translation.findings)  # The plan of the move has listed them.
         recorder = Recorder(client, lock)
         answer = DataChoice(_data_answer(keep_data=keep_data, start_empty=start_empty), typed_command())
         backup = DeploymentBackup(client, project.name, is_required=require_backup)
@@ -135,14 +148,36 @@ def up(
                 )
         else:
             warn(None, lost_host_warnings(client, snapshot, names))
+        kept = list(kept_with_data(snapshot, names))
+        # The managers say the same when a service gets such an image.
+        news.show(notice for notice in kept if not will_warn_of(notice.subject, f"{IMAGE_VOLUMES_LABEL}:"))
+        news.mark_shown(kept)
+        _conclude(selection, plan, snapshot, has_waited=waits, builds=not options["no_build"])
     wait_for_copies(client, names)
     if waits:
         print_addresses(client, names, snapshot)
-    warn(None, list(kept_with_data(snapshot, names)))
     specs = (spec for spec in translation.stack.services if spec["Name"] not in choices.left_out)
     deployed = [with_moves(spec, plan.moves.get(spec["Name"], ())) for spec in specs]
     print_protection(client, deployed)
     warn_if_untrusted(client, deployed)
+    news.count_old()
+
+
+def _conclude(
+    selection: Selection, plan: "ProjectPlan", after: "ProjectSnapshot", *, has_waited: bool, builds: bool
+) -> None:
+    """Sets the last lines of a deployment that has succeeded."""
+    from pyswarm.cli.deploy.reporting.outcome import changed_line
+    from pyswarm.cli.deploy.rollout import to_start, unchanged_line
+
+    project, translation, choices = selection
+    started = to_start(plan, translation, choices)
+    if plan.is_empty and not started:
+        conclude(unchanged_line(project, translation, choices, plan._replace(before=after), builds=builds))
+        return
+    conclude(changed_line(project.name, plan, started, has_waited=has_waited))
+    if not has_waited:
+        advise(f"To see whether it is up: {command_line('pyswarm compose', option('-p', project.name), 'ps')}")
 
 
 def _way_back_from_move() -> str:

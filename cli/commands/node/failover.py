@@ -12,7 +12,7 @@ from pyswarm.cli.commands.node.loss_plan import fetch_plan, is_complete, plan_li
 from pyswarm.cli.deploy.waiting.watch import wait_until_settled
 from pyswarm.cli.parsing.base import command, is_confirmed, pass_client
 from pyswarm.cli.shared.errors import CliError, DaemonError, ReportedError
-from pyswarm.cli.shared.messages import warn_last
+from pyswarm.cli.shared.messages import advise, conclude, warn_last
 from pyswarm.cli.shared.output import emit, emit_lines, fail_with, note, warn
 from pyswarm.cli.shared.unread_stores import unread_store_warnings
 from pyswarm.cli.tasks.progress.operation import wait_ended
@@ -61,7 +61,7 @@ def _plan(client: Client, ref: str, **query: str) -> Any:
     """Fetches the managers' plan for continuing the services and volumes of the node ``ref`` on other nodes.
     Retries for a while if no leader answers, as the lost node may have been the leader.
     """
-    return read_with_retries(lambda: fetch_plan(client, ref, **query), lambda text: note(f"manager: {text}"))
+    return read_with_retries(lambda: fetch_plan(client, ref, **query))
 
 
 def _begin(client: Client, ref: str, query: dict[str, str], *, force: bool) -> tuple[Any, Any]:
@@ -121,8 +121,10 @@ def _wait(client: Client, plan: Any, operation: Any) -> None:
         errors.append(f"Error: the failover of {plan['Hostname']} is incomplete: {ended['Error']}")
     fail_with(errors)
     if ended.get("Result"):
-        emit(f"The services of {escaped(plan['Hostname'])} run on other nodes.")
+        conclude(f"The services of {escaped(plan['Hostname'])} run on other nodes.")
     elif _loses_data(plan):
-        emit(f"The data of {escaped(plan['Hostname'])} is on other nodes.")
+        conclude(f"The data of {escaped(plan['Hostname'])} is on other nodes.")
     else:
-        emit("There was nothing to fail over.")
+        conclude("There was nothing to fail over.")
+    if any(service["Volumes"] for service in plan["Services"]):
+        advise(f"Their last writes may be only on {plan['Hostname']}. Once it is back, run: pyswarm status")

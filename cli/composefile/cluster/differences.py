@@ -8,11 +8,24 @@
 Keys that a swarm ignores or refuses altogether are in ``keys.py``.
 """
 
+import enum
 from collections.abc import Callable
 from typing import NamedTuple
 
 from pyswarm.cli.composefile.cluster.values import CPU_PERIOD_US, has_health_check
 from pyswarm.cli.composefile.syntax.merge import Config
+
+
+class NoticeKind(enum.Enum):
+    """What a notice is about, from which ``cli/deploy/reporting/news.py`` decides when it is printed."""
+
+    NEWS = enum.auto()
+    #: Data may be lost, or traffic may be exposed.
+    WARNING = enum.auto()
+    #: pyswarm has given something a name, so that it works as before.
+    OWN = enum.auto()
+    #: It matters only on a host with SELinux.
+    SELINUX = enum.auto()
 
 
 class Difference(NamedTuple):
@@ -27,11 +40,16 @@ class Difference(NamedTuple):
     #: Returns whether a service of the loaded project is affected. Without this function, the code that makes the
     #: difference reports it with ``Notices.declare``.
     affects: Callable[[Config], bool] | None = None
+    kind: NoticeKind = NoticeKind.NEWS
+
+    @property
+    def template(self) -> str:
+        """The text that ``up`` prints, before its fields are filled in."""
+        return f"{self.differs}; {self.instead}" if self.instead else self.differs
 
     def notice(self, **fields: object) -> str:
         """Returns the text that ``up`` prints, with the fields filled in."""
-        text = f"{self.differs}; {self.instead}" if self.instead else self.differs
-        return text.format(**fields)
+        return self.template.format(**fields)
 
 
 def _without_notice(_service: Config) -> bool:
@@ -241,15 +259,18 @@ DIFFERENCES: dict[str, Difference] = {
         "A service without a `hostname` refers to itself by name in its command, variables or health check, as "
         "`web` does with `http://web:8080`",
         "gets the name by which it addresses itself as its hostname",
+        kind=NoticeKind.OWN,
     ),
     "own-name-in-check": Difference(
         "A service's health check connects to the service itself by a name (NAME) that is not its `hostname`",
         "{name} is 127.0.0.1 in its own containers, so that the health check reaches them",
+        kind=NoticeKind.OWN,
     ),
     "replica-hostname": Difference(
         "`up --move-in` has taken over a service with several replicas, whose containers had names such as "
         "`shop-web-2`",
         "gets the hostname template {hostname}, so that DNS finds each replica under its old container name",
+        kind=NoticeKind.OWN,
     ),
     "replica-names": Difference(
         "`up --move-in` has taken over a service with several replicas, whose former container names (NAMES) "
@@ -290,6 +311,7 @@ DIFFERENCES: dict[str, Difference] = {
         "A service has no `healthcheck`, and other services (its sidecars) join its network with `network_mode: "
         "service:NAME`",
         "has no healthcheck: unless its image has one, its sidecars may start before a VPN's tunnel is up",
+        kind=NoticeKind.WARNING,
     ),
     # Published ports
     "port-range": Difference(
@@ -318,6 +340,7 @@ DIFFERENCES: dict[str, Difference] = {
         "TCP port 25 is published over IPv6",
         "IPv6 clients of port {port} are relayed and look like local clients, which a mail server may trust",
         'publish the port on IPv4 alone, as in "0.0.0.0:{port}:{target}"',
+        kind=NoticeKind.WARNING,
     ),
     "port-on-both-loopbacks": Difference(
         "A port is published on `127.0.0.1` and on `::1`", "port {port} is published on 127.0.0.1 only, not on ::1"

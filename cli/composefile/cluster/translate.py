@@ -12,7 +12,7 @@ from pyswarm.cli.composefile.cluster.builds import builds_of
 from pyswarm.cli.composefile.cluster.keys import check_keys
 from pyswarm.cli.composefile.cluster.mounts.storage import ProjectStorage
 from pyswarm.cli.composefile.cluster.mounts.translate import add_mounts
-from pyswarm.cli.composefile.cluster.notices import Notices
+from pyswarm.cli.composefile.cluster.notices import Notices, ProjectNotice, notice_lines
 from pyswarm.cli.composefile.cluster.old_names import add_replica_names, old_names_of
 from pyswarm.cli.composefile.cluster.own_names import declare_numbered_names, resolve_own_names
 from pyswarm.cli.composefile.cluster.ports import asks_mesh_for_ipv6, family_labels, ports
@@ -40,7 +40,7 @@ class Translation(NamedTuple):
 
     - ``resolve_image`` says for each service, by its name in the swarm, when to ask a registry for a digest, as
       ``stack deploy --resolve-image`` does.
-    - ``notices`` tell the user where the swarm differs from Docker Compose.
+    - ``findings`` are the notices that tell the user where the swarm differs from Docker Compose.
     - ``needs`` has permissions, such as for bind mounts, that the swarm must allow its services. The managers may
       ask for more.
     - ``storage`` describes the project's volumes and bind mounts.
@@ -48,13 +48,18 @@ class Translation(NamedTuple):
 
     stack: Stack
     resolve_image: dict[str, str]
-    notices: list[str]
+    findings: tuple[ProjectNotice, ...]
     needs: list[NeededPermission]
     storage: ProjectStorage
     #: The keys of the services that publish a port of the routing mesh on ``[::]``.
     ipv6_services: tuple[str, ...] = ()
     #: The services, by their names in the swarm, whose specs have the image that ``--move-in`` keeps.
     pinned_services: frozenset[str] = frozenset()
+
+    @property
+    def notices(self) -> list[str]:
+        """All ``findings``, with one line for each cause."""
+        return notice_lines(self.findings)
 
 
 def translate(project: Project, known_networks: Mapping[str, SwarmNetwork] | None = None) -> Translation:
@@ -84,7 +89,7 @@ def translate(project: Project, known_networks: Mapping[str, SwarmNetwork] | Non
         policy = "never" if is_built else _resolve_image(name, service, notices)
         resolve_image[service_name(project.name, name)] = policy
     ipv6_services = [name for name, service in config["services"].items() if asks_mesh_for_ipv6(service["ports"])]
-    return Translation(stack, resolve_image, notices.lines(), needs(config), storage, tuple(ipv6_services))
+    return Translation(stack, resolve_image, tuple(notices), needs(config), storage, tuple(ipv6_services))
 
 
 def _config(project: Project, notices: Notices) -> Config:

@@ -32,6 +32,8 @@ class HeldProjectLock(NamedTuple):
     token: str
     #: The command's name, as other commands see it while they wait.
     command: str
+    #: The keys of the notices that ``up`` has printed. The managers get added keys when the lock is released.
+    shown_notices: set[str]
     #: Whether the project's last deployment was interrupted, or is incomplete.
     is_half_done: bool = False
 
@@ -60,10 +62,12 @@ def project_lock(
     """
     outlast_elections(client)
     path = project_path(project, "lock")
-    lock = HeldProjectLock(project, new_id(), command)
+    lock = HeldProjectLock(project, new_id(), command, set())
     if (granted := _acquire(client, path, _query(lock, store=not may_change_nothing))) is None:
         yield lock._replace(token="")
         return
+    known = set(granted.get("ShownNotices", ()))
+    lock.shown_notices.update(known)
     ended = threading.Event()
     renewal = threading.Thread(target=_keep_renewing, args=(client, lock, ended), name="lock", daemon=True)
     renewal.start()
@@ -76,8 +80,9 @@ def project_lock(
     finally:
         ended.set()
         renewal.join(_REQUEST_TIMEOUT_S)
+        added = sorted(lock.shown_notices - known)
         with suppress(CliError):
-            releasing.delete(path, token=lock.token)
+            releasing.delete(path, {"ShownNotices": added} if added else None, token=lock.token)
         if releasing is not client:
             releasing.close()
 

@@ -7,7 +7,8 @@ from typing import Any
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.deploy.history.lock import HeldProjectLock, machine_name, project_path, renew
 from pyswarm.cli.shared.errors import CliError, ReportedError
-from pyswarm.cli.shared.output import note, warn
+from pyswarm.cli.shared.messages import advise
+from pyswarm.cli.shared.output import warn
 from pyswarm.common.command_lines import command_line, option
 
 
@@ -102,8 +103,8 @@ class Recorder:
         with suppress(CliError):
             if self._has_begun:
                 self._send(state)
-            for line in _rollback_hints(self._lock.project, deployments(self._client, self._lock.project)):
-                note(line)
+            if hints := list(_rollback_hints(self._lock.project, deployments(self._client, self._lock.project))):
+                advise(*hints)
 
 
 def _rollback_hints(project: str, history: list[Any]) -> Iterator[str]:

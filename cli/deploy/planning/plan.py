@@ -140,8 +140,6 @@ class ProjectPlan(NamedTuple):
     moves: Mapping[str, Sequence[RemountedVolume]] = {}
     recordings: Sequence[Recording] = ()
     live_edits: Sequence[LiveEdits] = ()
-    #: Those of the warnings that name edits, settings of volumes or new images which the plan skips.
-    skipped: Sequence[str] = ()
 
     @property
     def edited_paths(self) -> list[str]:
@@ -276,7 +274,6 @@ class Planner:
             moves=self.moves,
             recordings=self._recordings,
             live_edits=live_edits,
-            skipped=skipped,
         )
 
     def guard_data(self, plan: ProjectPlan) -> list[Rename]:

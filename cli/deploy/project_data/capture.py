@@ -88,8 +88,7 @@ class DeploymentBackup:
             if self._is_required:
                 self._require_complete(answer)
             if begun:
-                volumes = abridged([part["Volume"] for part in self._parts], _MAX_NAMED) or "the data"
-                Display(quiet=False).say(f"Backing up {volumes}{self._hint}")
+                emit(f"Backing up the data of {self._project}{self._hint}")
             captured = _wait_until_captured(client, begun)
         if until_stored:
             for backup in captured:
@@ -169,7 +168,8 @@ def _wait_until_captured(client: Client, operation_ids: list[str]) -> list[Any]:
         if timer.has_stalled(capturing):
             raise CliError(f"the backup of {capturing[0]['Name']} {NO_PROGRESS} ({described(capturing[0])})")
         display.set_passing("backup", described(capturing[0]))
-    display.settle("backup", "captured")
+    if display.is_terminal:
+        display.settle("backup", "captured")
     return found
 
 

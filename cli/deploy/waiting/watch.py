@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shutil
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from contextlib import closing
 from datetime import UTC, datetime
 from functools import partial
@@ -20,12 +20,14 @@ from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot, snapshot_of, ta
 from pyswarm.cli.deploy.waiting.health import Phase, ProjectHealth, ServiceProgress
 from pyswarm.cli.shared.display import Display
 from pyswarm.cli.shared.errors import CliError, Detached
+from pyswarm.cli.shared.messages import advise, conclude
 from pyswarm.cli.shared.output import fail_with, note
 from pyswarm.cli.shared.pacing import rounds
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.tasks.log_stream import LogLines, received
 from pyswarm.cli.tasks.states import awaits_port, is_stopped, obstacle_of
 from pyswarm.cli.tasks.why import cause_lines, log_lines, why_lines
+from pyswarm.common.command_lines import command_line
 from pyswarm.common.services.start_waits import is_overdue
 from pyswarm.common.text import abridged
 
@@ -81,18 +83,18 @@ def wait_until_up(
             snapshot, is_current = before if is_current else poll(), False
             now = datetime.now(UTC)
             health.observe(snapshot, now)
-            for name, status in health.statuses.items():
-                display.set(name, "failed" if status.phase is Phase.FAILED else status.text)
+            _show_progress(display, health, _unchanged(before, snapshot))
             late = [name for name, status in health.statuses.items() if status.phase is not Phase.UP]
             if not late:
                 break
-            if failed := health.in_phase(Phase.FAILED):
-                fail_with(_report(client, health, failed, "failed", listen_advice))
-            if health.is_stuck(now):
-                fail_with(_report(client, health, _causes(late, snapshot), "cannot start"))
-            if timeout_s and time.monotonic() - began_s >= timeout_s:
-                what = f"is not up after {timeout_s}s"
-                fail_with(_report(client, health, _causes(late, snapshot), what, listen_advice))
+            culprits, what = health.in_phase(Phase.FAILED), "failed"
+            if not culprits and health.is_stuck(now):
+                culprits, what = _causes(late, snapshot), "cannot start"
+            if not culprits and timeout_s and time.monotonic() - began_s >= timeout_s:
+                culprits, what = _causes(late, snapshot), f"is not up after {timeout_s}s"
+            if culprits:
+                _conclude_failure(stack, snapshot, health, culprits, what)
+                fail_with(_report(client, health, culprits, what, listen_advice))
             notices.show(health.statuses)
     except KeyboardInterrupt:
         display.say(
@@ -100,6 +102,41 @@ def wait_until_up(
         )
         raise Detached from None
     return snapshot
+
+
+def _unchanged(before: ProjectSnapshot, now: ProjectSnapshot) -> set[str]:
+    """Returns the names of the services that were neither updated nor started between the snapshots."""
+    specs = {name: service["Spec"] for name, service in before.services.items() if not is_stopped(service)}
+    return {name for name, service in now.services.items() if service["Spec"] == specs.get(name)}
+
+
+def _show_progress(display: Display, health: ProjectHealth, unchanged: Container[str] = ()) -> None:
+    """Shows the state of each service. An ``unchanged`` service gets no line as long as it is up."""
+    for name, status in health.statuses.items():
+        if status.phase is Phase.UP and name in unchanged:
+            display.settle(name, status.text)
+        elif status.phase in (Phase.STARTING, Phase.BLOCKED) and not _is_late(status):
+            display.set_passing(name, status.text)
+        else:
+            display.set(name, "failed" if status.phase is Phase.FAILED else status.text)
+
+
+def _is_late(status: ServiceProgress) -> bool:
+    return status.task is not None and is_overdue(obstacle_of(status.task))
+
+
+def _conclude_failure(
+    stack: str, snapshot: ProjectSnapshot, health: ProjectHealth, names: list[str], what: str
+) -> None:
+    """Has the last lines repeat which services are not up, as their logs may be long."""
+    states = []
+    for name in names:
+        runs = name in snapshot.services and snapshot.running(snapshot.services[name])
+        states.append(f"{name} {what}, {'but still has running tasks' if runs else 'and does not run'}")
+    count = f"{len(health.in_phase(Phase.UP))} of {len(health.statuses)} services are up"
+    conclude(f"Project {stack}: {'; '.join(states)}; {count}", is_failure=True)
+    if names[0] in snapshot.services:
+        advise(f"To see why: {command_line('pyswarm service why', names[0])}")
 
 
 class _DowntimeNotices:
@@ -116,8 +153,7 @@ class _DowntimeNotices:
         """Prints the notice if one is due."""
         names = []
         for name, status in statuses.items():
-            is_late = status.task is not None and is_overdue(obstacle_of(status.task))
-            if status.is_down and name not in self._named and (is_late or not self._named):
+            if status.is_down and name not in self._named and (_is_late(status) or not self._named):
                 names.append(name)
         self._named.update(names)
         if names and (command := self._way_back()):
@@ -143,8 +179,7 @@ def wait_until_settled(client: Client, names: list[str]) -> list[str]:
         health = ProjectHealth([s["Name"] for s in found if not is_job(mode_of(s))], first, datetime.now(UTC))
         for snapshot in chain([first], snapshots):
             health.observe(snapshot, now := datetime.now(UTC))
-            for name, status in health.statuses.items():
-                display.set(name, "failed" if status.phase is Phase.FAILED else status.text)
+            _show_progress(display, health)
             failed, blocked = health.in_phase(Phase.FAILED), health.in_phase(Phase.BLOCKED)
             if len(failed) + len(health.in_phase(Phase.UP)) == len(health.statuses) or health.is_stuck(now):
                 break

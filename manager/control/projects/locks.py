@@ -27,6 +27,7 @@ from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.tasks.deployments.history import history_of, is_half_done
+from pyswarm.manager.tasks.deployments.records import add_shown_notices
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
@@ -87,17 +88,21 @@ class ProjectLocks:
         who = " on ".join(filter(None, (callers_name(view), request.client)))
         await self._grant(request.name, request.token, f"'{request.command}' of {who}", store=request.store)
         history = history_of(view, request.name)
-        return pb.LockProjectReply(is_half_done=bool(history) and is_half_done(history[-1]))
+        if not history:
+            return pb.LockProjectReply()
+        return pb.LockProjectReply(is_half_done=is_half_done(history[-1]), shown_notices=history[-1].shown_notices)
 
     @handles(calls.UNLOCK_PROJECT)
     async def unlock(self, request: pb.LockProjectRequest, _context: HandlerContext) -> pb.Empty:
-        """Releases the project's lock, if the request has the lock's token."""
+        """Releases the project's lock, if the request has the lock's token, and stores the printed notices."""
         await self._raft.read_barrier()
         require_project(self._store.view, request.name)
 
         def build(tx: Transaction) -> None:
             if (stored := tx.view.project_locks.get(request.name)) is not None and stored.token == request.token:
                 tx.delete(stored)
+            if request.shown_notices and self._store.can_store(features.SHOWN_NOTICES):
+                add_shown_notices(tx, request.name, request.shown_notices)
 
         if (granted := self._granted.get(request.name)) is not None and granted.token == request.token:
             del self._granted[request.name]

@@ -11,11 +11,20 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from pyswarm.common.services.readiness import CLIENT_STABLE_S
-from pyswarm.common.types.deployment import Deployment, DeploymentNote, DeploymentSpec, DeploymentState
+from pyswarm.common.types.deployment import (
+    NOTICE_KEY_CHARS,
+    Deployment,
+    DeploymentNote,
+    DeploymentSpec,
+    DeploymentState,
+)
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.tasks.deployments.health import state_of
 from pyswarm.manager.tasks.deployments.history import attempts, expired, history_of
 from pyswarm.manager.tasks.deployments.snapshot import DeploymentSnapshot, credentials_of, name_of
+
+#: How many notices a project remembers. One that is forgotten is merely printed again.
+_MAX_NOTICES = 1000
 
 
 def begin(tx: Transaction, now: DeploymentSnapshot, new: Deployment, backups: Sequence[str]) -> None:
@@ -37,6 +46,7 @@ def begin(tx: Transaction, now: DeploymentSnapshot, new: Deployment, backups: Se
         history = history_of(tx.view, project)
     if history:
         previous = history[-1]
+        new = replace(new, shown_notices=previous.shown_notices)
         is_repeated = previous.note.rollback_to == new.note.rollback_to > 0
         state = previous.state if is_repeated else state_of(tx.view, previous, tx.now, CLIENT_STABLE_S)
         stopped = tuple(
@@ -92,6 +102,13 @@ def judge(tx: Transaction, project: str, *, is_up: bool) -> None:
         tx.update(replace(present, state=state_of(tx.view, present, tx.now, 0.0), token=""))
     elif present.state is DeploymentState.STARTING:
         tx.update(replace(present, state=DeploymentState.FAILED))
+
+
+def add_shown_notices(tx: Transaction, project: str, keys: Sequence[str]) -> None:
+    """Stores the keys of printed notices in the project's newest deployment, if it has one."""
+    if history := history_of(tx.view, project):
+        shown = dict.fromkeys([*history[-1].shown_notices, *(key[:NOTICE_KEY_CHARS] for key in keys)])
+        tx.update(replace(history[-1], shown_notices=tuple(shown)[-_MAX_NOTICES:]))
 
 
 def unused_files(view: View, project: str) -> list[str]:

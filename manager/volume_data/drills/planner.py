@@ -189,13 +189,15 @@ def _mounted(copies: Sequence[ServiceCopy]) -> list[Volume]:
 def _data_notes(
     view: View, available: ProjectBackups, mounted: Sequence[Volume], moment: datetime
 ) -> Iterator[str]:
-    """Yields a line for the volumes that the drill does not restore, and one for each ``mounted`` volume whose
-    backup is older than the specs of the copies.
+    """Yields a line for the volumes that the drill does not restore, and one for the ``mounted`` volumes whose
+    backups are older than the specs of the copies.
     """
     if available.obstacles:
         yield f"not restored: {_obstacles_in_words(view, available)}"
     if (deployment := deployment_at(view, available.project, moment)) is not None:
-        for volume in mounted:
-            if available.backups[volume.id].fresh_at < deployment.created_at:
-                name = data.shown(view, volume)
-                yield f"the backup of {name} is older than deployment {deployment.number}, which the copy runs"
+        older = [volume for volume in mounted if available.backups[volume.id].fresh_at < deployment.created_at]
+        since = f"older than deployment {deployment.number}, which the copy runs"
+        if len(older) == 1:
+            yield f"the backup of {data.shown(view, older[0])} is {since}"
+        elif older:
+            yield f"{len(older)} of the backups are {since}"

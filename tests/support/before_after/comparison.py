@@ -56,10 +56,23 @@ def _lines_with_headings(plan: str) -> Iterator[str]:
     heading = ""
     for line in plan.splitlines():
         if line.startswith("  "):
-            yield f"{heading} | {line.strip()}"
+            yield from (f"{heading} | {notice}" for notice in _single_notices(line.strip()))
         else:
             heading = line
             yield line
+
+
+def _single_notices(line: str) -> Iterator[str]:
+    """Yields the line, and for a line such as ``web (a, b): NAME is lost`` also a line for each value."""
+    yield line
+    subjects, _, text = line.partition(": ")
+    fields = list(dict.fromkeys(re.findall(r"\b(?:NAMES?|PORTS?|TARGET)\b", text)))
+    for subject, entries in re.findall(r"([\w.-]+) \((.*?)\)", subjects):
+        for entry in entries.split(", "):
+            filled = text
+            for field, value in zip(fields, entry.split(" | "), strict=False):
+                filled = re.sub(rf"\b{field}\b", value, filled)
+            yield f"{subject}: {filled}"
 
 
 def _about(service: str) -> str:

@@ -100,7 +100,7 @@ class KeyRuns:
         wait_until(is_subnet_free, 20, "the swarm knows that the project's subnet is free")
         client("network", "rm", "keys-probe")
         with self._external_objects(client, "--driver=overlay", "--attachable"):
-            return self._run(self._host.pyswarm_compose, client, "up")
+            return self._run(self._host.pyswarm_compose, client, "up", "--verbose")
 
     @contextmanager
     def _external_objects(self, client: Compose, *network_options: str) -> Iterator[None]:

@@ -6,6 +6,7 @@ import os
 import posixpath
 from collections.abc import Iterator
 
+from pyswarm.cli.composefile.cluster.differences import NoticeKind
 from pyswarm.cli.composefile.cluster.mounts import sharing
 from pyswarm.cli.composefile.cluster.mounts.declared import Declared, declared_mounts
 from pyswarm.cli.composefile.cluster.mounts.directories import (
@@ -88,8 +89,7 @@ class _Mounts:
         it mounts from this machine, and removes its ``pyswarm.path.*`` labels, all in place. Raises InvalidValue.
         """
         for declared in self._declared[name]:
-            for text in self._notices(declared):
-                notices.add(text, name)
+            self._add_notices(name, declared, notices)
         attached = list(self._translated_mounts(name))
         service["volumes"] = [mount for mount, _ in attached]
         for mount, declared in attached:
@@ -264,34 +264,37 @@ class _Mounts:
             )
         return "build it into the image, or copy it to a host and mount it by its absolute path"
 
-    def _notices(self, declared: Declared) -> Iterator[str]:
-        """Yields the notices about how this mount differs in a swarm from Docker Compose."""
+    def _add_notices(self, name: str, declared: Declared, notices: Notices) -> None:
+        """Adds the notices about how a mount of the service ``name`` differs in a swarm from Docker Compose."""
         mount, path = declared.mount, client_path(declared, self._paths)
         if mount["type"] == "volume" and not mount.get("source"):
-            yield f"the anonymous volume at {declared.target} gets a name, so that it survives updates"
+            text = "the anonymous volume at {path} gets a name, so that it survives updates"
+            notices.add(text, name, NoticeKind.OWN, path=declared.target)
         elif path:
-            yield from self._client_notices(declared, path)
+            self._add_client_notices(name, declared, path, notices)
         elif mount["type"] == "bind":
             if mount.get("bind", {}).get("selinux"):
-                yield f"{mount['source']} is not relabelled: with SELinux, run chcon -Rt container_file_t on it"
-            is_inside = is_within(mount["source"], self._paths.directory) and self._paths.directory != "/"
-            if is_inside and self._project.moved_in is None:
-                relative = os.path.relpath(mount["source"], self._paths.directory)
-                yield f"{mount['source']} is a path of the host; write ./{relative} for the one on this machine"
+                text = "{path} is not relabelled: with SELinux, run chcon -Rt container_file_t on it"
+                notices.add(text, name, NoticeKind.SELINUX, path=mount["source"])
+            directory = self._paths.directory
+            if is_within(mount["source"], directory) and directory != "/" and self._project.moved_in is None:
+                text = "{directory}/{path} is a path of the host; write ./{path} for the one on this machine"
+                notices.add(text, name, directory=directory, path=os.path.relpath(mount["source"], directory))
 
-    def _client_notices(self, declared: Declared, path: str) -> Iterator[str]:
-        """Yields the notices to the user about how a bind mount of ``path``, a path of this machine, differs in a
-        swarm from Docker Compose.
-        """
-        shown = self._paths.portable(path)
-        if propagation := declared.mount.get("bind", {}).get("propagation"):
-            yield f"the propagation {propagation} of {shown} is ignored: it needs an absolute path of the host"
+    def _add_client_notices(self, name: str, declared: Declared, path: str, notices: Notices) -> None:
+        """Adds the notices about a bind mount of ``path``, which is a path of this machine."""
+
+        def add(text: str, **fields: str) -> None:
+            notices.add(text, name, path=self._paths.portable(path), **fields)
+
+        if mode := declared.mount.get("bind", {}).get("propagation"):
+            add("the propagation {mode} of {path} is ignored: it needs an absolute path of the host", mode=mode)
         if path in self._directories:
             volume = self._directories[path].volume
-            yield f"{shown} is writable, so it becomes the volume {volume}; nothing is copied back"
+            add("{path} is writable, so it becomes the volume {volume}; nothing is copied back", volume=volume)
         elif not os.path.exists(path):
-            yield f"{shown} does not exist, and is mounted as an empty directory"
+            add("{path} does not exist, and is mounted as an empty directory")
         elif declared.is_writable:
-            yield f"{shown} is sent as a secret, and is read-only; to write to it, mount its directory"
+            add("{path} is sent as a secret, and is read-only; to write to it, mount its directory")
         elif any(is_below(path, outer) for outer in self._directories):
-            yield f"{shown} is sent as a secret, which lacks what services write to the directory around it"
+            add("{path} is sent as a secret, which lacks what services write to the directory around it")

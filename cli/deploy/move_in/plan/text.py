@@ -145,7 +145,7 @@ def difference_lines(plan: MovePlan, placed_specs: Sequence[Spec], lacking_comma
         for text in texts:
             notices.add(text, key)
     for key, name in lost_names(project, plan.found.containers):
-        notices.add(f"the name {name} no longer resolves", key)
+        notices.add("the name {name} no longer resolves", key, name=name)
     for name in _replaced_on_failure(plan):
         notices.add(
             "is created again if the move fails, as this engine cannot restore a mac_address otherwise. "

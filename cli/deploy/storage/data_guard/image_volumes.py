@@ -5,14 +5,19 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING
 
+from pyswarm.cli.composefile.cluster.notices import ProjectNotice
 from pyswarm.common.docker.labels import IMAGE_VOLUME_LABEL, IMAGE_VOLUMES_LABEL
-from pyswarm.common.text import escaped
 
 if TYPE_CHECKING:
     from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
 
+_KEPT = (
+    "keeps data in {path}, a VOLUME of its image, and so stays on {host}; "
+    f"if that may be lost, give it the label {IMAGE_VOLUMES_LABEL}: cache"
+)
 
-def kept_with_data(snapshot: ProjectSnapshot, names: Iterable[str]) -> Iterator[str]:
+
+def kept_with_data(snapshot: ProjectSnapshot, names: Iterable[str]) -> Iterator[ProjectNotice]:
     """Yields a notice for each of the named services that stays on its hosts, as it has data in its image's
     ``VOLUME``.
     """
@@ -30,7 +35,4 @@ def kept_with_data(snapshot: ProjectSnapshot, names: Iterable[str]) -> Iterator[
         if targets:
             hosts = ", ".join(sorted(filter(None, hostnames)))
             paths = ", ".join(sorted(filter(None, targets)))
-            yield escaped(
-                f"{name} keeps data in {paths}, a VOLUME of its image, and so stays on {hosts or 'its host'}; "
-                f"if that may be lost, give it the label {IMAGE_VOLUMES_LABEL}: cache"
-            )
+            yield ProjectNotice(name, _KEPT, (("path", paths), ("host", hosts or "its host")))

@@ -2,7 +2,7 @@
 managers track the host paths that services write to like volumes.
 """
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 from typing import Any
 
 from pyswarm.cli.api.client import Client
@@ -39,15 +39,17 @@ def with_placement(stack: Stack, decision: PlacementDecision) -> Stack:
     return stack._replace(services=specs)
 
 
-def record_paths(client: Client, recordings: Iterable[Recording]) -> None:
+def record_paths(client: Client, recordings: Sequence[Recording]) -> None:
     """Has the managers track bind-mounted paths of hosts like volumes, so that they can back them up and move
     them. Raises CliError.
 
     Call it before the services are sent, because only that tracking keeps the services on the host of their paths.
     """
+    refs = [ref for recording in recordings for ref in recording.new_refs]
+    if refs:
+        what = "a volume; its" if len(refs) == 1 else "volumes; their"
+        emit(escaped(f"Recording {', '.join(refs)} as {what} files stay where they are"))
     for recording in recordings:
-        for ref in recording.new_refs:
-            emit(escaped(f"Recording {ref} as a volume; its files stay where they are"))
         body = {"NodeID": recording.host.id, "Services": recording.services, "Adopts": recording.adopts}
         try:
             warn(client.post("/pyswarm/volumes/paths", body))

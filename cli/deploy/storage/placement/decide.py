@@ -29,7 +29,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from pyswarm.cli.composefile.cluster.mounts.storage import Directory, ServiceGroup
-from pyswarm.cli.composefile.cluster.notices import Notices
+from pyswarm.cli.composefile.cluster.notices import Notices, literal
 from pyswarm.cli.deploy.storage.placement.facts import PlacementFacts, PlacementHost
 from pyswarm.cli.deploy.storage.placement.groups import (
     SplitGroup,
@@ -367,7 +367,7 @@ def _add_share_uses(
             decision.path_uses.setdefault(facts.name_of(key), {})[path] = PathUse(is_written, share=share)
             if is_written:
                 why = f"is on the network file system {share}; any host that has that can run the service"
-                backup_notices.add(left_out_notice(path, why), key)
+                backup_notices.add(left_out_notice("{path}", literal(why)), key, path=path)
 
 
 def _add_backup_notices(facts: PlacementFacts, records: PathRecords, backup_notices: Notices) -> None:
@@ -397,7 +397,7 @@ def _notices_of_left_out_paths(facts: PlacementFacts) -> list[str]:
             continue
         parents = sorted(path for path in facts.paths_to_record() if is_below(mount.path, path))
         if parents and mount.service in facts.storage.singles:
-            notices.add(f"{mount.path} is backed up with {parents[0]}", mount.service)
+            notices.add("{path} is backed up with {parent}", mount.service, path=mount.path, parent=parents[0])
         else:
-            notices.add(left_out_notice(mount.path, mount.left_out), mount.service)
+            notices.add(left_out_notice("{path}", literal(mount.left_out)), mount.service, path=mount.path)
     return notices.lines()

@@ -260,7 +260,7 @@ def test_up_goes_on_without_a_capture_and_names_the_newest_backup(world: World) 
         output = up(world, image="web:2")
     assert all(each.original_id[:12] in output for each in backups(world, for_deployment=False))
     assert (backups(world), world.store.view.services.find("app_web").spec.image) == ([], "web:2")
-    assert "'rollback --data' will not work" in output.splitlines()[-1]
+    assert "'rollback --data' will not work" in "\n".join(output.splitlines()[-5:])
     # The failure is not the schedule's.
     assert "app_data" not in world.pyswarm("status").output
 
@@ -285,7 +285,7 @@ def test_up_waits_for_its_backup_while_that_makes_progress(world: World, makes_p
         output = up(world, image="web:2")
     world.wait(60)
     assert "--no-backup" in output
-    assert ("has reported no progress" in output.splitlines()[-1]) != makes_progress
+    assert ("has reported no progress" in "\n".join(output.splitlines()[-5:])) != makes_progress
     assert (len(backups(world)), image_of_web(world)) == (len(NAMES) if makes_progress else 0, "web:2")
 
 
@@ -308,7 +308,7 @@ def test_up_reports_a_backup_that_fails_after_its_capture(world: World) -> None:
         mock.patch.object(Recorder, "begin", side_effect=lambda *_args: world.wait(70)),
     ):
         output = up(world, image="web:2")
-    assert re.search("will not work.*the disk is full", output.splitlines()[-1])
+    assert re.search("will not work.*the disk is full", "\n".join(output.splitlines()[-5:]))
 
 
 @pytest.mark.parametrize("job", ["backup_capture", "backup_create_set"])
@@ -337,7 +337,7 @@ def test_a_required_backup_names_the_data_without_a_schedule(world: World) -> No
     up(world, volumes=["/uploads"])
     write(world, 1)
     output = ok(world, "compose", "up", "-d", "--force-recreate", "--require-backup")
-    assert re.search(r"will not work for data without a schedule: [^,]*web[^,]*$", output.splitlines()[-1]), output
+    assert re.search(r"will not work for data without a schedule: [^,]*web[^,]*$", output.splitlines()[-3]), output
 
 
 def test_a_restore_waits_for_the_stores_and_names_a_silent_one(tmp_path: Path) -> None:

@@ -24,7 +24,7 @@ from pyswarm.common.types.container import (
 CPU = 10**9
 ABLE = {
     "NCPU": 2, "MemoryLimit": True, "SwapLimit": True, "CpuCfsQuota": True, "CPUShares": True, "CPUSet": True,
-    "CgroupVersion": "1", "SecurityOptions": ["name=seccomp,profile=builtin"], "Warnings": None,
+    "CgroupVersion": "1", "SecurityOptions": ["name=seccomp,profile=builtin", "name=selinux"], "Warnings": None,
     "ServerVersion": "24.0.9",
 }  # fmt: skip
 NOWHERE = Path("/nonexistent")

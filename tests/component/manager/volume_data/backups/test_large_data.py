@@ -154,9 +154,9 @@ def test_a_deployment_leaves_out_a_library_that_was_filled_after_its_last_backup
     assert not refusal.is_ok
     assert "it is larger than 20 GB" in refusal.output
     directory(world, DATABASE).data = (3,)
-    last_line = up(world, library, image="app:2").splitlines()[-1]
-    assert "'rollback --data' will not work for" in last_line
-    assert "it is larger than 20 GB" in last_line
+    warning = up(world, library, image="app:2").splitlines()[-3]
+    assert "'rollback --data' will not work for" in warning
+    assert "it is larger than 20 GB" in warning
     assert {backup.spec.name for backup in backups(world) if backup.is_for_deployment} == {DATABASE}
 
 
