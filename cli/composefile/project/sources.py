@@ -18,6 +18,7 @@ from pyswarm.cli.composefile.project.patterns import RESET, Patterns, Rewrite, r
 from pyswarm.cli.composefile.project.selection import REFERABLE
 from pyswarm.cli.composefile.stack.load import MAX_FILE_BYTES
 from pyswarm.cli.composefile.stack.schema import NEWEST
+from pyswarm.cli.composefile.syntax.advice import INSTEAD_OF_JOBS
 from pyswarm.cli.composefile.syntax.budget import SizeBudget
 from pyswarm.cli.composefile.syntax.document import documents
 from pyswarm.cli.composefile.syntax.interpolation import ComposeInterpolation
@@ -127,12 +128,25 @@ class SourceReader:
         document = _without(document, "include")
         if include.data is None or include.tag == RESET:
             return document
-        include = settled(include)
+        include, has_own_jobs = settled(include), document.get("jobs") is not None
         for index, entry in enumerate(schema.INCLUDE.read(include, "include", NEWEST)):
             included = self._included(entry, scope, (include.data[index], member("include", index)))
             objects = {key: value for key, value in included.items() if key in ("services", "jobs", *REFERABLE)}
             document = merged(included._replace(data=objects), document)
-        return document
+        is_included = len(scope.including) > 1
+        return document if has_own_jobs or is_included else self._without_unneeded_jobs(document)
+
+    def _without_unneeded_jobs(self, document: Value) -> Value:
+        """Drops the jobs of included files with a warning, because earlier releases have deployed such projects.
+        If a service depends on a job, the jobs stay, so that the schema refuses them.
+        """
+        jobs, services = document.get("jobs"), document.get("services")
+        if jobs is None or services is None or not jobs.data:
+            return document
+        if any(service.get("depends_on", job) for _, service in services.items() for job, _ in jobs.items()):
+            return document
+        self.warnings.append(str(ComposeError(jobs, "jobs", f"ignored in a swarm: {INSTEAD_OF_JOBS}")))
+        return _without(document, "jobs")
 
     def _included(self, entry: dict[str, Any], scope: FileScope, named_at: tuple[Value, str]) -> Value:
         """Reads the project that one entry of ``include`` names, with that project's own directory and env files.

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 import yaml
 from support.pages import ROOT, section
-from support.translated import specs_of, translated
+from support.translated import project_of, specs_of, translated
 
 from pyswarm.cli.composefile.cluster.keys import KEYS
 from pyswarm.cli.composefile.project import schema
@@ -225,6 +225,13 @@ def test_an_included_job_that_a_service_needs_gets_the_advice(tmp_path: Path) ->
     (tmp_path / "jobs.yaml").write_text("jobs: {tidy: {image: img, triggers: {manual: true}}}")
     with chdir(tmp_path), pytest.raises(ComposeError, match=r"jobs\.yaml:1: jobs: .* move each job to services"):
         translated("include: [jobs.yaml]\nservices: {web: {image: img, depends_on: [tidy]}}")
+
+
+def test_an_included_job_that_nothing_needs_gets_a_warning(tmp_path: Path) -> None:
+    (tmp_path / "jobs.yaml").write_text("jobs: {tidy: {image: img, triggers: {manual: true}}}")
+    with chdir(tmp_path):
+        (warning,) = project_of("include: [jobs.yaml]\nservices: {web: {image: img}}").warnings
+    assert "jobs.yaml:1: jobs: ignored in a swarm: move each job to services" in warning
 
 
 def test_every_key_that_the_loader_takes_is_decided() -> None:
