@@ -14,7 +14,9 @@ from ipaddress import IPv4Address, IPv4Network, ip_network
 from typing import NamedTuple
 
 from pyswarm.cli.composefile.cluster.notices import Notices
+from pyswarm.cli.composefile.cluster.scheduling import replicas
 from pyswarm.cli.composefile.cluster.values import picked
+from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.composefile.syntax.value import InvalidValue
@@ -33,8 +35,10 @@ class SwarmNetwork(NamedTuple):
     subnet: str = ""
     gateway: str = ""
     ip_range: str = ""
-    #: The addresses of an external network that are not free for the project.
-    taken: frozenset[str] = frozenset()
+    #: Who has each address that is not free, by address. A service is given by its name in the swarm.
+    holders: Mapping[str, str] = {}
+    #: The end of a message, which says how to create the network again. Empty for an external network.
+    advice: str = ""
 
 
 def written_addresses(project: Project, key: str) -> dict[str, str]:
@@ -127,6 +131,9 @@ def _pool(project: Project, key: str, given: Config, network: SwarmNetwork, noti
             ignore("ip_range", f"{given['ip_range']} is not a range within {subnet}")
         elif str(span) != network.ip_range and not _has_room(project, key, span, fixed):
             ignore("ip_range", f"{span} is too small, as each service also needs a virtual IP")
+        elif network.ip_range == subnet and str(span) != subnet:
+            # The range may have been too small for the services that the network was created with.
+            ignore("ip_range", f"the network was deployed without it{network.advice}")
         else:
             pool["ip_range"] = str(span)
         # Docker takes the default gateway from the range, so a file may give the first address to a service.
@@ -167,7 +174,7 @@ def _has_room(project: Project, key: str, span: IPv4Network, fixed: Mapping[str,
     needed = 1
     for name, service in project.all_services.items():
         if key in service.get("networks", {}) and name not in fixed:
-            needed += 1 + service.get("scale", service.get("deploy", {}).get("replicas", 1))
+            needed += 1 + replicas(service)
     return _free_count(span, fixed.values()) >= needed
 
 
@@ -179,12 +186,15 @@ def _why_not_fixed(project: Project, key: str, name: str, translated: Config, ne
         return "a fixed address is for a service with one replica"
     if why := why_unusable(address, network.subnet or "0.0.0.0/0", network.gateway):
         return f"{address} {why}"
-    if address in network.taken:
-        return f"{address} is in use on network {key}"
     # Services of different profiles may be alternatives that never run together.
     rivals = [other for other in written if not project.disabled.get(other, {}).get("profiles")]
     sharers = sorted(other for other in rivals if written[other] == address)
-    return f"{address} is given to {' and '.join(sharers)}" if len(sharers) > 1 else ""
+    if len(sharers) > 1:
+        return f"{address} is given to {' and '.join(sharers)}"
+    holder = network.holders.get(address)
+    if holder and holder != service_name(project.name, name):
+        return f"{address} is in use by {holder}{network.advice}"
+    return ""
 
 
 def _first_use(address: str, services: Mapping[str, Config]) -> str:

@@ -9,7 +9,7 @@ No running task has to give way, as the keys stay ignored until the project is r
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -28,6 +28,8 @@ from pyswarm.common.types import NodeDescription
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Network, Service
 
+_NOT_UPGRADED = SwarmNetwork("some nodes run a release of pyswarm before 0.8")
+
 
 def known_networks(client: Client, project: Project) -> dict[str, SwarmNetwork]:
     """Returns what the swarm says about each network for which the project's files have addresses, by its key in
@@ -43,17 +45,12 @@ def known_networks(client: Client, project: Project) -> dict[str, SwarmNetwork]:
     found = {}
     for key, given in declared.items():
         network = present.get(given["name"])
-        pool = _pool_of(network) if network is not None else {}
-        if not is_upgraded:
-            found[key] = SwarmNetwork("some nodes run a release of pyswarm before 0.8")
-        elif pool.get("IPRange") and not given.get("external"):
-            found[key] = SwarmNetwork(ip_range=pool["IPRange"])
-        elif not given.get("external"):
-            found[key] = SwarmNetwork() if network is None else _deployed_without(key)
-        elif network is not None and pool:
-            found[key] = _external(client, project, key, network)
-        else:
+        if network is not None and _pool_of(network):
+            found[key] = _existing(client, project, key, network, is_upgraded=is_upgraded)
+        elif given.get("external"):
             found[key] = SwarmNetwork(f"the swarm has no overlay network {given['name']} with that subnet")
+        else:
+            found[key] = SwarmNetwork() if is_upgraded else _NOT_UPGRADED
     return found
 
 
@@ -76,34 +73,49 @@ def _is_upgraded(client: Client) -> bool:
     return True
 
 
-def _deployed_without(key: str) -> SwarmNetwork:
-    down, up = quoted_command(typed_compose(), "down"), quoted_command(typed_compose(), "up")
-    return SwarmNetwork(f"network {key} was deployed without it; {down} and then {up} apply the addresses")
-
-
-def _external(client: Client, project: Project, key: str, network: Network) -> SwarmNetwork:
-    """Returns what the swarm says about ``network``, which is the project's external network ``key``."""
-    network_id, pool = network["Id"], _pool_of(network)
-    services = {service["ID"]: service for service in client.listed("services", {})}
+def _existing(client: Client, project: Project, key: str, network: Network, *, is_upgraded: bool) -> SwarmNetwork:
+    """Returns what the swarm says about ``network``, which is the project's network ``key``."""
+    pool, services = _pool_of(network), client.listed("services", {})
     wanting = {service_name(project.name, name) for name in written_addresses(project, key)}
-    held = [_fixed_address(s, network_id) for s in services.values() if s["Spec"]["Name"] in wanting]
-    if "" in held and not any(held):
-        return _deployed_without(key)
-    # The files decide about the fixed addresses of the project's own services.
-    own_ids = set()
-    taken = list(pool.get("AuxiliaryAddresses", {}).values())
-    for service_id, service in services.items():
-        address = _fixed_address(service, network_id)
-        if address and service["Spec"]["Labels"].get(STACK_LABEL) == project.name:
-            own_ids.add(service_id)
+    held = [_fixed_address(s, network["Id"]) for s in services if s["Spec"]["Name"] in wanting]
+    # Services keep the addresses that they have, even if a host goes back to an earlier release.
+    if not is_upgraded and not any(held):
+        return _NOT_UPGRADED
+    down, up = quoted_command(typed_compose(), "down"), quoted_command(typed_compose(), "up")
+    advice = f"; {down} and then {up} apply the addresses"
+    is_external = project.model["networks"][key].get("external")
+    was_ignored = ("" in held and not any(held)) if is_external else not pool.get("IPRange")
+    if was_ignored:
+        return SwarmNetwork(f"network {key} was deployed without it{advice}")
+    holders = _holders(client, project, network["Id"], services)
+    if not is_external:
+        return SwarmNetwork(ip_range=pool["IPRange"], holders=holders, advice=advice)
+    holders |= {text: f"the auxiliary address {name}" for name, text in pool.get("AuxiliaryAddresses", {}).items()}
+    return SwarmNetwork(subnet=pool["Subnet"], gateway=pool.get("Gateway", ""), holders=holders)
+
+
+def _holders(client: Client, project: Project, network_id: str, services: Iterable[Service]) -> dict[str, str]:
+    """Returns the name of the service that has each address, by address. It leaves out the fixed addresses that
+    this deployment can hand over. Addresses of other networks are included, and do no harm, as no subnets overlap.
+    """
+    unselected = {service_name(project.name, name) for name in project.disabled}
+    found: dict[str, str] = {}
+    dynamic_names, handed_over = {}, set()
+    for service in services:
+        name, address = service["Spec"]["Name"], _fixed_address(service, network_id)
+        if not address:
+            dynamic_names[service["ID"]] = name
+            found |= {vip["Addr"]: name for vip in service["Endpoint"].get("VirtualIPs", ())}
+        elif name in unselected or service["Spec"]["Labels"].get(STACK_LABEL) != project.name:
+            found[address] = name
         else:
-            taken += [address or "", *(vip["Addr"] for vip in service["Endpoint"].get("VirtualIPs", ()))]
+            handed_over.add(address)
     for task in client.listed("tasks", {"desired-state": ["running"]}):
-        if task["ServiceID"] in services and task["ServiceID"] not in own_ids:
-            taken += [text for attached in task.get("NetworksAttachments", ()) for text in attached["Addresses"]]
-    # Subnets do not overlap, so the addresses on other networks do no harm.
-    addresses = frozenset(text.partition("/")[0] for text in taken).difference(filter(None, held))
-    return SwarmNetwork(subnet=pool["Subnet"], gateway=pool.get("Gateway", ""), taken=addresses)
+        if task["ServiceID"] in dynamic_names:
+            for attached in task.get("NetworksAttachments", ()):
+                found |= dict.fromkeys(attached["Addresses"], dynamic_names[task["ServiceID"]])
+    unmasked = {text.partition("/")[0]: name for text, name in found.items()}
+    return {text: name for text, name in unmasked.items() if text not in handed_over}
 
 
 def _fixed_address(service: Service, network_id: str) -> str | None:

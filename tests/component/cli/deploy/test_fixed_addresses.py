@@ -219,6 +219,44 @@ def test_an_unneeded_address_that_another_project_has_gets_a_notice(world: World
     assert f"{FIXED} is in use" in up(world, EXTERNAL, app=at(FIXED))
 
 
+def test_a_host_that_goes_back_takes_no_address_away(world: World) -> None:
+    up(world, pool(), dns=at(FIXED))
+    set_format(world, 7)
+    assert "is up to date" in run(world, "compose up -d")
+
+
+def test_an_ignored_range_stays_ignored_when_the_project_shrinks(world: World) -> None:
+    network = pool(ip_range="172.29.0.8/29")
+    assert "too small" in up(world, network, app={"scale": 4})
+    assert "apply the addresses" in up(world, network, app={})
+
+
+def test_an_unneeded_address_that_the_project_uses_gets_a_notice(world: World) -> None:
+    up(world, pool(), app={})
+    before, address = task_of(world, APP).id, address_of(world, APP)
+    assert f"in use by {APP}" in up(world, pool(), app={}, dns=at(address, dns=address), is_ok=False)
+    assert "apply the addresses" in up(world, pool(), app={}, dns=at(address))
+    assert task_of(world, APP).id == before
+
+    up(world, pool(), app=at(address))
+    assert list(task_of(world, APP).spec.fixed_addresses.values()) == [address]
+    assert f"in use by {APP}" in up(world, pool(), app=at(address, profiles=["other"]), dns=at(address))
+    run(world, "compose down")
+    run(world, "compose up -d")
+    assert list(task_of(world, DNS).spec.fixed_addresses.values()) == [address]
+
+
+def test_the_address_survives_scaling_a_new_name_and_its_rollback(world: World) -> None:
+    up(world, pool(), dns=at(FIXED))
+    assert "one replica" in run(world, "compose up -d --scale dns=2")
+    run(world, "compose up -d")
+    assert address_of(world, DNS) == FIXED
+    up(world, pool(), app=at(FIXED))
+    assert address_of(world, APP) == FIXED
+    run(world, "compose rollback")
+    assert address_of(world, DNS) == FIXED
+
+
 def test_fixed_addresses_are_stored_in_format_8() -> None:
     template = TaskSpec(networks=(NetworkAttachmentConfig(target="n", ipv4_address=FIXED),))
     endpoint = Endpoint(fixed_addresses={"n": f"{FIXED}/24"})
