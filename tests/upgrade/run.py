@@ -14,6 +14,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "deploy")]
 
+import old_addresses  # noqa: E402
 import old_volumes  # noqa: E402
 from kept_data import FIRST_FORMAT, KeptData  # noqa: E402
 from large_data import upgrade_large_data  # noqa: E402
@@ -100,12 +101,18 @@ def upgrade(lab: Lab, old: Release) -> int:
     if old.format >= FIRST_FORMAT:
         with step(f"release {old.version} serves a domain from a volume with a standby and a backup"):
             kept = KeptData(lab)
+    addressed = None
+    if old.format == old_addresses.FORMAT:
+        with step(f"release {old.version} deploys a project, and ignores its addresses"):
+            addressed = old_addresses.OldAddresses(lab, old)
     for host in HOSTS[:2]:
         with step(f"{host} is upgraded"):
             failed += replace(lab, host, keeps_names=keeps_names)
             learn(lab, host)
     with step(f"a stack is deployed twice, without anything that {old.version} cannot read"):
         deploy_twice(lab, "mixed")
+        if addressed is not None:
+            addressed.check_unchanged("before 0.8")
     with step("h2 goes back"), old.daemons():
         failed += replace(lab, "h2", keeps_names=keeps_names)
         learn(lab, "back")
@@ -133,6 +140,9 @@ def upgrade(lab: Lab, old: Release) -> int:
             assert f"upgrade or remove {OLD_WORKER}" in refused.stderr
         failed += replace(lab, OLD_WORKER, keeps_names=keeps_names)
         lab.sh("h1", "pyswarm", "network", "check")
+    if addressed is not None:
+        with step("the project keeps its task, until down and up apply its addresses"):
+            addressed.check_upgraded()
     if lacks_ipv6_ports:
         with step("no port answers over IPv6 until the setting is turned on"):
             assert hosts_with_ipv6_port(lab) == []
