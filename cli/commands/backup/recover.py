@@ -8,10 +8,9 @@ import click
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.parsing.base import command, is_confirmed, pass_client
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.cli.shared.messages import warn_last
 from pyswarm.cli.shared.output import emit, fail_with, table, warn
 from pyswarm.cli.shared.units import ago
-from pyswarm.cli.shared.unread_stores import unread_store_warnings
+from pyswarm.cli.shared.unread_stores import repeat_last, unread_store_warnings
 from pyswarm.cli.tasks.progress.operation import follow
 from pyswarm.common.text import abridged
 
@@ -44,7 +43,7 @@ def recover(client: Client, lost: tuple[str, ...], node: str, consistent: bool, 
     # Only the nodes that were shown are recovered, even if others have gone down in the meantime.
     confirmed = {"Lost": [found["ID"] for found in plan["Nodes"]], "Node": node, "Consistent": consistent}
     begun = client.post("/pyswarm/swarm/recover", confirmed)
-    warn_last(unread_store_warnings(begun))
+    repeat_last(unread_store_warnings(begun))
     errors = []
     for volume in begun["Volumes"]:
         try:

@@ -14,7 +14,7 @@ from pyswarm.cli.parsing.base import command, is_confirmed, pass_client
 from pyswarm.cli.shared.errors import CliError, DaemonError, ReportedError
 from pyswarm.cli.shared.messages import advise, conclude, warn_last
 from pyswarm.cli.shared.output import emit, emit_lines, fail_with, note, warn
-from pyswarm.cli.shared.unread_stores import unread_store_warnings
+from pyswarm.cli.shared.unread_stores import repeat_last, unread_store_warnings
 from pyswarm.cli.tasks.progress.operation import wait_ended
 from pyswarm.common.errors import UpdateOutOfSequence
 from pyswarm.common.text import escaped
@@ -50,7 +50,7 @@ def failover(client: Client, node: str, dry_run: bool, consistent: bool, force: 
             raise ReportedError
         return
     plan, operation = _begin(client, node, query, force=force)
-    warn_last(unread_store_warnings(plan))
+    repeat_last(unread_store_warnings(plan))
     if detach:
         emit(operation["ID"])
     else:

@@ -13,7 +13,7 @@ from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.messages import warn_last
 from pyswarm.cli.shared.output import emit, note, table, truncated_id, warn
 from pyswarm.cli.shared.units import ago, parse_time
-from pyswarm.cli.shared.unread_stores import unread_store_warnings
+from pyswarm.cli.shared.unread_stores import repeat_last, unread_store_warnings
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.tasks.progress.operation import follow
 from pyswarm.cli.tasks.states import is_stopped
@@ -139,7 +139,7 @@ def run(client: Client, plan: RestorePlan, *, stay_stopped: bool) -> None:
     time = follow(client, read_with_retries(lambda: operation(client, operation_id), note))["Result"]
     if left_out := abridged([part["Volume"] for part in plan.left_out]):
         warn_last([escaped(f"the restore has left out {left_out}")])
-    warn_last(plan.store_warnings)
+    repeat_last(plan.store_warnings)
     # The replaced data of a host that is gone stays there, where no restore finds it.
     if plan.running_id or not all(part.get("NewHost") for part in plan.parts):
         show_replaced(plan.project, time)

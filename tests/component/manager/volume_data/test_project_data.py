@@ -337,7 +337,7 @@ def test_a_required_backup_names_the_data_without_a_schedule(world: World) -> No
     up(world, volumes=["/uploads"])
     write(world, 1)
     output = ok(world, "compose", "up", "-d", "--force-recreate", "--require-backup")
-    assert re.search(r"will not work for data without a schedule: [^,]*web[^,]*$", output.splitlines()[-3]), output
+    assert re.search(r"without a schedule: [^,\n]*uploads[^,\n]*\nProject app is deployed", output), output
 
 
 def test_a_restore_waits_for_the_stores_and_names_a_silent_one(tmp_path: Path) -> None:
@@ -355,7 +355,7 @@ def test_a_restore_ends_with_the_stores_that_it_could_not_search(tmp_path: Path)
     unread = mock.patch.object(BackupCatalog, "wait_until_read", return_value=("offsite",))
     with unread, simulated_swarm(tmp_path, 1, mock.Mock()) as world:
         backed_up(world)
-        assert ok(world, "compose", "restore", "-f").splitlines()[-1].endswith("newer backups on offsite")
+        assert "newer backups on offsite" in ok(world, "compose", "restore", "-f").rpartition("1/1 running")[2]
 
 
 def test_a_backup_does_not_expire_while_its_deployment_still_waits(world: World) -> None:
