@@ -50,7 +50,7 @@ from pyswarm.daemon.membership.init_options import (
     check_availability,
 )
 from pyswarm.daemon.membership.join_client import choose_joining_addrs, join_cluster
-from pyswarm.daemon.membership.last_key import KEY_NOT_READ, save_recovery_key
+from pyswarm.daemon.membership.last_key import save_recovery_key
 from pyswarm.daemon.membership.leaving import leave_raft, leave_refusal, leave_warning, managers_reached
 from pyswarm.daemon.membership.lost_managers import find_managers, has_lost_managers
 from pyswarm.daemon.membership.manager_folder import finish_put_aside, refuse_data
@@ -449,12 +449,13 @@ class NodeService:
             if self._conflict.error:
                 await self._current.halt()
                 warning = await self._conflict.reset(membership)
-                return tuple(filter(None, (warning, await self._end_tasks_and_forget())))
-            warnings = []
+                return tuple(filter(None, (warning, *await self._end_tasks_and_forget())))
+            warnings, may_be_last = [], False
             if membership.role == "manager":
-                warnings.append(await self._leave_managers(membership, force))
+                warning, may_be_last = await self._leave_managers(membership, force)
+                warnings.append(warning)
             warnings.append(save_proof(self._folders, timestamp(self._clock.now())))
-            warnings.append(await self._end_tasks_and_forget())
+            warnings += await self._end_tasks_and_forget(saves_key=may_be_last)
             log.info("left the swarm", node=membership.node_id, cluster=membership.cluster_id)
             return tuple(warning for warning in warnings if warning)
 
@@ -484,33 +485,36 @@ class NodeService:
         """Releases a standalone container's address on an overlay network."""
         self._current.agent.detach(place_id)
 
-    async def _leave_managers(self, membership: Membership, force: bool) -> str:
+    async def _leave_managers(self, membership: Membership, force: bool) -> tuple[str, bool]:
         """Asks the managers to remove this manager from the Raft group, where that is needed and possible. Returns
-        a warning about the remaining managers or, on the last manager, about the recovery key, or an empty text.
+        a warning about the remaining managers or an empty text, and whether this manager may be the last one.
 
         Without ``force`` it raises WrongMembership, or SwarmLocked on a locked manager, unless the node was
         already removed from the swarm.
         """
         if self._current.is_removed:
             # The other managers already work without this manager, so its leaving endangers nothing.
-            return ""
+            return "", False
         knows_no_other = all(addr == membership.manager_addr for addr in membership.managers)
         if self._current.is_locked:
             if not force:
                 raise SwarmLocked
             # A locked manager acts as a worker, and a worker may not ask how many managers there are.
-            return KEY_NOT_READ if knows_no_other else leave_warning(membership.node_id, None, counted_out=False)
+            warning = "" if knows_no_other else leave_warning(membership.node_id, None, counted_out=False)
+            return warning, knows_no_other
         identity = TLSIdentity.load(self._folders.certs)
         reach = await managers_reached(identity, membership)
         if not force:
             raise WrongMembership(leave_refusal(reach))
         is_last_manager = knows_no_other if reach is None else reach.managers == 1
         if is_last_manager:
-            return await save_recovery_key(identity, membership, self._settings.volumes_for(self._folders.data))
-        warning = leave_warning(membership.node_id, reach, counted_out=await leave_raft(identity, membership))
+            return "", True
+        is_counted_out = await leave_raft(identity, membership)
+        warning = leave_warning(membership.node_id, reach, counted_out=is_counted_out)
         if warning:
             log.warning("left the swarm although the quorum needed this manager", warning=warning)
-        return warning
+        # The managers that have not answered may be lost for good.
+        return warning, not is_counted_out
 
     async def _check_promotion(self) -> None:
         """Raises FailedPrecondition when this node cannot become a manager, because a program is missing or a port
@@ -593,11 +597,17 @@ class NodeService:
         self._current.forget()
         self._conflict.error = ""
 
-    async def _end_tasks_and_forget(self) -> str:
-        """Removes this node's containers, deletes its membership, and restores the host's settings. Returns a
-        warning for the user, or an empty text.
+    async def _end_tasks_and_forget(self, *, saves_key: bool = False) -> list[str]:
+        """Removes this node's containers, deletes its membership, and restores the host's settings. With
+        ``saves_key``, the recovery key outlasts that. Returns warnings for the user, which may be empty texts.
         """
-        warning = await self._current.leave()
+        warnings = [await self._current.leave()]
+        if saves_key:
+            await self._current.halt()
+            directory = self._settings.volumes_for(self._folders.data)
+            warnings.append(
+                await asyncio.to_thread(save_recovery_key, self._folders, self._lock.keys, directory, self._clock)
+            )
         await self._halt_and_forget()
         await restore_host_settings(self._folders.run)
-        return warning
+        return warnings

@@ -1,45 +1,64 @@
 """Saves the recovery key when the last manager leaves. The backups outlast the swarm, and need that key.
 
-The swarm cannot know whether a key that it once printed was kept, so it saves the key whenever it has backups.
+1. The swarm cannot know whether a key that it once printed was kept, so it saves the key whenever it has backups.
+2. The key is read from the disk, which needs no leader.
+3. With autolock, the disk alone must not open the backups. So the key is shown instead of being written, and a
+   manager that is locked leaves its encrypted data behind.
 """
 
 from pathlib import Path
 
-import grpc.aio
+from pyswarm.common.errors import PyswarmError, SwarmLocked
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.system.durable import make_directory_durably, rename_durably, write_durably
+from pyswarm.common.types import Cluster
+from pyswarm.daemon.state import Folders
+from pyswarm.manager.consensus.raft.types import RaftStorageError, StorageFullError
+from pyswarm.manager.consensus.raft.unlocking import UnlockKeys
 
-from pyswarm.common.security.tls import TLSIdentity
-from pyswarm.common.system.durable import make_directory_durably, write_durably
-from pyswarm.daemon.state import Membership
-from pyswarm.proto.v1 import control_pb2 as pb
-from pyswarm.proto.v1.control_pb2_grpc import ControlStub
-
-_TIMEOUT_S = 5.0
-KEY_NOT_READ = (
-    "the recovery key, which opens the backups of volumes, could not be read: unless you have saved it, only a "
-    "backup of the swarm still has it"
-)
+_NOT_READ = "the recovery key of the backups could not be saved, so only a backup of the swarm still has it"
+_NEEDED = "only the recovery key opens this swarm's backups"
 
 
-async def save_recovery_key(identity: TLSIdentity, membership: Membership, directory: Path) -> str:
-    """Writes the key into a file in ``directory`` that only root can read. Returns a warning that says what has
-    become of the key, or an empty text if the swarm has neither a backup nor a backup store.
+def save_recovery_key(folders: Folders, unlock_keys: UnlockKeys, directory: Path, clock: Clock) -> str:
+    """Saves the key from a stopped manager's data, normally as a file in ``directory``. Returns a warning that
+    says what has become of the key, or an empty text if the swarm has neither a backup nor a backup store. It
+    blocks.
     """
+    # The imports are here because a worker's daemon does not need the manager's code.
+    from pyswarm.manager.consensus.raft.saved import read_log
+    from pyswarm.manager.control.swarm_backups import replayed
+
     try:
-        async with identity.channel(membership.manager_addr, expect=membership.node_id) as channel:
-            control = ControlStub(channel)
-            backups = await control.List(pb.ListRequest(kind="backup"), timeout=_TIMEOUT_S)
-            stores = await control.ListBackupStores(pb.Empty(), timeout=_TIMEOUT_S)
-            if not backups.objects and not stores.objects:
-                return ""
-            key = (await control.ReadRecoveryKey(pb.Empty(), timeout=_TIMEOUT_S)).key
-    except grpc.aio.AioRpcError:
-        return KEY_NOT_READ
-    path = directory / f"recovery-{membership.cluster_id}.key"
+        view = replayed(read_log(folders.raft, unlock_keys), clock).view
+    except SwarmLocked:
+        return _keep_locked_data(folders.manager, clock)
+    except (PyswarmError, RaftStorageError, StorageFullError, OSError):
+        return f"{_NOT_READ}: this manager's data cannot be read"
+    if view.cluster is None or not (len(view.backups) or view.cluster.backup_stores.stores):
+        return ""
+    return _hand_over(view.cluster, directory)
+
+
+def _hand_over(cluster: Cluster, directory: Path) -> str:
+    key, path = cluster.backup_stores.recovery_key, directory / f"recovery-{cluster.id}.key"
+    if cluster.unlock_key:
+        return f"{_NEEDED}, and autolock keeps it off the disk, so save it now: {key}"
     try:
         make_directory_durably(directory)
         write_durably(path, f"{key}\n".encode())
     except OSError as exc:
-        return (
-            f"{path} cannot be written ({exc.strerror}), so keep the recovery key of the backups yourself: {key}"
-        )
-    return f"only the recovery key opens this swarm's backups: it is now in {path}, so move that to a safe place"
+        return f"{_NEEDED}, and {path} cannot be written ({exc.strerror}), so save it now: {key}"
+    return f"{_NEEDED}: it is now in {path}, so move that to a safe place"
+
+
+def _keep_locked_data(folder: Path, clock: Clock) -> str:
+    kept = folder.with_name(f"{folder.name}.locked-{clock.now():.0f}")
+    try:
+        rename_durably(folder, kept)
+    except OSError as exc:
+        return f"{_NOT_READ}: {folder} is locked, and cannot be renamed ({exc.strerror})"
+    return (
+        f"{_NEEDED}, so the locked data with that key stays in {kept}. To get the key, rename that to {folder}, "
+        "and run 'pyswarm swarm unlock', 'pyswarm swarm init --force-new-cluster' and 'pyswarm backup key'"
+    )

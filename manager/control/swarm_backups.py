@@ -17,7 +17,7 @@ from pyswarm.manager.access.audit import Auditor
 from pyswarm.manager.consensus.leading.forward import FORWARDED_KEY, forwarded_by, leader_elsewhere, was_forwarded
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.raft import RaftGeneration, UnlockKeys
-from pyswarm.manager.consensus.raft.saved import read_log
+from pyswarm.manager.consensus.raft.saved import SavedLog, read_log
 from pyswarm.manager.consensus.state import Store
 from pyswarm.proto.control.streams import messages_of
 from pyswarm.proto.errors import errors_to_caller
@@ -58,13 +58,19 @@ def backup_of_folder(folder: Path, clock: Clock, given: UnlockKeys | None = None
     its unlock key is not given, and FailedPrecondition if there is no swarm in it.
     """
     log = read_log(folder, given)
+    store = replayed(log, clock)
+    state = store.snapshot()()
+    return _backup(store, state, clock, index=log.last_index, term=log.term, generation=log.generation.number)
+
+
+def replayed(log: SavedLog, clock: Clock) -> Store:
+    """Returns a store with the state at the end of a saved log."""
     store = Store(clock)
     if log.state is not None:
         store.restore(log.state, log.base)
     for index, command in log.commands:
         store.apply(index, command)
-    state = store.snapshot()()
-    return _backup(store, state, clock, index=log.last_index, term=log.term, generation=log.generation.number)
+    return store
 
 
 def _backup(

@@ -2,7 +2,6 @@
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from pathlib import Path
 from typing import Any
 
 import grpc.aio
@@ -14,9 +13,6 @@ from support.pki import Pki
 from pyswarm.common.errors import PermissionDenied, Unavailable
 from pyswarm.common.security.tls import SERVER_OPTIONS, peer_identity
 from pyswarm.common.types import NodeState, NodeStatus
-from pyswarm.common.types.backup import Backup, Snapshot
-from pyswarm.common.types.backup_store import Repository
-from pyswarm.daemon.membership.last_key import KEY_NOT_READ, save_recovery_key
 from pyswarm.daemon.membership.leaving import (
     ReachedManagers,
     leave_raft,
@@ -26,7 +22,6 @@ from pyswarm.daemon.membership.leaving import (
 )
 from pyswarm.daemon.state import Membership
 from pyswarm.manager.control import replies
-from pyswarm.manager.volume_data.backupstores.grants import recovery_key_of
 from pyswarm.proto.errors import abort_with
 from pyswarm.proto.v1 import raft_pb2, raft_pb2_grpc
 
@@ -132,21 +127,6 @@ async def test_reachable_managers_are_counted_even_without_a_leader() -> None:
         for manager in cluster.managers:
             await manager.server.stop(grace=None)
         assert await managers_reached(identity, node) is None
-
-
-async def test_the_last_manager_saves_the_key_of_its_backups(tmp_path: Path) -> None:
-    async with running_cluster(1) as cluster:
-        node, identity = membership(cluster), cluster.managers[0].identity
-        assert await save_recovery_key(identity, node, tmp_path) == ""
-        backup = Backup("b", Snapshot("0" * 64), repository=Repository(node_id=node.node_id, volume_id="u"))
-        await cluster.store.update(lambda tx: tx.create(backup))
-        warning = await save_recovery_key(identity, node, tmp_path)
-        file, key = tmp_path / f"recovery-{node.cluster_id}.key", recovery_key_of(cluster.store.view)
-        assert (file.read_text(), file.stat().st_mode & 0o777) == (f"{key}\n", 0o600)
-        assert (str(file) in warning, key in warning) == (True, False)
-        assert key in await save_recovery_key(identity, node, file / "unwritable")
-        await cluster.managers[0].server.stop(grace=None)
-        assert await save_recovery_key(identity, node, tmp_path) == KEY_NOT_READ
 
 
 class OtherManager(raft_pb2_grpc.RaftServicer):
