@@ -15,6 +15,7 @@ from prometheus_client import CollectorRegistry
 from pyswarm.common.backupstores.objects import ObjectStore
 from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition, Unavailable
+from pyswarm.common.nodes.ballast import fill_ballast
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
@@ -82,6 +83,9 @@ log = get_logger("manager")
 
 #: How long calls may still take once the manager stops.
 _GRACE_S = 0.2
+#: The space that is held back for the Raft log. It has to last until a user has noticed the full disk.
+_BALLAST_BYTES = 64 * 1024**2
+_BALLAST_INTERVAL_S = 60.0
 
 
 @dataclass(frozen=True)
@@ -181,6 +185,7 @@ class Manager:
             UsageMetrics(self._store, raft, parts.usage, self._collectors)
         raft.on_leader(parts.events.check_leader)
         self._owner.spawn(parts.events.run(), "events")
+        self._owner.spawn(self._keep_ballast(), "ballast")
         self._leader = LeaderComponents(parts.leaders_loops(), prepare=self._prepare_leadership)
         raft.on_leadership(self._leadership_changed)
         await self._listen(parts, formats)
@@ -269,6 +274,12 @@ class Manager:
         self._peers.on_connected = raft.peer_connected
         self._peers.on_ended = raft.peer_ended
         return raft
+
+    async def _keep_ballast(self) -> None:
+        """Holds back the space with which the Raft log goes on when the disk is full, until it is cancelled."""
+        while True:
+            await asyncio.to_thread(fill_ballast, self._config.data_dir, _BALLAST_BYTES)
+            await self._clock.sleep(_BALLAST_INTERVAL_S)
 
     def _follow_lock(self, raft: RaftNode) -> None:
         """Starts the background task that locks or unlocks this manager's data whenever the swarm's autolock

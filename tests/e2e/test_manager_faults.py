@@ -12,6 +12,8 @@ from support.deadline import Deadline
 from support.env import wait_until
 from support.lab import Lab
 
+from pyswarm.common.nodes.ballast import remove_ballast
+
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 #: The end of every message about a damaged file; the tests follow this advice.
@@ -86,6 +88,9 @@ def test_a_full_disk_refuses_writes_in_time_and_goes_on_when_there_is_space(thre
     three.ask = "h1"
     three.have_lead("h1")
     folder = raft_folder(three, "h1")
+    # A file in its place keeps the ballast from being filled again.
+    remove_ballast(folder.parent)
+    (folder.parent / ".ballast").touch()
     filler = folder.parent / "filler"
     with contextlib.suppress(OSError), filler.open("wb", buffering=0) as file:
         while True:

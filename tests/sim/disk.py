@@ -210,6 +210,9 @@ class SimDisk(Disk):
         self._open[self._opened] = file
         return self._opened
 
+    def make_room(self, folder: Path) -> bool:
+        return False
+
     def open_rw(self, path: Path) -> int:
         return self._descriptor(self._find(path))
 

@@ -97,7 +97,8 @@ def _usage(name: str, members: list[int]) -> Figures:
 def _directories(host: LabHost) -> Figures:
     data = host.data_dir
     for directory in sorted(path for path in (*data.glob("*"), *data.glob("manager/*")) if path.is_dir()):
-        if directory != data / "manager":
+        # The ballast grows to a fixed size in the first 16 minutes.
+        if directory not in (data / "manager", data / "manager/.ballast"):
             yield from _size(f"data/{directory.relative_to(data)}", directory)
     for directory in sorted(path for path in host.folder.glob("pyswarm-volumes/*") if path.is_dir()):
         yield from _size(f"volumes/{directory.name}", directory)

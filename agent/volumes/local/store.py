@@ -17,7 +17,6 @@ import msgspec
 from msgspec.structs import replace
 
 from pyswarm.agent.volumes.local import loop
-from pyswarm.agent.volumes.local.ballast import fill_ballast
 from pyswarm.agent.volumes.local.file_systems import FILE_SYSTEMS, VolumePaths, uncommitted_bytes
 from pyswarm.agent.volumes.local.marks import VolumeData, nearest_existing
 from pyswarm.agent.volumes.local.replicas import DrbdRecord, NotPrimary, Replicas, drbd_record
@@ -26,6 +25,7 @@ from pyswarm.agent.volumes.local.trash import Trash
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument, NotFound, VolumeInUse
 from pyswarm.common.ids import new_id
+from pyswarm.common.nodes.ballast import fill_ballast
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system.durable import rename_durably, write_durably

@@ -20,7 +20,6 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from pyswarm.agent.engine import Engine, EngineUnavailable
-from pyswarm.agent.volumes.local.ballast import NO_ROOM, with_room
 from pyswarm.agent.volumes.local.file_systems import VolumePaths
 from pyswarm.agent.volumes.local.marks import (
     Mark,
@@ -35,6 +34,7 @@ from pyswarm.agent.volumes.local.shelter import Shelter, bind_options
 from pyswarm.agent.volumes.local.store import VolumeStore
 from pyswarm.agent.volumes.local.trash import Parcel, Record, read_parcel
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound, PyswarmError
+from pyswarm.common.nodes.ballast import NO_ROOM, with_room
 from pyswarm.common.system.durable import make_directory_durably, remove_durably, rename_durably
 from pyswarm.common.types import timestamp
 from pyswarm.common.types.copies import TrashEntry, Undeletion
@@ -81,7 +81,6 @@ class Transit:
         volume with a size has to be unmounted.
         """
         entry = replace(entry, id=secrets.token_hex(6), deleted_at=timestamp(self._store.clock.now()))
-        make_link_absolute(data.directory)
         is_engines = not data.is_sized and data != self._shelter.data(data.name)
         record = Record(
             entry=entry,
@@ -93,6 +92,7 @@ class Transit:
         )
         parcel = Parcel(self.home_of(data) / FOLDER / entry.id, record)
         try:
+            with_room(parcel.home, partial(make_link_absolute, data.directory))
             # The later steps, and the entry's deletion, must not fail for want of their folders.
             for directory in (parcel.home / "trash", parcel.home / "discarded", parcel.directory):
                 with_room(parcel.home, partial(make_directory_durably, directory))

@@ -26,13 +26,13 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from pyswarm.agent.volumes.local.ballast import with_room
 from pyswarm.agent.volumes.local.directories import used_bytes, used_inodes
 from pyswarm.agent.volumes.local.marks import VolumeData, nearest_existing
 from pyswarm.agent.volumes.local.space import kept_free_by_trash_inodes
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.ids import new_id
+from pyswarm.common.nodes.ballast import with_room
 from pyswarm.common.nodes.disk_space import is_nearly_full
 from pyswarm.common.nodes.early_deletion import enough_for, expendable, noticeable_bytes, noticeable_inodes
 from pyswarm.common.runtime.asyncio_tasks import wait_at_most

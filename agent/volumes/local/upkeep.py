@@ -5,7 +5,6 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import AsyncExitStack, contextmanager
 
 from pyswarm.agent.engine import DockerEngine, Engine, EngineUnavailable
-from pyswarm.agent.volumes.local.ballast import fill_ballast, remove_ballast
 from pyswarm.agent.volumes.local.marks import plain_data
 from pyswarm.agent.volumes.local.migration import migrate
 from pyswarm.agent.volumes.local.set_aside import SetAsideCopies
@@ -14,6 +13,7 @@ from pyswarm.agent.volumes.local.store import VolumeStore
 from pyswarm.agent.volumes.local.transit import Transit
 from pyswarm.agent.volumes.local.trash import read_parcel
 from pyswarm.common.errors import PyswarmError
+from pyswarm.common.nodes.ballast import fill_ballast, remove_ballast
 from pyswarm.common.runtime.asyncio_tasks import wait_at_most
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import VolumeInfo

@@ -3,15 +3,14 @@
 A simulation or a test replaces ``Disk`` to lose what was not synced, to tear writes, or to run out of space.
 """
 
-import errno
 import fcntl
 import os
 import zlib
 from pathlib import Path
 
+from pyswarm.common.nodes.ballast import NO_ROOM, release_ballast
 from pyswarm.manager.consensus.raft.types import RaftStorageError, StorageFullError
 
-_FULL = (errno.ENOSPC, errno.EDQUOT)
 #: The remedy for a data folder that cannot be trusted.
 REJOIN_HINT = (
     "on another manager run 'pyswarm node demote' and then 'pyswarm node promote' for this node, and it "
@@ -22,7 +21,7 @@ REMEDY = f"nothing was changed; {REJOIN_HINT}"
 
 def is_full(exc: OSError) -> bool:
     """Returns whether the error means that the disk is full or a quota is exceeded."""
-    return exc.errno in _FULL
+    return exc.errno in NO_ROOM
 
 
 def storage_error(exc: OSError, path: Path) -> Exception:
@@ -69,6 +68,10 @@ class Disk:
     def make_folder(self, path: Path) -> None:
         """Creates a folder that only its owner can access, unless the folder exists."""
         path.mkdir(parents=True, exist_ok=True, mode=0o700)
+
+    def make_room(self, folder: Path) -> bool:
+        """Frees a little space from the ballast beside a data folder. Returns False if none is left."""
+        return release_ballast(folder.parent)
 
     def lock(self, path: Path) -> "DirectoryLock":
         """Takes the lock of a data folder; raises RaftStorageError if another process has it."""

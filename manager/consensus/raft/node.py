@@ -212,13 +212,16 @@ class RaftNode:
         """Syncs a Raft step's changes to disk, sends its messages, and updates the metrics. This generator yields
         a description of each piece of work before doing it.
 
-        While the disk is full, it reports the leadership as lost to the rest of the manager, and retries.
+        On a full disk, it first uses up the ballast. Then it reports the leadership as lost to the rest of the
+        manager, and retries.
         """
         while True:
             yield FinishStep(core.finish_writes)
             try:
                 core.finish()
             except StorageFullError as exc:
+                if self._disk.make_room(Path(self._config.data_dir)):
+                    continue
                 # Nothing more is sent until there is space; the others elect a new leader if this one led.
                 self._metrics.storage_full.set(1)
                 no_space = (

@@ -17,6 +17,7 @@ from support.deadline import Deadline
 from support.raft_cluster import RaftCluster, eventually
 
 from pyswarm.common.errors import OutcomeUnknown, Unavailable
+from pyswarm.common.nodes.ballast import fill_ballast
 from pyswarm.manager.consensus.raft import RaftStorageError
 from pyswarm.manager.consensus.raft.disk import Disk
 
@@ -222,3 +223,24 @@ async def test_a_leader_with_a_full_disk_refuses_writes_and_leads_again_with_spa
     finally:
         await cluster.close()
     assert cluster.failures == {}
+
+
+async def test_the_only_manager_keeps_leading_on_a_full_disk_by_its_ballast(tmp_path: Path) -> None:
+    class FreedDisk(FaultyDisk):
+        def make_room(self, folder: Path) -> bool:
+            if is_freed := super().make_room(folder):
+                self.error = None
+            return is_freed
+
+    cluster, disk = RaftCluster(tmp_path), FreedDisk()
+    fill_ballast(tmp_path, 64 * 1024)
+    node = await cluster.start("a", ["a"], disk)
+    try:
+        await eventually(lambda: node.is_leader)
+        for files_left in (1, 0):
+            disk.error = errno.ENOSPC
+            await node.propose(b"removal")
+            assert len(os.listdir(tmp_path / ".ballast")) == files_left
+        assert [leads for _, leads, _ in cluster.leaderships] == [True]
+    finally:
+        await cluster.close()
