@@ -35,6 +35,7 @@ ROLES = {
     **dict.fromkeys(
         (
             *(
+                "backup download",
                 "backup rm",
                 "backup verify",
                 "compose backup",

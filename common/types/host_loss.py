@@ -122,6 +122,8 @@ class HostLossPlan(Object, frozen=True, omit_defaults=False):
     needs_upgrade: bool = False
     #: The backup stores and hosts that could not be searched for newer backups. Set in replies only.
     unread_stores: tuple[str, ...] = ()
+    #: Sentences that name the files that have differed from a backup. Set in replies only.
+    mismatches: tuple[str, ...] = ()
     #: The plan in one sentence. Set in replies only.
     summary: str = ""
     #: Identifies the plan, so that a user's confirmation applies to no other. Set in replies only.

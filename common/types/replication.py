@@ -135,5 +135,7 @@ class FailoverPlan(Object, frozen=True):
     #: Whether the volumes continue on the source, so that no standby is promoted. ``target`` is then the host that
     #: the source waits for.
     stays: bool = False
+    #: Sentences that name the files that have differed from a backup.
+    mismatches: tuple[str, ...] = ()
     #: Names the volume and its epoch, so that a confirmation cannot apply to a later state.
     token: str = ""

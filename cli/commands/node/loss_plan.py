@@ -40,6 +40,7 @@ def plan_lines(plan: Any) -> list[str]:
         others.append(
             f"{name} resolves to {plan['Hostname']} only: add a DNS record for each host, or use a load balancer."
         )
+    others += [f"Afterwards, {text}." for text in plan.get("Mismatches") or ()]
     if plan["NeedsUpgrade"] and plan["Groups"]:
         others.append("'pyswarm node failover' works only after all managers are upgraded.")
     return lines + [escaped(line) for line in others] or [f"No service depends on {escaped(plan['Hostname'])}."]

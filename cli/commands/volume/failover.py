@@ -53,7 +53,7 @@ def consequences(plan: Any) -> list[str]:
         lines += _warnings(plan)
     if plan.get("Obstacle"):
         lines.append(f"{plan['Obstacle']}. It will wait until that changes.")
-    return lines
+    return lines + [f"Afterwards, {text}." for text in plan.get("Mismatches") or ()]
 
 
 def _loss(volume: Any, source: str, target: str) -> str:

@@ -81,6 +81,7 @@ def plan(view: View, volume: Volume, now: datetime, later_ids: Container[str] = 
         source_is_up=not is_gone(view, volume.node_id),
         volumes=tuple(_described(member, now) for member in volumes),
         obstacle=TargetCapacity(view, [target]).obstacle(group, target.id),
+        mismatches=restore_warnings(view, {member.uid for member in volumes}),
         token=token_of(volume, target.id, [member.id for member in volumes if has_current_standby(member)]),
     )
 
@@ -150,7 +151,7 @@ def begin(tx: Transaction, object_id: str, token: str, later_ids: Container[str]
         for member in group.beside_first
         if member.id not in ids and member.id not in later_ids and not Dataset(member).is_missing_on_host
     )
-    warnings += restore_warnings(tx.view, {member.uid for member in volumes})
+    warnings += found.mismatches
     tx.update(replace(op, is_committed=True, warnings=warnings))
     return tx.view.operations.find(op.id)
 

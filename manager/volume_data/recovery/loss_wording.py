@@ -20,6 +20,7 @@ from pyswarm.common.types.host_loss import (
 from pyswarm.common.values.sizes import human_size
 from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.mismatches import restore_warnings
 from pyswarm.manager.volume_data.recovery.node_failover import token_of
 
 _MAX_NAMED = 5
@@ -77,11 +78,15 @@ def _visible_domains(plan: HostLossPlan, view: View) -> tuple[str, ...]:
 
 
 def with_texts(view: View, plan: HostLossPlan) -> HostLossPlan:
-    """Returns the plan for a host's loss with three things filled in: its ``summary`` for the user, its ``token``
-    (a hash by which the user confirms exactly this plan), and the ``text`` that tells each service's fate.
+    """Returns the plan for a host's loss with four things filled in: its ``summary`` for the user, its ``token``
+    (a hash by which the user confirms exactly this plan), the ``text`` that tells each service's fate, and its
+    ``mismatches``.
     """
     services = tuple(replace(service, text=_service_text(view, plan, service)) for service in plan.services)
-    return replace(plan, services=services, summary=_host_summary(view, plan), token=token_of(plan))
+    mismatches = restore_warnings(view, {volume.uid for volume in view.volumes.by_node(plan.node_id)})
+    return replace(
+        plan, services=services, summary=_host_summary(view, plan), token=token_of(plan), mismatches=mismatches
+    )
 
 
 def _service_text(view: View, plan: HostLossPlan, service: ServicePlan) -> str:

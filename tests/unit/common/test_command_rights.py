@@ -12,6 +12,7 @@ from pyswarm.proto.control import calls
 
 #: The call without which each command does nothing.
 CALLS = {
+    "backup download": calls.DOWNLOAD_BACKUP,
     "backup key": calls.READ_RECOVERY_KEY,
     "backup recover": calls.RECOVER_VOLUMES,
     "backup rm": calls.REMOVE_BACKUP,

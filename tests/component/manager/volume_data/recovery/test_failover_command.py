@@ -8,10 +8,13 @@ from typing import Any
 from unittest import mock
 
 import pytest
+from msgspec.structs import replace
 from support.simulated import agents
 from support.simulated.agents import Network
 from support.simulated.host import Data, Directory, Host
 from support.simulated.world import World, simulated_swarm
+
+from pyswarm.common.types.backup import Mismatch
 
 STANDBY = {"pyswarm.size": "1G", "pyswarm.standby": "1"}
 NO_BACKUPS, CACHE = {"pyswarm.backup-every": "0"}, {"pyswarm.cache": "true"}
@@ -55,6 +58,19 @@ def test_a_repetition_fails_until_the_service_runs(world: World) -> None:
             assert "service app_db" in run(world, f"node failover -f {host.name}", is_ok=False)
     world.wait(120)
     assert "app_db: 1/1 running" in run(world, f"node failover -f {host.name}")
+
+
+def test_the_plans_name_a_file_that_has_differed_from_a_backup(world: World) -> None:
+    host = backed_up(world, STANDBY)
+    world.wait(70)
+    held = replace(next(iter(world.store.view.backups.values())), mismatch=Mismatch(paths=("db/1",), count=1))
+    world.run(world.store.update(lambda tx: tx.update(held)))
+    lose(world, host)
+    for command in (f"node failover --dry-run {host.name}", "volume failover -f -d app_data"):
+        assert (
+            f'Afterwards, check "db/1" in app_data: backup {held.original_id[:12]}'
+            in world.pyswarm(*command.split()).output
+        )
 
 
 def test_a_service_that_is_short_of_tasks_is_an_error(world: World) -> None:
