@@ -1,7 +1,9 @@
 """No stale file stays in the backups: a node's real jobs, with real releases of restic."""
 
+import asyncio
 import mmap
 import os
+import subprocess
 import tempfile
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager, nullcontext
@@ -14,6 +16,7 @@ import pytest
 from support import conda_forge
 from support.env import require_binary, require_root
 from support.path_host import PathHost
+from support.s3_server import s3_server
 from support.sized_volumes import volume_store
 
 from pyswarm.agent.engine.pauses import EnginePauses
@@ -22,6 +25,8 @@ from pyswarm.agent.volumes.backups.comparison import job
 from pyswarm.agent.volumes.backups.repository import VolumeRepository
 from pyswarm.agent.volumes.backups.survey import is_unchanged, survey
 from pyswarm.agent.volumes.paths.files import Files
+from pyswarm.common.backupstores.objects import ObjectStore
+from pyswarm.common.backupstores.s3 import S3Store
 from pyswarm.common.types.backup import (
     Backup,
     BackupOrder,
@@ -42,8 +47,10 @@ class ComparingNode:
     files in ``stale``, as if it had missed a write.
     """
 
-    def __init__(self, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.host = PathHost(directory)
+    def __init__(
+        self, directory: Path, monkeypatch: pytest.MonkeyPatch, backups: ObjectStore | None = None
+    ) -> None:
+        self.host = PathHost(directory, backups=backups)
         self.data = self.host.srv / "data"
         self.data.mkdir()
         self.volume, self.stale = str(self.data), list[str]()
@@ -141,6 +148,35 @@ async def test_a_stale_file_is_found_and_read_again_but_a_changed_file_is_no_fin
     await node.back_up()
     assert await node.compare() == CompareResult()
     assert await node.restored("dir/stale") == (node.data / "dir/stale").read_bytes()
+
+
+@_LONG
+async def test_a_write_that_sets_no_time_is_no_finding_but_is_read_again(node: ComparingNode) -> None:
+    await asyncio.to_thread(subprocess.run, ["mount", "-t", "tmpfs", "tmpfs", node.data], check=True)
+    try:
+        with mapping_of(node.add("mapped")) as mapping:
+            await node.back_up()
+            mapping[:3] = b"new"
+            assert await node.compare() == CompareResult(has_changed=True)
+    finally:
+        await asyncio.to_thread(subprocess.run, ["umount", node.data], check=True)
+    (note,) = node.host.sources.lists_directory.glob("*.reread")
+    assert rereads.read_note(note) == [b"mapped"]
+
+
+@_LONG
+async def test_a_stale_file_is_found_in_s3(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    require_root()
+    with s3_server(tmp_path / "s3") as server:
+        bucket = S3Store(server.store())
+        node = ComparingNode(tmp_path, monkeypatch, bucket)
+        try:
+            node.stale = [node.add("stale").name]
+            await node.back_up()
+            assert await node.compare() == CompareResult(paths=("stale",), count=1)
+            assert list(server.bucket_dir.rglob("snapshots/*"))
+        finally:
+            await node.host.jobs.stop()
 
 
 @_LONG

@@ -23,6 +23,7 @@ from pyswarm.agent.volumes.replacement import Replacements
 from pyswarm.agent.volumes.replication.jobs import VolumeReplicator
 from pyswarm.agent.volumes.stores import Repositories
 from pyswarm.common.backupstores.disk import DiskStore
+from pyswarm.common.backupstores.objects import ObjectStore
 from pyswarm.common.docker.host_paths import why_left_out
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.system.mount_table import MOUNTINFO
@@ -41,7 +42,14 @@ class PathHost:
     "srv"`` exists, and ``root / "engine"`` counts as its engine's directory.
     """
 
-    def __init__(self, directory: Path, floor_bytes: int = 0, *, has_real_mounts: bool = False) -> None:
+    def __init__(
+        self,
+        directory: Path,
+        floor_bytes: int = 0,
+        *,
+        has_real_mounts: bool = False,
+        backups: ObjectStore | None = None,
+    ) -> None:
         self.root, self.engine, self._sequence = directory / "root", FakeEngine(), 0
         self.srv = self.root / "srv"
         self.srv.mkdir(parents=True, exist_ok=True)
@@ -62,7 +70,7 @@ class PathHost:
             access=RepositoryAccess.APPEND,
             password="secret",
         )
-        self.store = BreakingStore(DiskStore(directory / "backups", "h1", lambda: 2**30))
+        self.store = BreakingStore(backups or DiskStore(directory / "backups", "h1", lambda: 2**30))
         repositories = Repositories(self.store, lambda: identity, lambda _name: (), clock)
         pauses = EnginePauses(EngineClient(f"unix://{directory}/no-engine"), directory / "pauses")
         self.jobs, self.sources = Jobs(clock, lambda: identity), BackupSources(self.volumes, pauses, clock)

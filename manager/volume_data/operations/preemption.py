@@ -13,19 +13,20 @@ _POLL_S = 0.1
 
 
 async def preempt(store: Store, clock: Clock, volume_id: str) -> None:
-    """Cancels the volume's preemptible operation (one that no user has asked for, such as a backup by the swarm's
+    """Cancels the volume's preemptible operations (those that no user has asked for, such as a backup by the
     default schedule), and waits ``_MAX_WAIT_S`` at most until its node has stopped using the files. An operation
     that is too far along to be cancelled is left alone.
     """
 
     def cancel(tx: Transaction) -> None:
-        if (op := steps.preemptible_on(tx.view, volume_id)) is not None and not op.is_committed:
-            tx.update(steps.aborted(op, ""))
+        for op in steps.preemptible_on(tx.view, volume_id):
+            if not op.is_committed:
+                tx.update(steps.aborted(op, ""))
 
     async def ended() -> None:
-        while (op := steps.preemptible_on(store.view, volume_id)) is not None and not op.is_committed:
+        while any(not op.is_committed for op in steps.preemptible_on(store.view, volume_id)):
             await clock.sleep(_POLL_S)
 
-    if steps.preemptible_on(store.view, volume_id) is not None:
+    if steps.preemptible_on(store.view, volume_id):
         await store.update(cancel, reason="preemption")
         await until_first_ends(ended(), clock.sleep(_MAX_WAIT_S))

@@ -97,15 +97,16 @@ def begin(
     *,
     stops: tuple[str, ...] = (),
     preempt: bool = False,
+    beside_kind: str = "",
     warnings: tuple[str, ...] = (),
 ) -> Operation:
     """Stores a new operation, and returns it. The tasks of the volumes in ``stops`` are stopped before its first
     step.
 
     Raises FailedPrecondition if another operation uses one of the volumes in ``spec``. With ``preempt``, that
-    operation fails instead. A preemptible operation, such as a backup by the swarm's default schedule, always
-    gives way, and a drill gives way to a failover or a restore. Raises LimitReached if ``MAX_RUNNING`` operations
-    are unfinished.
+    operation fails instead. A preemptible operation, such as a backup by the swarm's default schedule, gives
+    way unless it is of ``beside_kind``, and a drill gives way to a failover or a restore. Raises LimitReached if
+    ``MAX_RUNNING`` operations are unfinished.
     """
     if spec.kind in RECOVERY_KINDS:
         interrupt_drills(tx, "a failover or a restore")
@@ -114,7 +115,9 @@ def begin(
             failed = aborted(other, f"it was interrupted by the {spec.kind} of {spec.name}")
             tx.update(replace(failed, spec=replace(other.spec, volumes=())))
         require_idle(tx.view, volume_id)
-        if (other := preemptible_on(tx.view, volume_id)) is not None:
+        for other in preemptible_on(tx.view, volume_id):
+            if other.spec.kind == beside_kind:
+                continue
             ending = other if other.is_committed else aborted(other, "")
             tx.update(replace(ending, spec=replace(other.spec, volumes=())))
     if len(unfinished(tx.view)) >= MAX_RUNNING:
@@ -147,11 +150,9 @@ def running_on(view: View, volume_id: str) -> Operation | None:
     )
 
 
-def preemptible_on(view: View, volume_id: str) -> Operation | None:
-    """Returns the unfinished preemptible operation on the volume, which gives way to any other operation, or
-    None.
-    """
-    return next((op for op in unfinished(view) if volume_id in op.spec.volumes and op.spec.is_preemptible), None)
+def preemptible_on(view: View, volume_id: str) -> list[Operation]:
+    """Returns the unfinished preemptible operations on the volume, which give way to other operations."""
+    return [op for op in unfinished(view) if volume_id in op.spec.volumes and op.spec.is_preemptible]
 
 
 def require_idle(view: View, volume_id: str) -> None:

@@ -23,9 +23,9 @@ from pathlib import Path
 
 import msgspec
 
+from pyswarm.agent.volumes.backups.comparison.mappings import untimed_files
 from pyswarm.agent.volumes.backups.comparison.stored import MasterKey, StoredFile, StoredSnapshot
 from pyswarm.agent.volumes.backups.rereads import write_note
-from pyswarm.common.system.memory_mappings import devices_with_untimed_writes, mapped_files
 from pyswarm.common.types.backup import MAX_DIFFERING_PATHS, MAX_PATH_CHARS, CompareResult
 
 #: The blobs that begin in one such piece of a file belong to the same part, which saves seeks.
@@ -65,6 +65,8 @@ class _Comparer:
         self._snapshot = snapshot
         self._pending = [(b"", snapshot.top_id)]
         self.differing: list[bytes] = []
+        #: The files that a memory mapping may have changed. They are no findings, but must be read again.
+        self.mapped: list[bytes] = []
         self.has_changed = False
         self.error = ""
 
@@ -99,6 +101,9 @@ class _Comparer:
             elif self._content_differs(handle, path, stored):
                 if self._may_be_written(os.fstat(handle), status) or self._may_be_exchanged(directories, stored):
                     self.has_changed = True
+                elif (status.st_dev, status.st_ino) in self._untimed_files:
+                    self.has_changed = True
+                    self.mapped.append(path)
                 else:
                     self.differing.append(path)
         finally:
@@ -126,9 +131,7 @@ class _Comparer:
         """Returns whether a program may have written to the file since the backup began. A backup first flushes
         the files, so on most file systems a later write through a memory mapping sets the change time too.
         """
-        if self._is_recent(status) or status.st_ctime_ns != before_reading.st_ctime_ns:
-            return True
-        return (status.st_dev, status.st_ino) in self._untimed_files
+        return self._is_recent(status) or status.st_ctime_ns != before_reading.st_ctime_ns
 
     def _may_be_exchanged(self, directories: Sequence[int], stored: StoredFile) -> bool:
         """Returns whether the renaming of a directory may have put another file of the same size and time at this
@@ -155,7 +158,7 @@ class _Comparer:
 
     @cached_property
     def _untimed_files(self) -> set[tuple[int, int]]:
-        return mapped_files(devices_with_untimed_writes())
+        return untimed_files()
 
     @contextmanager
     def _opened(self, path: bytes) -> Iterator[list[int]]:
@@ -204,8 +207,8 @@ def compare(request: ComparisonRequest) -> CompareResult:
         request, StoredSnapshot(request.url, request.key, request.snapshot_id, Path(request.cache))
     )
     comparer.walk()
-    if comparer.differing:
-        write_note(Path(request.note), comparer.differing)
+    if rereads := comparer.differing + comparer.mapped:
+        write_note(Path(request.note), rereads)
     return CompareResult(
         paths=tuple(map(_shown, sorted(comparer.differing)[:MAX_DIFFERING_PATHS])),
         count=len(comparer.differing),

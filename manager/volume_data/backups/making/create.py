@@ -194,7 +194,7 @@ def begin_for_project(
         # The backup before a deployment must not make the commands fail that follow the deployment at once.
         is_preemptible=about.is_for_deployment,
     )
-    return steps.begin(tx, spec, data, _PREPARING)
+    return steps.begin(tx, spec, data, _PREPARING, beside_kind=records.COMPARE)
 
 
 def _data_for_member(tx: Transaction, member: sets.SetMember, max_pause_s: float) -> _Data:
@@ -233,7 +233,8 @@ def _begin(tx: Transaction, volumes: Sequence[Volume], data: _Data) -> Operation
     # Nobody asks for a default backup, or for the one that a volume without a schedule gets after a move.
     is_unasked = data.is_scheduled and not all(map(defaults.has_own_interval, volumes))
     is_preemptible = is_unasked and tx.can_store(features.DEFAULT_BACKUPS)
-    return steps.begin(tx, replace(_spec_of(volumes, data), is_preemptible=is_preemptible), data, _PREPARING)
+    spec = replace(_spec_of(volumes, data), is_preemptible=is_preemptible)
+    return steps.begin(tx, spec, data, _PREPARING, beside_kind=records.COMPARE)
 
 
 def _spec_of(volumes: Sequence[Volume], data: _Data) -> OperationSpec:

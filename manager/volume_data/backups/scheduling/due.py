@@ -154,7 +154,7 @@ def plan_backups(
     ``surveyed`` has the latest surveys by volume ID, and ``slow`` has the IDs of the volumes whose survey is
     running and takes long. Without ``makes_sets``, each volume is backed up alone.
     """
-    locked = {volume_id for op in unfinished(view) for volume_id in op.spec.volumes}
+    locked = _locked_ids(view)
     turns = []
     for together in _divided_into_sets(view, _with_surveys(view, now, surveyed), makes_sets=makes_sets):
         if locked.isdisjoint(member.volume.id for member in together):
@@ -178,7 +178,7 @@ def needs_of_room(view: View, now: datetime, surveyed: Mapping[str, Surveyed]) -
     A volume counts only if ``surveyed`` has a recent measurement of it, no operation uses it, and it is not
     large data, which displaces no backups.
     """
-    locked = {volume_id for op in unfinished(view) for volume_id in op.spec.volumes}
+    locked = _locked_ids(view)
     needs = []
     for scheduled in _with_surveys(view, now, surveyed):
         volume = scheduled.volume
@@ -202,6 +202,13 @@ def _with_surveys(view: View, now: datetime, surveyed: Mapping[str, Surveyed]) -
             scheduled = scheduled._replace(size_bytes=large.data_bytes(scheduled.latest))
         volumes.append(scheduled)
     return volumes
+
+
+def _locked_ids(view: View) -> set[str]:
+    """Returns the IDs of the volumes whose backup must wait for an operation. A comparison runs beside it."""
+    return {
+        volume_id for op in unfinished(view) if op.spec.kind != records.COMPARE for volume_id in op.spec.volumes
+    }
 
 
 def _busy_nodes(view: View) -> tuple[set[str], set[str]]:

@@ -4,7 +4,8 @@
    large as those of a verification, and the two kinds of operations take turns (``damage.py``).
 2. After any difference, the volume no longer counts as unchanged, so its schedule makes the next backup.
 3. If a file differs although it seems unchanged, the backup is also held (``Backup.is_held``).
-4. The comparison of a fixed-size volume gives way to any other operation, which may have to unmount the volume.
+4. The comparison of a fixed-size volume runs beside its backups. It gives way to any other operation, which may
+   have to unmount the volume.
 """
 
 from collections.abc import Sequence

@@ -26,13 +26,16 @@ from pyswarm.common.types import (
 )
 from pyswarm.common.types.backup import Backup, BackupSpec, CompareOrder, CompareResult, Mismatch, Snapshot
 from pyswarm.common.types.backup_store import BackupStores, Repository
+from pyswarm.common.types.operation import OperationSpec, OperationState
 from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.manager.consensus.state import entry
 from pyswarm.manager.monitoring.status.comparisons import comparison_problems
 from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.keeping import retention
+from pyswarm.manager.volume_data.backups.making import create
 from pyswarm.manager.volume_data.backups.restoring import restore
+from pyswarm.manager.volume_data.backups.scheduling.due import plan_backups
 from pyswarm.manager.volume_data.backups.verifying import compare, damage
 from pyswarm.manager.volume_data.kinds import KINDS
 from pyswarm.manager.volume_data.operations import steps
@@ -118,6 +121,26 @@ async def test_only_a_volume_that_can_be_unmounted_is_locked(size_bytes: int) ->
     await swarm.store.update(compare.begin_due)
     steps.require_idle(swarm.store.view, volume_id("h1", "data"))
     assert bool(steps.preemptible_on(swarm.store.view, volume_id("h1", "data"))) == bool(size_bytes)
+
+
+async def test_a_backup_neither_waits_for_a_comparison_nor_ends_it() -> None:
+    swarm = await ComparedSwarm().create(size_bytes=2**30)
+    store, volume = swarm.store, swarm.store.view.volumes.find(volume_id("h1", "data"))
+    due = plan_backups(store.view, swarm.now, {})
+    assert due.starts or due.surveys
+    await store.update(compare.begin_due)
+    assert plan_backups(store.view, swarm.now, {}) == due
+    backup = await store.update(lambda tx: create.begin(tx, volume, max_pause_s=1))
+    assert [op.state for op in steps.unfinished(store.view)] == [OperationState.RUNNING] * 2
+
+    await store.update(
+        lambda tx: tx.update(
+            replace(tx.view.operations.find(backup.id), spec=replace(backup.spec, is_preemptible=True))
+        )
+    )
+    move = OperationSpec(kind="move", name="data", volumes=(volume.id,))
+    await store.update(lambda tx: steps.begin(tx, move, move, "copying"))
+    assert not steps.preemptible_on(store.view, volume.id)
 
 
 async def test_a_change_causes_a_backup_but_no_warning() -> None:
