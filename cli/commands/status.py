@@ -13,6 +13,7 @@ from operator import itemgetter
 from typing import Any
 
 import click
+import msgspec
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.rights import rights_of
@@ -23,14 +24,15 @@ from pyswarm.cli.shared.units import ago, parse_time
 from pyswarm.cli.tasks.progress.operation import described_step
 from pyswarm.common.command_lines import QUOTED_COMMAND, command_line, in_quotes, option
 from pyswarm.common.security.command_rights import ADMIN, Rights
+from pyswarm.common.services.project_texts import by_project_and_cause, shared_title
 from pyswarm.common.text import abridged, escaped
+from pyswarm.common.types.status import ProblemSubject
 
 WIDTH = 80
 _PATH = "/pyswarm/status"
 _INDENT = " " * 11
 #: Stands for a space at which no line may end. Escaped text does not contain this character.
 _KEPT_SPACE = "\0"
-_MAX_NOTICES = 50
 _WATCH_INTERVAL_S = 1.0
 #: The timeout of the requests of ``--watch``, so that an old verdict does not stay on the screen for long after
 #: the connection was cut.
@@ -94,7 +96,7 @@ def _watch(client: Client, found: Any, form: str | None, rights: Rights) -> None
             if isinstance(found, str):
                 click.echo(f"No status: {found}", err=True)
             elif redraws:
-                emit_lines(fitted(status_lines(found, rights), *shutil.get_terminal_size()))
+                emit_lines(fitted(status_lines(found, rights, problems_first=True), *shutil.get_terminal_size()))
             else:
                 _show(found, form, rights)
             click.echo(nl=False)  # flushes
@@ -118,12 +120,12 @@ def fitted(lines: list[str], columns: int, rows: int) -> list[str]:
     return lines
 
 
-def status_lines(found: Any, rights: Rights = ADMIN) -> list[str]:
+def status_lines(found: Any, rights: Rights = ADMIN, *, problems_first: bool = False) -> list[str]:
     """Returns the output of ``pyswarm status`` as lines: whether the swarm is healthy, the numbers of nodes,
-    managers, services and tasks, a paragraph for each running operation, problem and hint, and what the loss
-    of a host would cost.
+    managers, services and tasks, the running operations, the notices, and a paragraph for each project's
+    problems of one cause. The problems end the output, unless ``problems_first`` puts them before the notices.
     """
-    problems, summary = found["Problems"], found["Summary"]
+    problems, summary = _merged_problems(found), found["Summary"]
     errors = sum(problem["Severity"] == "error" for problem in problems)
     counts = ((errors, "error"), (len(problems) - errors, "warning"))
     totals = ", ".join(f"{number} {word}{'s' if number > 1 else ''}" for number, word in counts if number)
@@ -139,20 +141,50 @@ def status_lines(found: Any, rights: Rights = ADMIN) -> list[str]:
         lines.append("This is what one manager last knew; it may be stale.")
     for operation in found.get("Operations", ()):
         lines += ["", *_operation_lines(operation, parse_time(found["Time"]))]
+    paragraphs = []
     for problem in problems:
-        lines += ["", *_problem_lines(problem, parse_time(found["Time"]))]
+        paragraphs += ["", *_problem_lines(problem, parse_time(found["Time"]))]
     if found["Omitted"]:
-        lines += ["", f"and {found['Omitted']} more problems"]
+        paragraphs += ["", f"and {found['Omitted']} more problems"]
+    notices = _notice_lines(found, rights)
+    return lines + (paragraphs + notices if problems_first else notices + paragraphs)
+
+
+def _merged_problems(found: Any) -> list[Any]:
+    """Returns the status's problems, with those of one project and cause made into one."""
+
+    def subject_of(problem: Any) -> ProblemSubject:
+        return msgspec.convert(found.get("Subjects", {}).get(problem["ID"], {}), ProblemSubject)
+
+    def texts_of(problem: Any) -> list[str]:
+        return [*(problem[key] for key in ("Severity", "Title", "Cause", "Detail", "LastResort")), *problem["Log"]]
+
+    return [
+        {
+            **group[0],
+            "Title": shared_title(group[0]["Title"], [subject_of(problem) for problem in group]),
+            "Remedy": " ".join(dict.fromkeys(problem["Remedy"] for problem in group)),
+            "Commands": list(dict.fromkeys(line for problem in group for line in problem["Commands"])),
+            "Affected": list(dict.fromkeys(name for problem in group for name in problem["Affected"])),
+        }
+        for group in by_project_and_cause(found["Problems"], subject_of, texts_of)
+    ]
+
+
+def _notice_lines(found: Any, rights: Rights) -> list[str]:
+    """Returns the paragraph with the hints that are no problems, and with what the loss of a host would cost."""
     # Managers of release 0.3 report none of these.
-    lines += _notice_lines(found.get("Unprotected", ()))
-    lines += _open_port_lines(found.get("OpenPorts", ()))
+    lines = _unprotected_lines(found.get("Unprotected", ())) + _open_port_lines(found.get("OpenPorts", ()))
     if names := found.get("RebootRequired"):
-        lines += ["", *_wrapped("NOTICE", f"Updates on {abridged(names)} need a reboot")]
+        lines += _wrapped("NOTICE", f"Updates on {abridged(names)} need a reboot")
         lines += _command_lines(command_line("pyswarm node reboot", *names), rights)
     if found.get("CanRebalance"):
-        lines += ["", *_wrapped("NOTICE", "Some hosts run more tasks than others")]
-        lines += _command_lines(command_line("pyswarm swarm rebalance"), rights)
-    return [*lines, "", escaped(found["HostLoss"])] if found.get("HostLoss") else lines
+        rebalance = command_line("pyswarm swarm rebalance")
+        who = "" if rights.may_run(rebalance) else "an admin has to "
+        lines += _wrapped("NOTICE", f"Some hosts run more tasks than others: {who}run {in_quotes(rebalance)}")
+    if found.get("HostLoss"):
+        lines.append(escaped(found["HostLoss"]))
+    return ["", *lines] if lines else []
 
 
 def _command_lines(line: str, rights: Rights) -> list[str]:
@@ -172,31 +204,35 @@ def _operation_lines(operation: Any, now: datetime) -> list[str]:
     ]
 
 
-def _notice_lines(unprotected: Sequence[Any]) -> list[str]:
-    """Returns the lines of the notice about data that has no copy on another host. Up to ``_MAX_NOTICES`` entries
-    are listed, and consecutive entries with the same remedy share one line for that remedy.
+def _unprotected_lines(unprotected: Sequence[Any]) -> list[str]:
+    """Returns the lines of the notice about data that has no copy on another host. Consecutive entries with the
+    same remedy share one line for that remedy, and a project's data on one host is one item.
     """
     if not unprotected:
         return []
-    lines = ["", *_wrapped("NOTICE", "This data has no copy on another host")]
-    for remedy, group in groupby(unprotected[:_MAX_NOTICES], key=itemgetter("Remedy")):
-        for entry in group:
-            users = f", used by {abridged(entry['Services'])}" if entry["Services"] else ""
-            lines += _wrapped(f"  {entry['Kind'].capitalize()}:", f"{entry['Name']} on {entry['Hostname']}{users}")
+    lines = _wrapped("NOTICE", "This data has no copy on another host")
+    for remedy, entries in groupby(unprotected, key=itemgetter("Remedy")):
+        for group in by_project_and_cause(
+            entries,
+            lambda entry: ProblemSubject(project=entry.get("Project", "")),
+            lambda entry: [entry["Hostname"]],
+        ):
+            first = group[0]
+            names = ", ".join(entry.get("DisplayName") or entry["Name"] for entry in group)
+            users = f"project {first['Project']}" if len(group) > 1 else abridged(first["Services"])
+            text = f"{names} on {first['Hostname']}{f', used by {users}' if users else ''}"
+            lines += _wrapped(f"  {first['Kind'].capitalize()}:", text)
         # The remedy is not wrapped, as it may end with a command.
         lines.append("  Remedy:".ljust(len(_INDENT)) + escaped(remedy))
-    if (more := len(unprotected) - _MAX_NOTICES) > 0:
-        lines.append(f"and {more} more, which 'pyswarm volume ls' shows")
     return lines
 
 
 def _open_port_lines(ports: Sequence[Any]) -> list[str]:
     if not ports:
         return []
-    lines = ["", *_wrapped("NOTICE", "These ports are open to everybody, whatever the hosts' firewalls say")]
-    for port in ports:
-        lines += _wrapped("  Port:", f"{port['Port']} ({port['Database']}) of {port['Service']}")
-    return lines + _wrapped("  Remedy:", ports[0]["Remedy"])
+    names = ", ".join(f"{port['Port']} ({port['Database']}) of {port['Service']}" for port in ports)
+    title = _wrapped("NOTICE", f"Open to everybody, despite firewalls: {names}")
+    return title + _wrapped("  Remedy:", ports[0]["Remedy"])
 
 
 def _problem_lines(problem: Any, now: datetime) -> list[str]:
@@ -205,7 +241,7 @@ def _problem_lines(problem: Any, now: datetime) -> list[str]:
         "Cause": [problem["Cause"]],
         "Detail": [problem["Detail"]],
         "Log": problem["Log"],
-        "Affects": [abridged(problem["Affected"])],
+        "Affects": [", ".join(problem["Affected"])],
         "Remedy": [problem["Remedy"], problem["LastResort"]],
     }
     lines = _wrapped(problem["Severity"].upper(), problem["Title"])

@@ -62,6 +62,12 @@ class VolumePlan(Object, frozen=True, omit_defaults=False):
     large_bytes: int = 0
     #: How long the restore of that data is expected to take; None if no rate was measured.
     restore_s: int | None = None
+    #: The name or, for an anonymous volume, its service and mount.
+    display_name: str = ""
+    #: Empty unless all services that keep data in the volume are in one project or stack.
+    project: str = ""
+    #: The size of the volume's newest backup, or else its fixed size.
+    size_bytes: int = 0
 
     @property
     def is_cache(self) -> bool:
@@ -102,6 +108,8 @@ class ServicePlan(Object, frozen=True, omit_defaults=False):
     notes: tuple[str, ...] = ()
     #: The plan in words that follow the service's name. Set in replies only.
     text: str = ""
+    #: The service's project or stack. Set in replies only.
+    project: str = ""
 
 
 class HostLossPlan(Object, frozen=True, omit_defaults=False):

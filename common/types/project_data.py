@@ -49,7 +49,7 @@ class UnsentRestoreRequest(Object, frozen=True):
     done.
     """
 
-    #: The copies, each as ``NODE/VOLUME`` or ``NODE:/PATH``.
+    #: The copies, each as ``NODE/VOLUME`` or ``NODE:/PATH``. ``NODE/PROJECT@ID`` stands for several.
     copies: tuple[str, ...] = ()
     #: A backup of each copy, in the same order.
     backups: tuple[str, ...] = ()
@@ -62,6 +62,8 @@ class Part(Object, frozen=True):
 
     #: ``HOST/NAME`` or ``HOST:/PATH``.
     volume: str = ""
+    #: What the plan for unsent data calls the volume, without its host.
+    display_name: str = ""
     backup_id: str = ""
     #: The backup has all that was written before this time.
     at: datetime | None = None

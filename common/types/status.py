@@ -47,6 +47,18 @@ class Problem(Object, frozen=True, kw_only=True, omit_defaults=False):
     affected: tuple[str, ...] = ()
 
 
+class ProblemSubject(Object, frozen=True):
+    """The service or volume that a problem is about. Texts use it to give a project one entry for each cause."""
+
+    #: Empty unless the subject belongs to exactly one project or stack.
+    project: str = ""
+    name: str = ""
+    #: The name or, for an anonymous volume, its service and mount.
+    display_name: str = ""
+    #: The size of a volume's newest backup.
+    size_bytes: int = 0
+
+
 class Unprotected(Object, frozen=True, kw_only=True, omit_defaults=False):
     """A volume or path that has no copy on another host or in a backup store. ``status`` lists it, but not as a
     problem. For a path that the swarm does not keep like a volume, ``hostname`` may list several hosts.
@@ -58,6 +70,10 @@ class Unprotected(Object, frozen=True, kw_only=True, omit_defaults=False):
     name: str
     services: tuple[str, ...]
     remedy: str
+    #: The name or, for an anonymous volume, its service and mount.
+    display_name: str = ""
+    #: For a volume whose services are all in one project or stack: its name.
+    project: str = ""
 
 
 class OpenPort(Object, frozen=True, kw_only=True):
@@ -144,3 +160,5 @@ class SwarmStatus(Object, frozen=True):
     #: The names of the ready nodes whose hosts ask for a reboot, and are not being rebooted already.
     reboot_required: tuple[str, ...] = ()
     operations: tuple[RunningOperation, ...] = ()
+    #: The subjects of the problems that are about one service or volume, by the problem's ID.
+    subjects: dict[str, ProblemSubject] = {}

@@ -6,7 +6,7 @@ from pyswarm.common.types.base import Object
 class UndeleteRequest(Object, frozen=True):
     """A request to undelete volumes. Repeating it continues where an earlier attempt has stopped."""
 
-    #: Each as ``[NODE/]NAME[@ID]``.
+    #: Each as ``[NODE/]NAME[@ID]``, or as the reference of a ``ProjectDeletion``.
     volumes: tuple[str, ...] = ()
     #: Whether a volume whose place is taken comes back as a copy, to be swapped in by a further request.
     replace: bool = False

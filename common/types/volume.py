@@ -426,6 +426,8 @@ class VolumeQuery(Object, frozen=True):
     must_keep: bool = False
     #: The identity of the volume to remove, which its entry in the trash keeps.
     uid: str = ""
+    #: The beginning of that entry's ID, which all volumes of one ``compose down -v`` share.
+    deletion_id: str = ""
 
 
 class VolumePrune(Object, frozen=True):

@@ -1,11 +1,33 @@
-"""Builds and parses the names by which commands refer to deleted volumes: ``[NODE/]NAME[@ID]``. Pure."""
+"""Builds and parses the names by which commands refer to deleted volumes: ``[NODE/]NAME[@ID]``. Pure.
 
+``PROJECT@DELETION-COUNT`` means all volumes that one command has deleted of a project. That command chooses a
+deletion ID, with which the IDs of its entries begin. The count shows whether the trash still has all of them.
+"""
+
+import re
+import secrets
 from typing import NamedTuple
 
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import excerpt
 from pyswarm.common.types.copies import TrashEntry
 from pyswarm.common.volumes.names import split_ref
+
+DELETION_ID = re.compile("[0-9a-f]{6}")
+_ENTRY_ID_CHARS = 12
+
+
+class ProjectDeletion(NamedTuple):
+    """The volumes that one command, such as ``compose down -v``, has moved to the trash."""
+
+    project: str
+    id: str
+    volume_count: int
+
+    @property
+    def ref(self) -> str:
+        """The reference that means these volumes and no others, whatever is deleted later."""
+        return trash_ref(self.project, f"{self.id}-{self.volume_count}")
 
 
 class TrashRef(NamedTuple):
@@ -37,3 +59,19 @@ def trash_ref(name: str, entry_id: str) -> str:
 def entry_ref(entry: TrashEntry) -> str:
     """Returns ``trash_ref`` of an entry."""
     return trash_ref(entry.name, entry.id)
+
+
+def parse_deletion(ref: str) -> ProjectDeletion | None:
+    """Returns the deletion that a reference means, or None if the reference has another form."""
+    found = re.fullmatch(rf"([^/@]+)@({DELETION_ID.pattern})-([0-9]{{1,6}})", ref)
+    return ProjectDeletion(found[1], found[2], int(found[3])) if found else None
+
+
+def new_deletion_id() -> str:
+    """Returns a random ID that matches ``DELETION_ID``."""
+    return secrets.token_hex(3)
+
+
+def new_entry_id(deletion_id: str) -> str:
+    """Returns a random ID for an entry of the trash. It begins with ``deletion_id``, which may be empty."""
+    return (deletion_id + secrets.token_hex(_ENTRY_ID_CHARS))[:_ENTRY_ID_CHARS]

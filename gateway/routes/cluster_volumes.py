@@ -89,6 +89,7 @@ async def cluster_remove(request: web.Request) -> web.Response:
         flag(request, "force"),
         flag(request, "all"),
         await _must_keep(request),
+        request.query.get("deletion", ""),
     )
     return json_response({"Warnings": warnings}) if flag(request, "warnings") else web.Response(status=204)
 

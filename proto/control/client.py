@@ -233,6 +233,7 @@ class ControlClient(BaseClient):
         force: bool = False,
         all_nodes: bool = False,
         must_keep: Sequence[str] = (),
+        deletion_id: str = "",
     ) -> list[str]:
         """Removes a volume, by way of its host's trash, and returns warnings. Of a host path, only the record is
         removed. With ``force``, a volume on a node that does not answer is given up, and its data stays there.
@@ -240,7 +241,9 @@ class ControlClient(BaseClient):
         Without ``node``, the call is refused if several nodes of the swarm have a volume of that name, unless
         ``all_nodes`` is set. The volumes in ``must_keep`` (``NODE_ID/NAME``) stay unless the trash keeps them.
         """
-        request = pb.VolumesRequest(name=name, node=node, force=force, all_nodes=all_nodes, must_keep=must_keep)
+        request = pb.VolumesRequest(
+            name=name, node=node, force=force, all_nodes=all_nodes, must_keep=must_keep, deletion_id=deletion_id
+        )
         return list((await self.call(calls.REMOVE_VOLUME, request)).warnings)
 
     async def adopt_volume(self, name: str, node: str, slot: str) -> list[str]:

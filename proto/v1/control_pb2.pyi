@@ -323,7 +323,7 @@ class CompareStackReply(_message.Message):
     def __init__(self, secrets: _Optional[_Iterable[str]] = ..., configs: _Optional[_Iterable[str]] = ..., services: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class VolumesRequest(_message.Message):
-    __slots__ = ("name", "node", "force", "all_nodes", "filters", "must_keep")
+    __slots__ = ("name", "node", "force", "all_nodes", "filters", "must_keep", "deletion_id")
     class FiltersEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -337,13 +337,15 @@ class VolumesRequest(_message.Message):
     ALL_NODES_FIELD_NUMBER: _ClassVar[int]
     FILTERS_FIELD_NUMBER: _ClassVar[int]
     MUST_KEEP_FIELD_NUMBER: _ClassVar[int]
+    DELETION_ID_FIELD_NUMBER: _ClassVar[int]
     name: str
     node: str
     force: bool
     all_nodes: bool
     filters: _containers.MessageMap[str, Values]
     must_keep: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, name: _Optional[str] = ..., node: _Optional[str] = ..., force: _Optional[bool] = ..., all_nodes: _Optional[bool] = ..., filters: _Optional[_Mapping[str, Values]] = ..., must_keep: _Optional[_Iterable[str]] = ...) -> None: ...
+    deletion_id: str
+    def __init__(self, name: _Optional[str] = ..., node: _Optional[str] = ..., force: _Optional[bool] = ..., all_nodes: _Optional[bool] = ..., filters: _Optional[_Mapping[str, Values]] = ..., must_keep: _Optional[_Iterable[str]] = ..., deletion_id: _Optional[str] = ...) -> None: ...
 
 class UndeleteVolumesRequest(_message.Message):
     __slots__ = ("name", "options")

@@ -96,7 +96,7 @@ def fail_over_and_return_unsent_writes(project: PostgresProject) -> None:
     # As /etc/fstab would have the host do.
     swarm.lab.sh(HOME, "sh", "-ec", MOUNT_AGAIN)
     (command,) = wait_until(lambda: commands_for_unsent_data(swarm), 120, "status names the path", interval_s=2.0)
-    assert command == f"pyswarm volume restore-unsent {HOME}:{project.path}"
+    assert command.startswith(f"pyswarm volume restore-unsent {HOME}/")
     said = swarm.lab.sh(swarm.ask, *shlex.split(command), "--force", timeout_s=600).stderr
     assert project.check_and_load() == ["saved", "later", "unsent"]
     assert commands_for_unsent_data(swarm) == []

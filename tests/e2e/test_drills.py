@@ -291,7 +291,7 @@ def test_scheduled_drills_show_everywhere_and_their_output_is_in_no_notification
     notes, lab, notifications = Project(swarm, tmp_path, "planned"), swarm.lab, list[Any]()
     project = notes_project("busybox:latest", "echo hush; false")
     project["services"]["app"]["deploy"]["labels"]["pyswarm.drill.every"] = "1m"
-    title = "The drills of project planned do not reach the level 'checked'"
+    title = "The drills of project planned do not show that its backups pass its checks"
     with webhook_at(lab.ip("h1"), netns_of(lab.netns("h1")), notifications.append) as url:
         pyswarm(swarm, "notify", "add", "ops", url)
         notes.up(project)

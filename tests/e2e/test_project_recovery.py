@@ -144,7 +144,7 @@ def matching(entries: list[Any], title: str) -> list[Any]:
 
 
 def unsent_on(host: str) -> str:
-    return f"Volumes .* on {host} have writes that .* may lack"
+    return f"Project shop may lack writes that are only on {host}"
 
 
 @pytest.fixture
@@ -184,9 +184,8 @@ def test_two_failovers_and_the_return_of_their_unsent_data(shop: Shop) -> None:
     shop.make_up_for_failed_backups()
     assert shop.in_status(unsent_on("h2"))["Commands"] == shop.announced(unsent_on("h2"))["Commands"]
 
-    # The second failover has moved the uploads on h2 aside, and a later notification has their new name.
-    shop.run(first_offer, (1,))
-    shop.restore_unsent(shop.announced(unsent_on("h2")))
+    # The second failover has moved the uploads on h2 aside, and the first command still means them.
+    shop.run(first_offer)
     shop.check("h2", "saved-1", "unsent-1")
     shop.make_up_for_failed_backups()
     shop.run("pyswarm status")

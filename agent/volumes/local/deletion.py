@@ -4,6 +4,7 @@ the host has, and carries out what ``deletion_plan.py`` decides.
 
 import os
 from contextlib import suppress
+from functools import partial
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -67,9 +68,18 @@ class Deletions:
         return self._store.trash.would_keep_s(data, self.transit.home_of(data))
 
     async def delete(
-        self, name: str, why: Why, parts: Part, *, force: bool = True, uid: str = "", is_released: bool = False
+        self,
+        name: str,
+        why: Why,
+        parts: Part,
+        *,
+        force: bool = True,
+        uid: str = "",
+        deletion_id: str = "",
+        is_released: bool = False,
     ) -> None:
-        """Deletes ``parts`` of a volume. The caller holds the volume's lock. The trash notes ``uid``.
+        """Deletes ``parts`` of a volume. The caller holds the volume's lock. The trash notes ``uid`` and
+        ``deletion_id``.
 
         Raises VolumeInUse if a container uses the volume, or if DRBD has it and ``is_released`` does not say that
         its resource is down. Without ``force``, raises NotFound for a missing volume.
@@ -78,22 +88,23 @@ class Deletions:
         plan = plan_deletion(why, parts, self._facts(found, why))
         if isinstance(plan, DeletionRefusal):
             raise _error_for(plan, name, found.listed)
+        send = partial(self.transit.send, deletion_id=deletion_id)
         with as_failed_precondition(f"volume {name} cannot be removed"):
             # The engine's volume comes first, because the engine refuses while a container has it.
             if plan.engine is Disposal.TRASH and found.plain is not None:
                 options = found.listed.options if found.listed is not None else {}
-                await self.transit.send(found.plain, found.entry_for(found.plain, uid), options=options)
+                await send(found.plain, found.entry_for(found.plain, uid), options=options)
             elif plan.engine is Disposal.DELETE:
                 is_ours = self._shelter.has(name) or self._store.has(name)
                 await self._engine.remove_volume(name, force=force or is_ours)
             if plan.sheltered is Disposal.TRASH and found.sheltered is not None:
-                await self.transit.send(found.sheltered, found.entry_for(found.sheltered, uid))
+                await send(found.sheltered, found.entry_for(found.sheltered, uid))
             if plan.sheltered is not Disposal.LEAVE:
                 await self._clear_shelter(name)
             if plan.image is Disposal.TRASH and found.image is not None:
                 entry = found.entry_for(found.image, uid)
                 await self._store.detach(name, is_released=is_released)
-                await self.transit.send(found.image, self._with_size(entry))
+                await send(found.image, self._with_size(entry))
             elif plan.image is Disposal.DELETE:
                 await self._store.remove(name, is_released=is_released)
 

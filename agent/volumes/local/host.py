@@ -269,7 +269,9 @@ class HostVolumes:
             await self.upkeep.recovered()
         await self._deletions.delete(name, why, parts, is_released=is_released)
 
-    async def remove(self, name: str, *, force: bool = False, why: Why = Why.NAMED, uid: str = "") -> None:
+    async def remove(
+        self, name: str, *, force: bool = False, why: Why = Why.NAMED, uid: str = "", deletion_id: str = ""
+    ) -> None:
         """Removes a volume, by default as a user does: into the trash, whose entry notes ``uid``. A DRBD standby
         copy of that name stays. Raises VolumeInUse if the volume is in use, and NotFound if it is missing and
         ``force`` is not set.
@@ -277,16 +279,18 @@ class HostVolumes:
         await self.upkeep.recovered()
         async with self.store.lock(name):
             parts = Part.PLAIN if self.store.is_replicated(name) else Part.ALL
-            await self._deletions.delete(name, why, parts, force=force, uid=uid)
+            await self._deletions.delete(name, why, parts, force=force, uid=uid, deletion_id=deletion_id)
         # A standby is no volume of this host, and goes only when the managers say so.
         if self.store.is_replicated(name) and not self.store.is_incomplete(name):
             async with self.store.replicas.released(name), self.store.lock(name):
-                await self._deletions.delete(name, why, Part.IMAGE, uid=uid, is_released=True)
+                await self._deletions.delete(
+                    name, why, Part.IMAGE, uid=uid, deletion_id=deletion_id, is_released=True
+                )
         self._mount_errors.pop(name, None)
 
     async def _remove_as_asked(self, query: VolumeQuery) -> None:
         why = Why.as_asked(purge=query.purge, must_keep=query.must_keep)
-        await self.remove(query.name, force=query.force, why=why, uid=query.uid)
+        await self.remove(query.name, force=query.force, why=why, uid=query.uid, deletion_id=query.deletion_id)
 
     async def deleted(self) -> list[TrashEntry]:
         """Returns the entries of the trash, the oldest first."""

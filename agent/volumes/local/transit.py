@@ -11,7 +11,6 @@ The caller holds the locks of the volume's old and new name.
 """
 
 import os
-import secrets
 import shutil
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -39,6 +38,7 @@ from pyswarm.common.system.durable import make_directory_durably, remove_durably
 from pyswarm.common.types import timestamp
 from pyswarm.common.types.copies import TrashEntry, Undeletion
 from pyswarm.common.volumes.removal_messages import trash_cannot_keep
+from pyswarm.common.volumes.trash_refs import new_entry_id
 
 FOLDER = "transit"
 
@@ -75,12 +75,13 @@ class Transit:
         destination: Undeletion | None = None,
         *,
         options: dict[str, str] | None = None,
+        deletion_id: str = "",
     ) -> None:
         """Moves data to ``destination`` as a copy that is set aside, or else into the trash. If the data lies in a
         volume of the engine, that volume is removed, and an undeletion gives it the driver ``options`` again. A
-        volume with a size has to be unmounted.
+        volume with a size has to be unmounted. The entry's ID begins with ``deletion_id``.
         """
-        entry = replace(entry, id=secrets.token_hex(6), deleted_at=timestamp(self._store.clock.now()))
+        entry = replace(entry, id=new_entry_id(deletion_id), deleted_at=timestamp(self._store.clock.now()))
         is_engines = not data.is_sized and data != self._shelter.data(data.name)
         record = Record(
             entry=entry,

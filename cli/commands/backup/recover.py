@@ -12,7 +12,6 @@ from pyswarm.cli.shared.output import emit, fail_with, table, warn
 from pyswarm.cli.shared.units import ago
 from pyswarm.cli.shared.unread_stores import repeat_last, unread_store_warnings
 from pyswarm.cli.tasks.progress.operation import follow
-from pyswarm.common.text import abridged
 
 
 @command("recover", "pyswarm backup recover\npyswarm backup recover h2 --node h5")
@@ -74,6 +73,6 @@ def _show(plan: dict[str, Any]) -> None:
     emit(table([("VOLUME", "BACKUP", "NEW HOST"), *rows]))
     emit("What was written after these backups is lost.")
     if mixed := [volume["Name"] for volume in plan["Volumes"] if volume.get("IsMixed")]:
-        emit(f"The copies of {abridged(mixed)} are of different moments, from which a database may not start.")
+        emit(f"The copies of {', '.join(mixed)} are of different moments, from which a database may not start.")
     if times := [volume["ConsistentAt"] for volume in plan["Volumes"] if volume.get("ConsistentAt")]:
         emit(f"With --consistent, they continue from one moment instead: {ago(min(times), now)}.")

@@ -7,7 +7,12 @@ from typing import Any
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.node.commands import own_id
 from pyswarm.cli.shared.output import table
-from pyswarm.common.text import abridged, escaped
+from pyswarm.common.services.project_texts import by_project_and_cause
+from pyswarm.common.text import escaped
+from pyswarm.common.types.status import ProblemSubject
+
+#: Up to this many services, each has a row of its own.
+_MAX_SINGLE_ROWS = 5
 
 
 def fetch_plan(client: Client, ref: str, **query: str) -> Any:
@@ -31,7 +36,7 @@ def plan_lines(plan: Any) -> list[str]:
     and further lines for volumes that no service mounts, a lost quorum, DNS names that resolve to that host alone,
     and a needed upgrade.
     """
-    rows = [(service["Name"], service["Text"]) for service in plan["Services"]]
+    rows = _rows(plan)
     lines = table([("SERVICE", "PLAN"), *rows]).splitlines() if rows else []
     others = [_unused_volumes(group) for group in plan["Groups"] if not group["ServiceIds"]]
     if quorum := plan["Quorum"]:
@@ -46,11 +51,36 @@ def plan_lines(plan: Any) -> list[str]:
     return lines + [escaped(line) for line in others] or [f"No service depends on {escaped(plan['Hostname'])}."]
 
 
+def _rows(plan: Any) -> list[tuple[str, str]]:
+    """Returns the rows of the plan's table. In a long plan, a project's services with the same fate share a row,
+    and the largest data comes first.
+    """
+    if len(plan["Services"]) <= _MAX_SINGLE_ROWS:
+        return [(service["Name"], service["Text"]) for service in plan["Services"]]
+    sizes = {volume["Name"]: volume.get("SizeBytes", 0) for group in plan["Groups"] for volume in group["Volumes"]}
+    services = sorted(
+        plan["Services"], key=lambda service: -sum(sizes.get(name, 0) for name in service["Volumes"])
+    )
+    rows = []
+    for group in by_project_and_cause(
+        services,
+        lambda service: ProblemSubject(project=service.get("Project", "")),
+        lambda service: [service["Text"]],
+    ):
+        first = group[0]
+        if len(group) == 1:
+            rows.append((first["Name"], first["Text"]))
+        else:
+            names = ", ".join(service["Name"].removeprefix(f"{first['Project']}_") for service in group)
+            rows.append((first["Project"], f"{names}: each {first['Text']}"))
+    return rows
+
+
 def _unused_volumes(group: Any) -> str:
     """Returns a sentence on what the loss of their host means for ``group``, volumes that must stay together and
     that no service mounts: where they continue and from which copy, or why they cannot.
     """
-    names = abridged([volume["Name"] for volume in group["Volumes"]])
+    names = ", ".join(volume.get("DisplayName") or volume["Name"] for volume in group["Volumes"])
     if problem := group["Problem"]:
         return (
             f"Volume {names}, which no service mounts, cannot be moved: {problem['Cause']}; {problem['Remedy']}."

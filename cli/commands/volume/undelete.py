@@ -57,7 +57,8 @@ def list_deleted(client: Client, query: dict[str, str], form: str | None, *, qui
 
 @command(
     "undelete",
-    "pyswarm volume undelete shop_data\npyswarm volume undelete --replace h2/shop_data shop_wal@3mfq0c8kx1ab",
+    "pyswarm volume undelete shop_data\npyswarm volume undelete shop@5d41c0-3\n"
+    "pyswarm volume undelete --replace h2/shop_data shop_wal@3mfq0c8kx1ab",
 )
 @click.argument("refs", metavar="[NODE/]VOLUME[@ID]...", nargs=-1, required=True)
 @click.option("--replace", is_flag=True, help="Swap the data of the volume in its place, and keep what that had")
@@ -65,7 +66,8 @@ def list_deleted(client: Client, query: dict[str, str], form: str | None, *, qui
 def undelete(client: Client, refs: tuple[str, ...], replace: bool) -> None:
     """Bring deleted volumes back from the trash, with their settings and backups.
 
-    If the trash has several volumes of one name, add the ID from 'pyswarm volume ls --deleted'.
+    If the trash has several volumes of one name, add the ID from 'pyswarm volume ls --deleted'. The name
+    PROJECT@ID, which 'compose down -v' prints, stands for all volumes that it has deleted.
 
     With --replace, the services that use the volumes are stopped for the swap, and all volumes are swapped
     together. After an interruption, repeat the command.

@@ -23,26 +23,34 @@ from pyswarm.cli.tasks.progress.operation import follow
 from pyswarm.common.command_lines import command_line
 from pyswarm.common.security.command_rights import Rights
 from pyswarm.common.text import escaped
-from pyswarm.common.volumes.names import is_path, split_ref
+from pyswarm.common.volumes.names import is_path, on_host, split_ref
 
 _ROUTE = "/pyswarm/unsent/restore"
 
 
 @command(
     "restore-unsent",
+    "pyswarm volume restore-unsent h3/shop@7c1e09ab\n"
     "pyswarm volume restore-unsent h3/shop_data-unsent h3/shop_wal-unsent\n"
     "pyswarm volume restore-unsent h2:/srv/wiki/db",
 )
-@click.argument("refs", metavar="NODE/VOLUME|NODE:/PATH...", nargs=-1, required=True)
+@click.argument("refs", metavar="NODE/PROJECT@ID|NODE/VOLUME|NODE:/PATH...", nargs=-1, required=True)
+@click.option("--dry-run", is_flag=True, help="Only list the data, and show how to delete it")
 @click.option("-f", "--force", is_flag=True, help="Do not prompt for confirmation")
 @pass_client
-def restore_unsent(client: Client, refs: tuple[str, ...], force: bool) -> None:
+def restore_unsent(client: Client, refs: tuple[str, ...], dry_run: bool, force: bool) -> None:
     """Go back to the data that a failover has left on a node.
 
-    Name the volumes and paths from one failover, as 'pyswarm status' does, and all of those that one task writes.
+    'pyswarm status' prints NODE/PROJECT@ID, which stands for all of a project's data from one failover. You can
+    also name volumes and paths from one failover, and then have to name all of those that one task writes.
     They are backed up, and then restored together where their tasks run now. The present data is kept.
     """
     plan = client.post(_ROUTE, {"Copies": refs}, plan="1")
+    if dry_run:
+        _show_plan(plan["Parts"])
+        note("Nothing was restored. If you do not need the unsent data:")
+        _show_removal(plan["Parts"], rights_of(client))
+        return
     project = plan.get("Project", "")
     if project:
         click.get_current_context().with_resource(project_lock(client, project, "volume restore-unsent"))
@@ -58,7 +66,9 @@ def restore_unsent(client: Client, refs: tuple[str, ...], force: bool) -> None:
         show_replaced(project, time)
     else:
         note(f"The replaced data is kept beside each volume, under a name that ends with {time}.")
-    _show_removal(plan["Parts"], backup_ids, rights_of(client))
+    note("The unsent data stays on its host and in a backup. Once you no longer need it:")
+    _show_removal(plan["Parts"], rights_of(client))
+    note(f"  {command_line('pyswarm backup rm', *map(truncated_id, backup_ids))}")
     if project:
         wait_until_restarted(client, project)
 
@@ -67,7 +77,8 @@ def _show_plan(parts: Sequence[Any]) -> None:
     rows = [["VOLUME", "GETS", "HOST LAST SEEN", "FAILED OVER"]]
     for part in parts:
         dates = [_date(part[key]) if part.get(key) else "unknown" for key in ("SeenAt", "At")]
-        rows.append([escaped(part["Volume"]), escaped(part["Unsent"]), *dates])
+        host, name = split_ref(part["Volume"])
+        rows.append([escaped(on_host(host, part.get("DisplayName", name))), escaped(part["Unsent"]), *dates])
     emit(table(rows))
     times = [part["At"] for part in parts if part.get("At")]
     period = f", from {_date(min(times, key=parse_time))} until now" if times else ""
@@ -80,11 +91,8 @@ def _date(text: str) -> str:
     return f"{parse_time(text).astimezone(UTC):%Y-%m-%d %H:%M} UTC"
 
 
-def _show_removal(parts: Sequence[Any], backup_ids: Sequence[str], rights: Rights) -> None:
-    """Prints how to delete, once they are no longer needed, the data that a failover had left on the former host
-    (``parts``) and the backups that were made of it.
-    """
-    note("The unsent data stays on its host and in a backup. Once you no longer need it:")
+def _show_removal(parts: Sequence[Any], rights: Rights) -> None:
+    """Prints how to delete the data that a failover has left on the former host."""
     volumes = []
     for part in parts:
         node, name = split_ref(part["Unsent"])
@@ -95,4 +103,3 @@ def _show_removal(parts: Sequence[Any], backup_ids: Sequence[str], rights: Right
             volumes.append(part["Unsent"])
     if volumes:
         note(escaped(f"  {rights.offered(command_line('pyswarm volume rm', *volumes))}"))
-    note(f"  {command_line('pyswarm backup rm', *map(truncated_id, backup_ids))}")

@@ -18,7 +18,7 @@ from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.tasks.progress.operation import follow
 from pyswarm.cli.tasks.states import is_stopped
 from pyswarm.common.command_lines import command_line, option, quoted_command
-from pyswarm.common.text import abridged, escaped
+from pyswarm.common.text import escaped
 
 
 class RestorePlan(NamedTuple):
@@ -137,7 +137,7 @@ def run(client: Client, plan: RestorePlan, *, stay_stopped: bool) -> None:
         body = {"Backups": backup_ids, "Replaced": plan.replaced, "StayStopped": stay_stopped}
         (operation_id,) = ask(client, plan.project, "restore", body)["Operations"]
     time = follow(client, read_with_retries(lambda: operation(client, operation_id), note))["Result"]
-    if left_out := abridged([part["Volume"] for part in plan.left_out]):
+    if left_out := ", ".join(part["Volume"] for part in plan.left_out):
         warn_last([escaped(f"the restore has left out {left_out}")])
     repeat_last(plan.store_warnings)
     # The replaced data of a host that is gone stays there, where no restore finds it.

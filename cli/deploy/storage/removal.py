@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import re
 import time
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from fnmatch import fnmatchcase
 from http import HTTPStatus
 from typing import TYPE_CHECKING
@@ -19,10 +19,11 @@ from urllib.parse import quote
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import filters_of
 from pyswarm.cli.composefile.project.model import Project
-from pyswarm.cli.deploy.storage.trash import as_info, must_keep, showing_undo, shown, warn_unless_kept
+from pyswarm.cli.deploy.storage.trash import as_info, described, must_keep, showing_undo, shown, warn_unless_kept
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import emit_lines, warn
 from pyswarm.cli.shared.pacing import rounds
+from pyswarm.cli.shared.volume_names import largest_first
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.labels import SOURCE_LABEL, STACK_LABEL
 from pyswarm.common.errors import InUse, VolumeInUse
@@ -81,16 +82,23 @@ def warn_of_unlabelled(client: Client, names: Collection[str]) -> None:
         return
     patterns = [re.sub(r"\{\{.*?\}\}", "*", name) for name in names]
     filters = {"name": sorted({pattern.partition("*")[0] for pattern in patterns})}
+    unlabelled = []
     for volume in client.get("/pyswarm/volumes", filters=json.dumps(filters))["Volumes"]:
         # Only a volume of which the managers have a record is listed with settings.
         is_unlabelled = "Settings" in volume["Pyswarm"] and STACK_LABEL not in (volume.get("Labels") or {})
         if is_unlabelled and any(fnmatchcase(volume["Name"], pattern) for pattern in patterns):
-            _warn_that_it_stays(volume, "the project has not created it")
+            unlabelled.append(volume)
+    _warn_that_they_stay(unlabelled, "the project has not created it")
 
 
-def _warn_that_it_stays(volume: Volume, reason: str) -> None:
-    removal = quoted_command("pyswarm volume rm", shown(volume))
-    warn(None, [f"Volume {shown(volume)} stays, because {reason}. To delete it, run {removal}"])
+def _warn_that_they_stay(volumes: Sequence[Volume], reason: str) -> None:
+    if not volumes:
+        return
+    removal = quoted_command("pyswarm volume rm", *map(shown, largest_first(volumes)))
+    subject, pronoun = f"Volume {described(volumes[0])}", "it"
+    if len(volumes) > 1:
+        subject, pronoun = f"Each of {len(volumes)} volumes", "them"
+    warn(None, [f"{subject} stays, because {reason}. To delete {pronoun}, run {removal}"])
 
 
 def remove_volumes(
@@ -116,32 +124,37 @@ def remove_volumes(
     errors = [f"Volumes may be left: {warning}" for warning in found.get("Warnings") or ()]
     node_ids = {node["ID"] for node in client.get("/nodes")} if volumes else set()
     removable = []
+    staying: dict[str, list[Volume]] = {}
     for volume in sorted(volumes, key=lambda volume: (volume["Name"], volume["Pyswarm"]["Hostname"])):
         directory = (volume.get("Labels") or {}).get(SOURCE_LABEL, "")
         if reason := kept_by_project(as_info(volume), project, directory=directory, is_in_swarm=is_in_swarm):
-            _warn_that_it_stays(volume, reason)
+            staying.setdefault(reason, []).append(volume)
         else:
             removable.append(volume)
+    for reason, kept in staying.items():
+        _warn_that_they_stay(kept, reason)
     warn_unless_kept(removable)
     until_s = time.monotonic() + _IN_USE_TIMEOUT_S
-    with showing_undo(client, removable):
-        for volume in removable:
-            emit_lines([f"Removing volume {shown(volume)}"])
+    with showing_undo(client, removable, project) as deletion_id:
+        for volume in largest_first(removable):
+            emit_lines([f"Removing volume {described(volume)}"])
             try:
-                _remove_volume(client, volume, until_s, give_up=volume["Pyswarm"]["NodeID"] not in node_ids)
+                _remove_volume(
+                    client, volume, deletion_id, until_s, give_up=volume["Pyswarm"]["NodeID"] not in node_ids
+                )
             except DaemonError as exc:
                 hint = _force_hint(exc, volume)
                 errors.append(f"Failed to remove volume {shown(volume)}: {exc.prefix}{exc}{hint}")
     return errors
 
 
-def _remove_volume(client: Client, volume: Volume, until_s: float, *, give_up: bool) -> None:
+def _remove_volume(client: Client, volume: Volume, deletion_id: str, until_s: float, *, give_up: bool) -> None:
     """Removes a volume, and retries until ``until_s`` while a container uses it. Raises DaemonError.
 
     ``give_up`` forces the removal, for the volume of a node that has left the swarm. Its standby and its last
     backup stay.
     """
-    query = {"node": volume["Pyswarm"]["NodeID"], "warnings": "1"}
+    query = {"node": volume["Pyswarm"]["NodeID"], "warnings": "1", "deletion": deletion_id}
     if give_up:
         query["force"] = "1"
     for _ in rounds(_POLL_S):

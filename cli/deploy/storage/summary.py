@@ -15,6 +15,7 @@ import msgspec
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import emit
+from pyswarm.cli.shared.volume_names import display_name, largest_first
 from pyswarm.cli.specs.backups import interval_text, swarm_interval_s
 from pyswarm.cli.specs.large_backups import has_large_backups
 from pyswarm.common.docker.host_paths import may_hold_data
@@ -22,9 +23,10 @@ from pyswarm.common.docker.labels import VOLUME_LABEL
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, PathUse, decode_paths, is_within, source_of
 from pyswarm.common.docker.templates import has_template
 from pyswarm.common.docker.volume_drivers import uses_host_disk
-from pyswarm.common.text import abridged, escaped
+from pyswarm.common.text import escaped
 from pyswarm.common.types.container import Mount
 from pyswarm.common.types.large_data import LARGE_DATA_BYTES
+from pyswarm.common.volumes.names import is_path
 from pyswarm.common.volumes.settings import parse_interval
 
 if TYPE_CHECKING:
@@ -90,17 +92,26 @@ def protection_line(
     ``covers_large`` says whether the swarm has large backups turned on.
     """
     unrecorded = [(path, _NO_COPY) for path in _unrecorded_paths(specs, volumes, uses or {})]
-    names: dict[str, set[str]] = {}
+    names: dict[str, list[str]] = {}
     for name, protection in (
-        *(_protection_of_volume(volume, covers_large=covers_large) for volume in volumes),
+        *(_protection_of_volume(volume, covers_large=covers_large) for volume in largest_first(volumes)),
         *_protection_of_new_volumes(specs, volumes, default_s),
         *unrecorded,
     ):
-        names.setdefault(protection, set()).add(name)
+        names.setdefault(protection, []).append(name)
     order = sorted(names, key=lambda protection: (protection == _NO_COPY, protection))
-    parts = [f"{protection}: {abridged(sorted(names[protection]), _MAX_NAMES)}" for protection in order]
+    parts = [f"{protection}: {_listed(names[protection], protection)}" for protection in order]
     advice = " ('pyswarm status' says what to do)" if _NO_COPY in names else ""
     return f"Data: {'; '.join(parts)}{advice}" if parts else ""
+
+
+def _listed(names: Sequence[str], protection: str) -> str:
+    """Joins the names, or counts them if there are many. Data without a copy is always named."""
+    names = list(dict.fromkeys(names))
+    if len(names) <= _MAX_NAMES or protection == _NO_COPY:
+        return ", ".join(names)
+    kinds = sorted({"paths" if is_path(name) else "volumes" for name in names}, reverse=True)
+    return f"{len(names)} {' and '.join(kinds)}"
 
 
 def _unrecorded_paths(specs: Sequence[Json], volumes: Sequence[Volume], uses: Mapping[str, PathUse]) -> list[str]:
@@ -123,12 +134,14 @@ def _protection_of_volume(volume: Volume, *, covers_large: bool) -> tuple[str, s
     settings, protection = extras.get("Settings", {}), extras.get("Protection", {})
     standby = _STANDBYS["sync" if settings.get("IsSynchronous") else str(settings.get("Standby", 0))]
     if protection.get("Problem"):
-        return volume["Name"], _protection_text(0, standby if "standby" in protection.get("Copies", ()) else "")
+        return display_name(volume), _protection_text(
+            0, standby if "standby" in protection.get("Copies", ()) else ""
+        )
     # Managers of release 0.3 report only the settings.
     text = _protection_text(protection.get("BackupEvery", settings.get("BackupEvery", 0)), standby)
     if not covers_large and _may_be_too_large(volume):
         text += f" if not above {LARGE_DATA_BYTES // 10**9} GB"
-    return volume["Name"], "manual backups only" if text == _NO_COPY and protection.get("Copies") else text
+    return display_name(volume), "manual backups only" if text == _NO_COPY and protection.get("Copies") else text
 
 
 def _may_be_too_large(volume: Volume) -> bool:

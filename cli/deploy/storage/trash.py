@@ -13,6 +13,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import note, warn
 from pyswarm.cli.shared.units import human_duration
+from pyswarm.cli.shared.volume_names import display_name, largest_first
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.services.volume_removal import provenance_in_labels
 from pyswarm.common.text import abridged
@@ -20,7 +21,7 @@ from pyswarm.common.types import VolumeInfo
 from pyswarm.common.types.copies import CopyState, Provenance, SetAside, SetAsideReason
 from pyswarm.common.volumes.legacy_names import mark_in_name
 from pyswarm.common.volumes.names import is_path, on_host
-from pyswarm.common.volumes.trash_refs import trash_ref
+from pyswarm.common.volumes.trash_refs import ProjectDeletion, new_deletion_id, trash_ref
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import TrashEntry, Volume
@@ -32,6 +33,11 @@ _MAX_NAMED = 50
 def shown(volume: Volume) -> str:
     """Returns a listed volume as ``HOST/NAME``."""
     return on_host(volume["Pyswarm"]["Hostname"], volume["Name"])
+
+
+def described(volume: Volume) -> str:
+    """Returns ``shown``, except that an anonymous volume is called by its service and mount."""
+    return on_host(volume["Pyswarm"]["Hostname"], display_name(volume))
 
 
 def as_info(volume: Volume) -> VolumeInfo:
@@ -70,7 +76,7 @@ def warn_unless_kept(volumes: Sequence[Volume]) -> None:
     """Warns of those volumes whose data their host would not keep after a deletion, except for caches."""
     lost = [v for v in volumes if _has_files_on_host(v) and not _is_cache(v) and not v["Pyswarm"].get("TrashFor")]
     if lost:
-        names = abridged([shown(volume) for volume in lost])
+        names = ", ".join(map(described, largest_first(lost)))
         reasons = "the trash is off or on another file system, or a host runs an earlier release"
         warn(None, [f"the deletion of {names} cannot be undone: {reasons}"])
 
@@ -86,17 +92,20 @@ def must_keep(volumes: Sequence[Volume]) -> dict[str, list[str]] | None:
 
 
 @contextmanager
-def showing_undo(client: Client, volumes: Sequence[Volume]) -> Iterator[None]:
+def showing_undo(client: Client, volumes: Sequence[Volume], project: str = "") -> Iterator[str]:
     """Wraps the deletion of some of these volumes. Afterwards, even after an error, it prints the command that
     undeletes those that have gone into the trash.
+
+    Yields a deletion ID. If all removals have passed it on, the command names only the ``project`` and that ID.
     """
     kept = _announced(volumes)
     before = _entries(client, kept) if kept else None
+    deletion_id = new_deletion_id()
     try:
-        yield
+        yield deletion_id
     finally:
         if kept:
-            _show_undo(before, _entries(client, kept), min(volume["Pyswarm"]["TrashFor"] for volume in kept))
+            _show_undo(kept, before, _entries(client, kept), project, deletion_id)
 
 
 def _entries(client: Client, volumes: Sequence[Volume]) -> list[TrashEntry] | None:
@@ -113,20 +122,30 @@ def _entries(client: Client, volumes: Sequence[Volume]) -> list[TrashEntry] | No
     return [entry for entry in answer["Entries"] if (entry["NodeID"], entry["Name"]) in places]
 
 
-def _show_undo(before: Sequence[TrashEntry] | None, after: Sequence[TrashEntry] | None, kept_s: int) -> None:
-    how = "'pyswarm volume ls --deleted' lists it"
+def _show_undo(
+    volumes: Sequence[Volume],
+    before: Sequence[TrashEntry] | None,
+    after: Sequence[TrashEntry] | None,
+    project: str,
+    deletion_id: str,
+) -> None:
+    what, how = "deleted data", "'pyswarm volume ls --deleted' lists it"
     if before is None or after is None:
         how = f"if anything was deleted, {how}"
     else:
         known = {entry["ID"] for entry in before}
         added = [entry for entry in after if entry["ID"] not in known]
+        if not added:
+            return
         _warn_of_short_disks(added)
         refs = sorted(trash_ref(entry["Name"], entry["ID"]) for entry in added)
-        if not refs:
-            return
+        # Nodes of release 0.7 do not pass the deletion's ID on.
+        if project and all(entry["ID"].startswith(deletion_id) for entry in added):
+            what, refs = f"the deleted data of {project}", [ProjectDeletion(project, deletion_id, len(added)).ref]
         if len(refs) <= _MAX_NAMED:
             how = f"{quoted_command('pyswarm volume undelete', *refs)} brings it back"
-    note(f"The trash keeps deleted data for up to {human_duration(kept_s).lower()}: {how}")
+    kept_s = min(volume["Pyswarm"]["TrashFor"] for volume in volumes)
+    note(f"The trash keeps {what} for up to {human_duration(kept_s).lower()}: {how}")
 
 
 def _warn_of_short_disks(added: Sequence[TrashEntry]) -> None:

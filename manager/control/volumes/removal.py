@@ -16,6 +16,7 @@ from pyswarm.common.types import (
 from pyswarm.common.types.replication import Replication
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.common.volumes.removal_messages import trash_cannot_keep
+from pyswarm.common.volumes.trash_refs import DELETION_ID
 from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.asked_nodes import left_out
 from pyswarm.manager.control.filters import decode_filters
@@ -80,6 +81,8 @@ class VolumeRemoval:
         name = request.name
         if not name:
             raise InvalidArgument("the volume's name is missing")
+        if request.deletion_id and not DELETION_ID.fullmatch(request.deletion_id):
+            raise InvalidArgument("the ID of a deletion must have six hexadecimal digits")
         found, nodes, answers = await self._volumes.ask(request.node, name)
         if not found:
             warnings = silent_nodes(self._store.view, nodes, answers)
@@ -92,34 +95,33 @@ class VolumeRemoval:
         failures = []
         for volume in found:
             failed = answers.failed.get(volume.node_id)
-            must_keep = on_host(volume.node_id, volume.name) in request.must_keep
+            query = VolumeQuery(
+                name=volume.name,
+                force=request.force,
+                purge=purge or _is_cache(volume),
+                must_keep=on_host(volume.node_id, volume.name) in request.must_keep,
+                uid=volume.stored.uid if volume.stored is not None else "",
+                deletion_id=request.deletion_id,
+            )
             try:
-                notes += await self._remove_one(
-                    volume, failed, force=request.force, purge=purge, must_keep=must_keep
-                )
+                notes += await self._remove_one(volume, failed, query)
             except PyswarmError as exc:
                 failures.append(exc)
         if failures:
             raise failures[0]
         return pb.WarningsReply(warnings=notes)
 
-    async def _remove_one(
-        self, volume: VolumeInfo, failed: PyswarmError | None, *, force: bool, purge: bool, must_keep: bool
-    ) -> list[str]:
+    async def _remove_one(self, volume: VolumeInfo, failed: PyswarmError | None, query: VolumeQuery) -> list[str]:
         """Removes a volume from its node first and then from the managers' records, so that it stays known which
         services use it if the Docker engine refuses. Of a host path, only the record is removed. Returns notes for
         the user.
 
         ``failed`` is the node's error from when it was asked for its volumes, or None.
         """
-        uid = volume.stored.uid if volume.stored is not None else ""
-        query = VolumeQuery(
-            name=volume.name, force=force, purge=purge or _is_cache(volume), must_keep=must_keep, uid=uid
-        )
         forget: Callable[[Transaction, str, str], None] = release_volume
         is_lost = volume.usage is not None and volume.usage.is_damaged
         has_standby = volume.stored is not None and bool(volume.stored.replication.any_standby_id)
-        if has_standby and (is_lost or failed is not None) and not force:
+        if has_standby and (is_lost or failed is not None) and not query.force:
             ref = on_host(self._store.view.nodes.ref_of(volume.node_id), volume.name)
             raise FailedPrecondition(
                 f"remove {volume.name}: its standby may be the last copy; continue with it by "
@@ -139,7 +141,7 @@ class VolumeRemoval:
         except NotFound:
             pass  # it is removed already, perhaps by an earlier try
         except NodeUnreachable as exc:
-            if not force:
+            if not query.force:
                 raise Unavailable(
                     f"remove {volume.name}: {volume.hostname} does not answer ({exc}); "
                     "with --force the cluster stops counting on the data there"
@@ -149,7 +151,10 @@ class VolumeRemoval:
             lost_id = volume_id(volume.node_id, volume.name)
             await self._store.update(lambda tx: keep_last_backups(tx, lost_id), reason="volume remove")
         stored = self._store.view.volumes.get(volume_id(volume.node_id, volume.name))
-        notes = list(removal_notes(self._store.view, stored, keeps_standby=is_lost)) if stored is not None else []
+        notes: list[str] = []
+        if stored is not None:
+            is_in_trash = query.must_keep and not query.purge and not is_lost
+            notes += removal_notes(self._store.view, stored, keeps_standby=is_lost, is_in_trash=is_in_trash)
         if has_standby and is_lost:
             await self._store.update(lambda tx: _detach_standby(tx, volume), reason="volume remove")
         await self._store.update(lambda tx: forget(tx, volume.node_id, volume.name), reason="volume remove")
@@ -177,7 +182,10 @@ class VolumeRemoval:
         known = [v for v in gone if volume_id(v.node_id, v.name) in self._store.view.volumes]
         view = self._store.view
         stored = (view.volumes.find(volume_id(v.node_id, v.name)) for v in known)
-        notes = [note for volume in stored for note in removal_notes(view, volume, keeps_standby=False)]
+        notes: list[str] = []
+        for record in stored:
+            is_in_trash = on_host(record.node_id, record.spec.name) in promised
+            notes += removal_notes(view, record, keeps_standby=False, is_in_trash=is_in_trash)
         if known:
 
             def release(tx: Transaction, volume: VolumeInfo) -> bool:

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.compatibility import features
+from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument, NotFound
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.text import abridged
@@ -27,7 +28,7 @@ from pyswarm.common.types.operation import StreamEnd
 from pyswarm.common.types.replacement import KEPT_INFIX
 from pyswarm.common.types.undelete import Undeleted, UndeletedVolume, UndeleteRequest
 from pyswarm.common.volumes.names import on_host, split_ref
-from pyswarm.common.volumes.trash_refs import entry_ref, parse_trash_ref
+from pyswarm.common.volumes.trash_refs import entry_ref, parse_deletion, parse_trash_ref
 from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.asked_nodes import asked_nodes
 from pyswarm.manager.control.handler_table import HandlerContext, handles
@@ -99,7 +100,8 @@ class UndeleteControl:
         if not asked.volumes:
             raise InvalidArgument("the volume's name is missing")
         trash = await self._trash.ask([parse_trash_ref(ref).node for ref in asked.volumes])
-        found = (_find(self._store.view, trash, ref) for ref in asked.volumes)
+        refs = [ref for text in asked.volumes for ref in _expanded(self._store.view, trash, text)]
+        found = (_find(self._store.view, trash, ref) for ref in refs)
         wanted = [await self._with_occupant(item) for item in {item.entry.id: item for item in found}.values()]
         without_id = [ref for ref in asked.volumes if not parse_trash_ref(ref).entry_id]
         if without_id and not asked.swap and all(item.is_done for item in wanted):
@@ -156,7 +158,9 @@ class UndeleteControl:
         if not taken:
             return
         if not asked.replace:
-            command = quoted_command("pyswarm volume undelete --replace", *(entry_ref(w.entry) for w in wanted))
+            is_short = all(map(parse_deletion, asked.volumes))
+            refs = asked.volumes if is_short else [entry_ref(item.entry) for item in wanted]
+            command = quoted_command("pyswarm volume undelete --replace", *refs)
             if all(item.successor is not None for item in taken):
                 raise AlreadyExists(
                     f"nothing was undeleted, as the service of {taken[0].entry.name} is on another host now: "
@@ -210,6 +214,35 @@ class UndeleteControl:
 
         await self._store.update(finish, reason="volume undelete")
         return back
+
+
+def _expanded(view: View, trash: TrashListing, text: str) -> list[str]:
+    """Returns a reference for each volume of the project's deletion that ``text`` names, or else ``text`` itself.
+    Raises NotFound unless each of these volumes is in the trash or has come back from it.
+    """
+    if (deletion := parse_deletion(text)) is None:
+        return [text]
+    returned = [
+        TrashEntry(
+            id=volume.trash_entry_id, name=(volume.set_aside or volume.spec).name, labels=volume.spec.labels
+        )
+        for volume in view.volumes.values()
+    ]
+    refs = {
+        entry.id: entry_ref(entry)
+        for entry in (*returned, *trash.entries)
+        if entry.id.startswith(deletion.id) and entry.labels.get(STACK_LABEL) in (None, deletion.project)
+    }
+    if not refs:
+        raise trash.not_found(text)
+    found = sorted(refs.values())
+    if len(found) != deletion.volume_count:
+        advice = f"{quoted_command('pyswarm volume undelete', *found)} brings back what was found"
+        raise NotFound(
+            f"nothing was undeleted, as the trash has {len(found)} of the {deletion.volume_count} volumes of "
+            f"{text}: {'; '.join(trash.warnings) or advice}"
+        )
+    return found
 
 
 def _find(view: View, trash: TrashListing, text: str) -> _Wanted:

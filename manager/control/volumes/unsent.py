@@ -8,7 +8,7 @@ from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound, PermissionDenied
 from pyswarm.common.security.origin import ORIGIN
-from pyswarm.common.text import abridged, excerpt
+from pyswarm.common.text import excerpt
 from pyswarm.common.types import Node, Volume, VolumeQuery
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.operation import StreamEnd
@@ -27,6 +27,10 @@ from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.control.volumes.foreign_users import require_no_foreign_user
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.copies import volume_ref
+from pyswarm.manager.resources.volume_records.naming import (
+    display_name,
+    display_names,
+)
 from pyswarm.manager.resources.volume_records.presence import ask_before_restore, by_volume_id, inspect_paths
 from pyswarm.manager.resources.volume_records.unsent_copies import (
     EARLIER_FAILOVERS,
@@ -75,6 +79,7 @@ class UnsentData:
                 parts=tuple(
                     Part(
                         volume=data.shown(view, copy.volume),
+                        display_name=display_name(view, copy.volume),
                         at=unsent.failed_over_at([copy]),
                         unsent=volume_ref(view, copy.source),
                         spared=unsent.spared_paths(view, copy),
@@ -126,7 +131,8 @@ class UnsentData:
         infos = await inspect_paths(self._queries, node.id, paths)
         reports = by_volume_id({node.id: list(infos)}, {node.id: list(infos.values())})
         view = self._store.view
-        copies = _choose(view, unsent.unsent_sets(view, node.id, listed, reports), wanted)
+        sets = unsent.unsent_sets(view, node.id, listed, reports)
+        copies = _choose(view, sets, [ref for text in wanted.copies for ref in _expanded(view, sets, text)])
         return copies, await ask_before_restore(self._queries, view, [copy.volume for copy in copies])
 
 
@@ -167,7 +173,19 @@ def _node_of(view: View, refs: Sequence[str]) -> Node:
     return node
 
 
-def _choose(view: View, sets: Sequence[UnsentSet], wanted: UnsentRestoreRequest) -> list[UnsentCopy]:
+def _expanded(view: View, sets: Sequence[UnsentSet], ref: str) -> list[str]:
+    """Returns a reference for each copy that ``NODE/PROJECT@ID`` stands for, if the caller sees all these copies.
+    Otherwise returns ``ref`` itself.
+    """
+    visible = callers_view(view).volumes
+    for group in (*unsent.waiting_groups(view, sets), *unsent.grouped(view, sets)):
+        is_named = group.project and group.short_name == split_ref(ref)[1]
+        if is_named and all(copy.volume.id in visible for copy in group.copies):
+            return [volume_ref(view, copy.source) for copy in unsent.by_size(view, group.copies)]
+    return [ref]
+
+
+def _choose(view: View, sets: Sequence[UnsentSet], refs: Sequence[str]) -> list[UnsentCopy]:
     """Returns the old copies of volumes that the request names, in its order. ``sets`` has the copies that
     failovers have left on one node, grouped by task and by failover.
 
@@ -181,8 +199,8 @@ def _choose(view: View, sets: Sequence[UnsentSet], wanted: UnsentRestoreRequest)
         for copy in found.copies
         if copy.volume.id in visible
     }
-    names = [split_ref(ref)[1] for ref in wanted.copies]
-    for ref, name in zip(wanted.copies, names, strict=True):
+    names = [split_ref(ref)[1] for ref in refs]
+    for ref, name in zip(refs, names, strict=True):
         if name not in by_name:
             raise NotFound(f"{excerpt(ref)} is no data that a failover has left: 'pyswarm status' names that data")
     if len({by_name[name][0].failover_id for name in names}) > 1:
@@ -220,7 +238,7 @@ def _how_to_name_all(view: View, found: UnsentSet) -> str:
     if unsent.is_offered(view, found):
         refs = [volume_ref(view, copy.source) for copy in found.copies]
         return f"run {quoted_command('pyswarm volume restore-unsent', *refs)}"
-    names = abridged([volume.spec.name for volume in found.volumes])
+    names = ", ".join(display_names(view, found.volumes))
     return f"name one copy of each of {names}, all from the same failover"
 
 

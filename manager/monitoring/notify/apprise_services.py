@@ -30,6 +30,7 @@ from pyswarm.manager.monitoring.notify.message import (
     Message,
     current,
     fitted_text,
+    merged,
     message_of,
     reduced,
 )
@@ -86,7 +87,7 @@ def notify_service(order: DeliveryOrder) -> DeliveryOutcome:
         unresolved = [entry for entry in current(message.notifications) if entry.event != "resolved"]
         if not unresolved:
             return DeliveryOutcome(Result.SKIPPED)
-        message = message_of(unresolved, message.swarm_id, message.sender)
+        message = message_of(unresolved, message.swarm_id, message.sender, message.subjects)
         if is_test:
             kind = apprise.NotifyType.WARNING  # Opsgenie and Jira make no request for mere information
     with _recorded_traffic(service) as traffic:
@@ -134,7 +135,11 @@ def _shortened_versions(service: apprise.NotifyBase, scheme: str, message: Messa
         return len(json.dumps(converted) if is_ntfy else converted.encode())
 
     def text_within(max_bytes: int) -> str:
-        return fitted_text(message.notifications, message.sender, lambda text: size_bytes(text) <= max_bytes)
+        return fitted_text(
+            merged(message.notifications, message.subjects),
+            message.sender,
+            lambda text: size_bytes(text) <= max_bytes,
+        )
 
     text = text_within(limit_bytes)
     yield title, prefix + text

@@ -13,6 +13,7 @@ from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.notify import child
 from pyswarm.manager.monitoring.notify.message import message_of
 from pyswarm.manager.monitoring.notify.protocol import CHILD_TIMEOUT_S, DeliveryOrder, DeliveryOutcome, Result
+from pyswarm.manager.monitoring.status.subjects import subjects_of
 
 TIMEOUT_S = CHILD_TIMEOUT_S + 5.0
 
@@ -40,5 +41,6 @@ def order_for(
     if target.name == HEARTBEAT:
         return DeliveryOrder("ping", target.url)
     node, swarm_id = view.nodes.get(sender_id), view.cluster.id if view.cluster is not None else ""
-    message = message_of(notifications, swarm_id, node.display_name if node is not None else sender_id)
+    subjects = subjects_of(view, (notification.id for notification in notifications))
+    message = message_of(notifications, swarm_id, node.display_name if node is not None else sender_id, subjects)
     return DeliveryOrder("send", target.url, msgspec.json.encode(message))

@@ -1,22 +1,23 @@
 """Puts notifications into one message, and summarises its text to fit the size limit of the receiving service,
 such as a chat. Pure.
 
-- The text has the latest state of each problem, the worst first.
+- The text has the latest state of each problem, the worst first, in one entry for each project and cause.
 - If the whole text does not fit, the less important notifications shrink to their headings, and then to a count.
 - Only the text is summarised. ``Message.notifications`` keeps every entry, the oldest first.
 """
 
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Literal
 
 from msgspec.structs import replace
 
+from pyswarm.common.services.project_texts import by_project_and_cause, shared_title
 from pyswarm.common.text import abridged, escaped
 from pyswarm.common.types import Object
 from pyswarm.common.types.notify import Notification
-from pyswarm.common.types.status import Severity
+from pyswarm.common.types.status import ProblemSubject, Severity
 
 TITLE_PREFIX = "[pyswarm] "
 #: The limit of the text in the JSON that plain URLs get.
@@ -41,21 +42,29 @@ class Message(Object, frozen=True, kw_only=True, omit_defaults=False):
     title: str
     text: str
     notifications: tuple[Notification, ...]
+    subjects: dict[str, ProblemSubject] = {}
 
 
-def message_of(notifications: Sequence[Notification], swarm_id: str, sender: str) -> Message:
+def message_of(
+    notifications: Sequence[Notification],
+    swarm_id: str,
+    sender: str,
+    subjects: Mapping[str, ProblemSubject] | None = None,
+) -> Message:
     """Returns one message for all the notifications, which must be in the order of their age, the oldest first.
-    ``sender`` is the host name of the manager that sends the message.
+    ``sender`` is the host name of the manager that sends the message. ``subjects`` is by notification ID.
     """
-    worst, *others = current(notifications)
+    entries = merged(notifications, subjects or {})
+    worst, *others = entries
     more = f" (and {len(others)} more)" if others else ""
     return Message(
         swarm_id=swarm_id,
         sender=sender,
         level=_LEVELS[_rank(worst)],
         title=f"{TITLE_PREFIX}{_heading(worst)}{more}",
-        text=fitted_text(notifications, sender, lambda text: len(text.encode()) <= MAX_JSON_TEXT_BYTES),
+        text=fitted_text(entries, sender, lambda text: len(text.encode()) <= MAX_JSON_TEXT_BYTES),
         notifications=tuple(notifications),
+        subjects=dict(subjects or {}),
     )
 
 
@@ -68,6 +77,28 @@ def current(notifications: Sequence[Notification]) -> list[Notification]:
         is_about_problem = notification.event in ("problem", "resolved")
         latest[notification.id if is_about_problem else position] = notification
     return sorted(latest.values(), key=_rank)
+
+
+def merged(notifications: Sequence[Notification], subjects: Mapping[str, ProblemSubject]) -> list[Notification]:
+    """Returns the ``current`` notifications for a text, with those of one project and cause made into one."""
+
+    def subject_of(entry: Notification) -> ProblemSubject:
+        return subjects.get(entry.id, ProblemSubject())
+
+    def texts_of(entry: Notification) -> tuple[str, ...]:
+        return _heading(entry), entry.text, entry.last_resort
+
+    return [
+        replace(
+            group[0],
+            title=shared_title(group[0].title, [subject_of(entry) for entry in group]),
+            time=min(entry.time for entry in group),
+            remedy=" ".join(dict.fromkeys(entry.remedy for entry in group)),
+            commands=tuple(dict.fromkeys(line for entry in group for line in entry.commands)),
+            affected=tuple(dict.fromkeys(name for entry in group for name in entry.affected)),
+        )
+        for group in by_project_and_cause(current(notifications), subject_of, texts_of)
+    ]
 
 
 def fitted_text(notifications: Sequence[Notification], sender: str, fits: Fits) -> str:
@@ -103,7 +134,11 @@ def reduced(message: Message) -> Message:
         for entry in message.notifications
     )
     return replace(
-        message, title=f"{TITLE_PREFIX}{summary}", text=f"{summary}. {_SEE_THE_REST}", notifications=entries
+        message,
+        title=f"{TITLE_PREFIX}{summary}",
+        text=f"{summary}. {_SEE_THE_REST}",
+        notifications=entries,
+        subjects={},
     )
 
 

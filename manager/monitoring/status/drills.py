@@ -18,6 +18,12 @@ from pyswarm.manager.volume_data.projects import choice, data
 
 _TOLERATED_SHORTFALLS = 1
 _LOG_LINES = 5
+#: What it means that drills stay below each level.
+_SHORTFALLS = {
+    "restored": "do not restore its backups",
+    "started": "do not show that it starts from its backups",
+    "checked": "do not show that its backups pass its checks",
+}
 
 
 def drill_problems(view: View) -> Iterator[Problem]:
@@ -61,7 +67,7 @@ def _shortfall_problem(view: View, drills: ProjectDrills, expected: str) -> Prob
         shortfall = "cannot run"
         advice = f"The label {DRILL_EVERY_LABEL}=0 ends the project's scheduled drills."
     else:
-        shortfall = f"do not reach the level '{expected}'"
+        shortfall = _SHORTFALLS[expected]
         advice = (
             "If the backups lack data, make new backups first. "
             f"The label {DRILL_SKIP_LABEL}=true leaves a service out."

@@ -8,6 +8,7 @@ from pyswarm.common.command_lines import command_line, quoted_command
 from pyswarm.common.nodes.disk_space import has_no_inodes, is_full, is_nearly_full, lacks_inodes
 from pyswarm.common.nodes.reboots import is_rebooting
 from pyswarm.common.security.credentials import is_locked
+from pyswarm.common.services.project_texts import names_or_projects
 from pyswarm.common.text import abridged, one_line
 from pyswarm.common.types import Node, NodeAvailability, NodeRole, NodeState, Volume
 from pyswarm.common.types.host_loss import HostLossPlan
@@ -21,10 +22,15 @@ from pyswarm.manager.monitoring.status.wording import MAX_NAMED, sentence
 from pyswarm.manager.resources.volume_records.copies import newest_copy, removal_command
 from pyswarm.manager.resources.volume_records.index import why_closed
 from pyswarm.manager.resources.volume_records.losses import last_copies_on
+from pyswarm.manager.resources.volume_records.naming import (
+    display_name,
+    largest_first,
+)
 from pyswarm.manager.resources.volume_records.stranded import down_since, is_needed, rejoined_as
 from pyswarm.manager.tasks.dispatcher.liveness import LEFT_MESSAGE, SILENT_MESSAGE, is_down_on_purpose
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.keeping import redundancy
+from pyswarm.manager.volume_data.projects.data import only_project
 from pyswarm.manager.volume_data.recovery.loss_wording import Advice, advice_for
 
 LEADER_PROBLEM_ID = "swarm/leader"
@@ -164,7 +170,8 @@ def outage(view: View, node: Node, stranded: Sequence[Volume], plan: HostLossPla
             remedy = "If the host still has the data, 'pyswarm service why' shows how to use that data."
             last_resort = f"Only if the old node's data is gone for good, {advice}."
     if stranded:
-        cause += f" Volumes on it: {abridged(sorted(volume.spec.name for volume in stranded), MAX_NAMED)}."
+        members = [(only_project(view, [v]), display_name(view, v)) for v in largest_first(view, stranded)]
+        cause += f" Volumes on it: {names_or_projects(members, 'those of ')}."
     return _problem(
         node,
         "",

@@ -61,6 +61,7 @@ from pyswarm.manager.monitoring.status.prunes import keeper_problems, unsaved_im
 from pyswarm.manager.monitoring.status.services import ServiceHealth, explain_trouble, service_problem
 from pyswarm.manager.monitoring.status.set_aside import set_aside_problems
 from pyswarm.manager.monitoring.status.slots import SlotTrouble, Symptom
+from pyswarm.manager.monitoring.status.subjects import subjects_of
 from pyswarm.manager.monitoring.status.synchronous import synchronous_problems
 from pyswarm.manager.monitoring.status.tunnels import FailedPath, tunnel_problems
 from pyswarm.manager.monitoring.status.unprotected import unprotected
@@ -191,6 +192,7 @@ def swarm_status(view: View, facts: StatusFacts) -> SwarmStatus:
         problems=tuple(problems[:MAX_PROBLEMS]),
         omitted=max(len(problems) - MAX_PROBLEMS, 0),
         unprotected=unprotected(view, {problem.id for problem in problems}),
+        subjects=subjects_of(view, (problem.id for problem in problems[:MAX_PROBLEMS])),
         open_ports=open_ports(view),
         reboot_required=tuple(sorted(node.display_name for node in view.nodes.values() if _awaits_reboot(node))),
         host_loss=swarm_summary(view, facts.loss_plans),

@@ -15,10 +15,15 @@ from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.wording import sentence
 from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.mounts import unrecorded_binds
+from pyswarm.manager.resources.volume_records.naming import (
+    display_name,
+    largest_first,
+)
 from pyswarm.manager.resources.volume_records.paths import inclusion
 from pyswarm.manager.resources.volume_records.states import set_aside_of
 from pyswarm.manager.volume_data.backups import defaults, records
 from pyswarm.manager.volume_data.backups.scheduling import protection
+from pyswarm.manager.volume_data.projects.data import only_project
 
 _MAX_HOSTNAMES = 3
 _REMEDIES = {
@@ -37,14 +42,12 @@ def unprotected(view: View, problem_ids: Set[str]) -> tuple[Unprotected, ...]:
     is not known to have data, is a cache, is lost already, or is set aside.
     """
     found = (*_volumes(view, problem_ids), *_paths(view))
-    return tuple(
-        sorted(found, key=lambda entry: (entry.kind != "volume", entry.remedy, entry.hostname, entry.name))
-    )
+    return tuple(sorted(found, key=lambda entry: (entry.kind != "volume", entry.remedy, entry.hostname)))
 
 
 def _volumes(view: View, problem_ids: Set[str]) -> Iterator[Unprotected]:
     backups = records.by_volume(records.existing(view, view.backups.values()))
-    for volume in view.volumes.values():
+    for volume in largest_first(view, view.volumes.values()):
         own_ids = (f"backup/{volume.id}", f"backup/{volume.id}/schedule", f"volume/{volume.id}/standby")
         is_reported = not problem_ids.isdisjoint(own_ids)
         data = Dataset(volume)
@@ -58,6 +61,8 @@ def _volumes(view: View, problem_ids: Set[str]) -> Iterator[Unprotected]:
                 kind="volume",
                 hostname=view.nodes.find(volume.node_id).display_name,
                 name=volume.spec.name,
+                display_name=display_name(view, volume),
+                project=only_project(view, [volume]),
                 services=tuple(sorted({claim.service_name for claim in volume.claims})),
                 remedy=_REMEDIES.get(found.problem) or f"To back it up: {_schedule_command(view, volume)}",
             )
@@ -87,11 +92,12 @@ def _paths(view: View) -> Iterator[Unprotected]:
                 hostnames, services = users.setdefault(path, (set(), set()))
                 hostnames.add(node.display_name)
                 services.add(service.spec.name)
-    for path, (hostnames, services) in users.items():
+    for path, (hostnames, services) in sorted(users.items()):
         yield Unprotected(
             kind="path",
             hostname=abridged(sorted(hostnames), _MAX_HOSTNAMES),
             name=path,
+            display_name=path,
             services=tuple(sorted(services)),
             remedy=remedies.get(path, "Host paths are not backed up: keep data in a named volume."),
         )

@@ -8,27 +8,31 @@ whose failover is not known, such as those of release 0.6, have a problem for ea
 from collections.abc import Iterator, Mapping, Sequence
 
 from pyswarm.common.command_lines import command_line, quoted_command
-from pyswarm.common.text import abridged
 from pyswarm.common.types import Node, VolumeInfo
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.monitoring.status.wording import MAX_NAMED
 from pyswarm.manager.resources.volume_records.dataset import Dataset
+from pyswarm.manager.resources.volume_records.naming import (
+    display_name,
+)
 from pyswarm.manager.resources.volume_records.unsent_copies import UnsentCopy, paths_in_place
 from pyswarm.manager.volume_data.operations.restorability import PathReports
-from pyswarm.manager.volume_data.projects.data import only_project, shown
 from pyswarm.manager.volume_data.projects.unsent import (
+    UnsentGroup,
     UnsentSet,
+    by_size,
     failed_over_at,
     is_offered,
     spared_paths,
     unsent_sets,
+    waiting_groups,
     why_not_returnable,
 )
 
 #: Begins the advice on how to delete unsent data, with which a remedy ends.
 _ONCE_UNNEEDED = "Once you no longer need the data"
+_MAX_IN_REMEDY = 2
 
 
 def unsent_problems(
@@ -45,58 +49,57 @@ def unsent_problems(
     for node in map(view.nodes.get, sorted(node_ids)):
         if node is None or node.status.is_away:
             continue
-        by_project: dict[tuple[str, str], list[UnsentSet]] = {}
-        for unsent in unsent_sets(view, node.id, listed.get(node.id, ()), reports):
-            if all(copy.mark.is_returned or copy.is_empty for copy in unsent.copies):
-                continue
-            can_share = unsent.has_known_failover and is_offered(view, unsent)
-            if can_share and (project := only_project(view, unsent.volumes)):
-                by_project.setdefault((project, unsent.failover_id), []).append(unsent)
-            else:
-                yield _problem(view, node, [unsent])
-        for sets in by_project.values():
-            yield _problem(view, node, sets)
+        for group in waiting_groups(view, unsent_sets(view, node.id, listed.get(node.id, ()), reports)):
+            yield _problem(view, node, group)
 
 
-def _problem(view: View, node: Node, sets: Sequence[UnsentSet]) -> Problem:
-    copies = sorted((copy for unsent in sets for copy in unsent.copies), key=lambda copy: copy.source.spec.name)
-    waiting = [copy for copy in copies if not (copy.mark.is_returned or copy.is_empty)]
-    names = [copy.source.spec.name for copy in waiting]
-    subject, verb = ("Volume", "has") if len(names) == 1 else ("Volumes", "have")
-    # A path has the same name on both hosts.
-    continued = {
-        shown(view, copy.volume) if is_path(copy.volume.spec.name) else copy.volume.spec.name for copy in waiting
-    }
-    if is_offered(view, sets[0]):
-        way_back, commands = _restore_advice(view, node, copies)
+def _problem(view: View, node: Node, group: UnsentGroup) -> Problem:
+    waiting = by_size(view, [copy for copy in group.copies if not (copy.mark.is_returned or copy.is_empty)])
+    # The problem's ID must not change when the sizes do.
+    first = min((copy.source for copy in waiting), key=lambda source: source.spec.name)
+    host, names = node.display_name, ", ".join(display_name(view, copy.volume) for copy in waiting)
+    subject = f"Volume {names}" if len(waiting) == 1 else f"Volumes {names}"
+    if group.project:
+        subject = f"Project {group.project}"
+    if is_offered(view, group.sets[0]):
+        way_back, commands = _restore_advice(view, node, group)
     else:
-        way_back, commands = _backup_advice(view, node, sets[0], waiting)
+        way_back, commands = _backup_advice(view, node, group.sets[0], waiting)
+    if group.project and not _is_brief(view, waiting):
+        removal = "With --dry-run, the command lists the data, and how to delete it."
+    else:
+        removal = f"{_ONCE_UNNEEDED} on {host}, {_removal_advice(view, node, waiting)}."
+    services = dict.fromkeys(
+        claim.service_name.removeprefix(f"{group.project}_") for copy in waiting for claim in copy.volume.claims
+    )
     return Problem(
-        id=f"volume/{waiting[0].source.id}/unsent",
+        id=f"volume/{first.id}/unsent",
         severity=Severity.WARNING,
         kind="volume",
-        name=on_host(node.display_name, names[0]),
-        title=(
-            f"{subject} {abridged(names, MAX_NAMED)} on {node.display_name} {verb} writes that "
-            f"{abridged(sorted(continued), MAX_NAMED)} may lack"
-        ),
-        cause="After a failover, the service has continued on another host from an older copy of the data. "
-        f"Whatever was written on {node.display_name} after that copy is only there, and nothing merges it into "
-        "the present data.",
-        remedy=f"{way_back} {_ONCE_UNNEEDED} on {node.display_name}, {_removal_advice(view, node, waiting)}.",
+        name=on_host(host, first.spec.name),
+        title=f"{subject} may lack writes that are only on {host}",
+        cause=f"{', '.join(services) or 'The data'} failed over to older copies.",
+        remedy=f"{way_back} {removal}",
         commands=commands,
     )
 
 
-def _restore_advice(view: View, node: Node, copies: Sequence[UnsentCopy]) -> tuple[str, tuple[str, ...]]:
-    """Returns the advice on how to go back to these copies, and the command for that."""
-    at = failed_over_at(copies)
+def _is_brief(view: View, copies: Sequence[UnsentCopy]) -> bool:
+    """Returns whether the copies are few, and none is anonymous, so that a remedy has room for their names."""
+    volumes = [copy.volume for copy in copies]
+    return len(volumes) <= _MAX_IN_REMEDY and all(display_name(view, v) == v.spec.name for v in volumes)
+
+
+def _restore_advice(view: View, node: Node, group: UnsentGroup) -> tuple[str, tuple[str, ...]]:
+    """Returns the advice on how to go back to the group's copies, and the command for that."""
+    at = failed_over_at(group.copies)
     failover = "the failover" if at is None else f"the failover at {at:%Y-%m-%d %H:%M} UTC"
     advice = (
-        f"The command below switches back to the data on {node.display_name}, which undoes all writes since "
-        f"{failover}. The present data is set aside."
+        f"Going back to the data on {node.display_name} undoes all writes since {failover}, "
+        "and sets the present data aside."
     )
-    refs = [on_host(view.nodes.ref_of(node.id), copy.source.spec.name) for copy in copies]
+    names = [group.short_name] if group.project else [copy.source.spec.name for copy in group.copies]
+    refs = [on_host(view.nodes.ref_of(node.id), name) for name in names]
     return advice, (command_line("pyswarm volume restore-unsent", *refs),)
 
 
@@ -105,7 +108,7 @@ def _backup_advice(
 ) -> tuple[str, tuple[str, ...]]:
     """Returns the advice on how to get files out of copies that cannot return, and the commands for that."""
     refs = [on_host(view.nodes.ref_of(node.id), copy.source.spec.name) for copy in waiting]
-    backups = tuple(command_line("pyswarm volume backup", ref) for ref in refs[:MAX_NAMED])
+    backups = tuple(command_line("pyswarm volume backup", ref) for ref in refs)
     if obstacle := why_not_returnable(view, unsent):
         advice = f"The data cannot be restored as a whole, as {obstacle}. You can back it up and download files."
         return advice, backups
@@ -122,7 +125,7 @@ def _removal_advice(view: View, node: Node, copies: Sequence[UnsentCopy]) -> str
     if paths := [name for name in names if is_path(name)]:
         spared = ", ".join(path for copy in copies for path in spared_paths(view, copy))
         exception = f", except for {spared}" if spared else ""
-        ways.append(f"delete the files in {abridged(paths, MAX_NAMED)} on {node.display_name}{exception}")
+        ways.append(f"delete the files in {', '.join(paths)} on {node.display_name}{exception}")
     return " and ".join(ways)
 
 

@@ -1,6 +1,6 @@
 """Names volumes and host paths for people, and orders lists of them. Pure.
 
-1. An anonymous volume is called by its service and mount, such as ``redis: /data``. Commands need its real name.
+1. An anonymous volume is called by its service and mount, such as ``shop_redis: /data``. Commands need its name.
 2. A list begins with the largest data. The managers know a volume's size from its newest backup.
 """
 
@@ -8,20 +8,19 @@ from collections.abc import Iterable
 
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.types import Volume
+from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.volume import ImageMount
 from pyswarm.common.volumes.derived_names import anonymous_name
 from pyswarm.manager.consensus.state import View
 
 
-def display_name(view: View, volume: Volume, project: str = "") -> str:
-    """Returns what a text calls the volume. If the text names the ``project`` itself, the service of an anonymous
-    volume is given without that prefix.
-    """
+def display_name(view: View, volume: Volume) -> str:
+    """Returns what a text calls the volume."""
     mount = volume.spec.image_mount or _anonymous_mount(view, volume)
     if mount is None:
         return volume.spec.name
     replica = f".{mount.slot}" if mount.slot > 1 else ""
-    return f"{mount.service_name.removeprefix(f'{project}_')}{replica}: {mount.target}"
+    return f"{mount.service_name}{replica}: {mount.target}"
 
 
 def _anonymous_mount(view: View, volume: Volume) -> ImageMount | None:
@@ -37,20 +36,20 @@ def _anonymous_mount(view: View, volume: Volume) -> ImageMount | None:
     return None
 
 
-def backed_up_bytes(view: View) -> dict[str, int]:
+def backed_up_bytes(backups: Iterable[Backup]) -> dict[str, int]:
     """Returns the size of the files in each volume's newest backup, by the volume's ``uid``."""
-    backups = sorted(view.backups.values(), key=lambda backup: backup.started_at)
-    return {backup.repository.volume_id: backup.snapshot.size_bytes for backup in backups}
+    by_age = sorted(backups, key=lambda backup: backup.started_at)
+    return {backup.repository.volume_id: backup.snapshot.size_bytes for backup in by_age}
 
 
 def largest_first(view: View, volumes: Iterable[Volume]) -> list[Volume]:
     """Returns the volumes by falling size, and then by name. Without a backup, a volume's fixed size counts."""
-    sizes = backed_up_bytes(view)
+    sizes = backed_up_bytes(view.backups.values())
     return sorted(
         volumes, key=lambda volume: (-sizes.get(volume.uid, volume.settings.size_bytes), volume.spec.name)
     )
 
 
-def display_names(view: View, volumes: Iterable[Volume], project: str = "") -> list[str]:
+def display_names(view: View, volumes: Iterable[Volume]) -> list[str]:
     """Returns the ``display_name`` of each volume, the largest volume first."""
-    return [display_name(view, volume, project) for volume in largest_first(view, volumes)]
+    return [display_name(view, volume) for volume in largest_first(view, volumes)]

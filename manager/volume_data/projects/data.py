@@ -8,6 +8,9 @@ from pyswarm.common.types.project_data import Part
 from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.dataset import Dataset
+from pyswarm.manager.resources.volume_records.naming import (
+    largest_first,
+)
 from pyswarm.manager.resources.volume_records.states import set_aside_of
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.backups import records
@@ -22,7 +25,7 @@ def services_of(view: View, project: str) -> list[Service]:
 
 def volumes_of(view: View, project: str) -> list[Volume]:
     """Returns the volumes and host paths in which the project's services keep data, and the project's unused
-    volumes.
+    volumes, the largest first.
 
     Left out are volumes that are marked as caches, that have no data yet or only part of it, and unused data that
     a restore or a failover has set aside.
@@ -34,7 +37,7 @@ def volumes_of(view: View, project: str) -> list[Volume]:
             continue
         if data.owners.is_data_of(view, project) and set_aside_of(view, volume) is None:
             found.append(volume)
-    return sorted(found, key=lambda volume: (volume.spec.name, volume.node_id))
+    return largest_first(view, sorted(found, key=lambda volume: volume.node_id))
 
 
 def is_shared(view: View, volume: Volume, project: str) -> bool:

@@ -9,20 +9,26 @@
    count as one of the volume that has continued, so no failover chooses it. Returned data is not offered again.
 5. An empty path returns with the other data of its task. Empty paths alone are no unsent data, because that is
    what remains once the user has deleted the files.
+6. ``PROJECT@ID`` names the copies that one failover has left of a project. The ID is a digest of the failover and
+   of the volumes, so the name means exactly these copies, or nothing once one of them is gone.
 """
 
+import hashlib
 from collections.abc import Iterable, Sequence
 from datetime import datetime
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from pyswarm.common.text import abridged
 from pyswarm.common.types import EPOCH, Volume, VolumeInfo
 from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.access.users.visibility import whole_view
 from pyswarm.manager.access.users.volumes import path_for_caller
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.naming import (
+    display_names,
+    largest_first,
+)
 from pyswarm.manager.resources.volume_records.unsent_copies import (
     EARLIER_FAILOVERS,
     UnsentCopy,
@@ -33,6 +39,7 @@ from pyswarm.manager.resources.volume_records.unsent_copies import (
 )
 from pyswarm.manager.volume_data.backups.sets import by_writers
 from pyswarm.manager.volume_data.operations.restorability import PathReports, recorded_inside
+from pyswarm.manager.volume_data.projects.data import only_project
 
 
 class UnsentSet(NamedTuple):
@@ -50,6 +57,56 @@ class UnsentSet(NamedTuple):
     def has_known_failover(self) -> bool:
         """Whether the marks name a real operation, so that other sets with the same ID are of the same moment."""
         return self.failover_id not in ("", EARLIER_FAILOVERS)
+
+    @property
+    def is_returned(self) -> bool:
+        """Whether all copies that have data were restored already."""
+        return all(copy.mark.is_returned or copy.is_empty for copy in self.copies)
+
+
+class UnsentGroup(NamedTuple):
+    """The sets that one command returns: those of one failover and ``project``, or else a single set."""
+
+    sets: list[UnsentSet]
+    project: str = ""
+
+    @property
+    def copies(self) -> list[UnsentCopy]:
+        """The copies of all the sets."""
+        return [copy for unsent in self.sets for copy in unsent.copies]
+
+    @property
+    def short_name(self) -> str:
+        """The group's name in the form ``PROJECT@ID``. Empty without a project."""
+        parts = [self.sets[0].failover_id, *sorted(copy.volume.spec.name for copy in self.copies)]
+        digest = hashlib.sha256("\0".join(parts).encode()).hexdigest()[:8]
+        return f"{self.project}@{digest}" if self.project else ""
+
+
+def grouped(view: View, sets: Iterable[UnsentSet]) -> list[UnsentGroup]:
+    """Groups a node's sets by project and failover. A set stays alone if one of the two is not known, or if the
+    set is not offered.
+    """
+    alone = []
+    shared: dict[tuple[str, str], UnsentGroup] = {}
+    for unsent in sets:
+        can_share = unsent.has_known_failover and is_offered(view, unsent)
+        if can_share and (project := only_project(view, unsent.volumes)):
+            shared.setdefault((project, unsent.failover_id), UnsentGroup([], project)).sets.append(unsent)
+        else:
+            alone.append(UnsentGroup([unsent]))
+    return [*alone, *shared.values()]
+
+
+def waiting_groups(view: View, sets: Iterable[UnsentSet]) -> list[UnsentGroup]:
+    """Returns the groups of those sets that were not restored yet."""
+    return grouped(view, (unsent for unsent in sets if not unsent.is_returned))
+
+
+def by_size(view: View, copies: Sequence[UnsentCopy]) -> list[UnsentCopy]:
+    """Returns the copies in the order of their volumes' sizes, the largest first."""
+    volume_ids = [volume.id for volume in largest_first(view, (copy.volume for copy in copies))]
+    return sorted(copies, key=lambda copy: volume_ids.index(copy.volume.id))
 
 
 def unsent_sets(view: View, node_id: str, listed: Iterable[VolumeInfo], reports: PathReports) -> list[UnsentSet]:
@@ -107,7 +164,7 @@ def why_not_returnable(view: View, unsent: UnsentSet) -> str:
         if not is_path(volume.spec.name) and any(outdated.node_id == node_id for outdated in volume.outdated):
             return f"{hostname} has not renamed its outdated {volume.spec.name} yet"
     if lacking:
-        names = abridged([volume.spec.name for volume in lacking])
+        names = ", ".join(display_names(view, lacking))
         return f"the same task writes to {names}, of which {hostname} has no unsent data from that failover"
     for volume in unsent.volumes:
         name = volume.spec.name

@@ -23,6 +23,8 @@ from datetime import datetime
 from functools import cached_property
 from itertools import chain
 
+from msgspec.structs import replace
+
 from pyswarm.common.command_lines import in_quotes, quoted_command
 from pyswarm.common.docker.path_labels import CACHE, path_label
 from pyswarm.common.docker.recorded_paths import source_of
@@ -40,6 +42,10 @@ from pyswarm.manager.resources.volume_records.copies import move_command, remova
 from pyswarm.manager.resources.volume_records.dataset import CURRENT, Dataset, RecoveryCopy, is_gone
 from pyswarm.manager.resources.volume_records.groups import Group, Groups, why_left_behind
 from pyswarm.manager.resources.volume_records.mounts import volume_id
+from pyswarm.manager.resources.volume_records.naming import (
+    backed_up_bytes,
+    display_name,
+)
 from pyswarm.manager.resources.volume_records.outdated import given_up_on
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.backups import large, rates, records
@@ -54,6 +60,7 @@ from pyswarm.manager.volume_data.operations.restorability import (
 from pyswarm.manager.volume_data.operations.steps import require_upgraded, running_on
 from pyswarm.manager.volume_data.operations.switchover import status_of
 from pyswarm.manager.volume_data.operations.targets import TargetCapacity, require_open
+from pyswarm.manager.volume_data.projects.data import only_project
 from pyswarm.manager.volume_data.recovery.caches import may_be_cache
 from pyswarm.manager.volume_data.recovery.moments import Copies, CopyChooser
 from pyswarm.manager.volume_data.synchronous.hosts import failover_obstacle
@@ -202,7 +209,9 @@ class GroupPlanner:
         for volume in lost:
             if usable := [copy for copy in self.copies(volume) if copy.backup or copy.node_id == required_id]:
                 used[volume.id] = usable[0]
-        volumes = tuple(self._volume_plan(volume, required_id, used, seen_at) for volume in lost)
+        volumes = tuple(
+            self._described(volume, self._volume_plan(volume, required_id, used, seen_at)) for volume in lost
+        )
         service_ids = tuple(group.services)
         uncopied = [volume for volume, planned in zip(lost, volumes, strict=True) if not planned.source]
         target = (
@@ -281,6 +290,16 @@ class GroupPlanner:
             restore_s=rates.restore_s(self._view, large_backup) if large_backup else None,
         )
 
+    def _described(self, volume: Volume, plan: VolumePlan) -> VolumePlan:
+        """Returns the volume's plan with what texts need to name the volume and to order it."""
+        sizes = backed_up_bytes(self._backups.get(volume.uid, ()))
+        return replace(
+            plan,
+            display_name=display_name(self._view, volume),
+            project=only_project(self._view, [volume]),
+            size_bytes=sizes.get(volume.uid, volume.settings.size_bytes),
+        )
+
     def _newer_hostname(self, volume: Volume, used: RecoveryCopy) -> str:
         """Returns the name of another host that is down and has a newer copy of the volume than the ``used`` copy,
         or an empty string.
@@ -296,14 +315,16 @@ class GroupPlanner:
         remedy depends on whether its host is already down or removed.
         """
         view, name = self._view, volume.spec.name
+        called = display_name(view, volume)
         if copies := self.copies(volume):
             cause = (
-                f"volume {name} has no backup, and its standby is on {view.nodes.display_name(copies[0].node_id)} "
+                f"volume {called} has no backup, and its standby is on "
+                f"{view.nodes.display_name(copies[0].node_id)} "
                 f"while the volumes that it is used with continue on {view.nodes.display_name(target_id)}"
             )
         else:
             has_any = Dataset(volume).copies(view, self._backups.get(volume.uid, ()))
-            cause = f"volume {name} has no standby or backup{' outside the lost hosts' if has_any else ''}"
+            cause = f"volume {called} has no standby or backup{' outside the lost hosts' if has_any else ''}"
         ref = volume_ref(view, volume)
         label = _cache_label(name, group)
         discard = (

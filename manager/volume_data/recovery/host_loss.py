@@ -478,7 +478,7 @@ class LossPlanner:
             yield "its image has to come from a backup store"
         if plan.outcome is LossOutcome.CONTINUES and not service.spec.mode.is_global and not plan.volumes:
             if names := [volume.name for volume in named_volumes(next_task(service, 1))]:
-                yield f"the data of {abridged(names)} stays behind"
+                yield f"the data of {', '.join(names)} stays behind"
             if service.spec.mode.is_job:
                 yield "its unfinished tasks start again"
             awaited = [
@@ -491,7 +491,7 @@ class LossPlanner:
         if not service.spec.mode.is_global:
             writable = (mount.source for mount in unrecorded_binds(service) if not mount.read_only)
             if written := list(filter(may_hold_data, writable)):
-                yield f"the files in {abridged(written)} stay behind"
+                yield f"the files in {', '.join(written)} stay behind"
             yield from _port_notes(service, self._view.nodes.display_name(self._lost_id))
 
 

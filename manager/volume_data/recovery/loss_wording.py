@@ -8,6 +8,8 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from pyswarm.common.command_lines import command_line, in_quotes, quoted_command
+from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.services.project_texts import names_or_projects
 from pyswarm.common.text import abridged
 from pyswarm.common.types.host_loss import (
     GroupPlan,
@@ -82,11 +84,31 @@ def with_texts(view: View, plan: HostLossPlan) -> HostLossPlan:
     (a hash by which the user confirms exactly this plan), the ``text`` that tells each service's fate, and its
     ``mismatches``.
     """
-    services = tuple(replace(service, text=_service_text(view, plan, service)) for service in plan.services)
+    services = tuple(
+        replace(service, text=_service_text(view, plan, service), project=_project_of(view, service))
+        for service in plan.services
+    )
     mismatches = restore_warnings(view, {volume.uid for volume in view.volumes.by_node(plan.node_id)})
     return replace(
         plan, services=services, summary=_host_summary(view, plan), token=token_of(plan), mismatches=mismatches
     )
+
+
+def _project_of(view: View, planned: ServicePlan) -> str:
+    service = view.services.get(planned.service_id)
+    return service.spec.labels.get(STACK_LABEL, "") if service is not None else ""
+
+
+def _service_names(view: View, services: Iterable[ServicePlan]) -> str:
+    return names_or_projects(((_project_of(view, service), service.name) for service in services), "services of ")
+
+
+def _largest_first(volumes: Iterable[VolumePlan]) -> list[VolumePlan]:
+    return sorted(volumes, key=lambda volume: -volume.size_bytes)
+
+
+def _volume_names(volumes: Iterable[VolumePlan]) -> str:
+    return ", ".join(dict.fromkeys(volume.display_name for volume in _largest_first(volumes)))
 
 
 def _service_text(view: View, plan: HostLossPlan, service: ServicePlan) -> str:
@@ -121,7 +143,10 @@ def _data_phrase(volumes: Sequence[VolumePlan]) -> str:
     text = ""
     if copied := [volume for volume in volumes if not volume.is_cache]:
         sources = " and ".join(f"a {source}" for source in sorted({volume.source for volume in copied}))
-        losses = abridged([_lost_writes([volume]) for volume in _losing(copied)], _MAX_NAMED)
+        by_loss: dict[tuple[str, bool], list[VolumePlan]] = {}
+        for volume in _largest_first(_losing(copied)):
+            by_loss.setdefault((_rounded_up(volume.loss_s), volume.is_in_doubt), []).append(volume)
+        losses = ", ".join(_lost_writes(alike, _volume_names(alike)) for alike in by_loss.values())
         text += f" from {sources}, and loses {f'up to {losses}' if losses else 'no writes'}"
     if caches := _cache_names(volumes):
         text += f"{';' if copied else ', and'} starts with an empty {caches}"
@@ -143,7 +168,7 @@ def _large_restore_phrase(volumes: Iterable[VolumePlan]) -> str:
     large = [volume for volume in volumes if volume.large_bytes]
     if not large:
         return ""
-    names = abridged([volume.name for volume in large], _MAX_NAMED)
+    names = _volume_names(large)
     text = f"the restore of {names} ({human_size(sum(volume.large_bytes for volume in large))})"
     times_s = [volume.restore_s for volume in large if volume.restore_s is not None]
     if len(times_s) < len(large):
@@ -172,7 +197,7 @@ def _continuing_volumes(groups: Iterable[GroupPlan]) -> list[VolumePlan]:
 
 
 def _cache_names(volumes: Iterable[VolumePlan]) -> str:
-    return abridged([volume.name for volume in volumes if volume.is_cache], _MAX_NAMED)
+    return _volume_names(volume for volume in volumes if volume.is_cache)
 
 
 def _mixed_copy_phrases(groups: Iterable[GroupPlan]) -> list[str]:
@@ -181,7 +206,7 @@ def _mixed_copy_phrases(groups: Iterable[GroupPlan]) -> list[str]:
     list if all copies fit together.
     """
     volumes = _continuing_volumes(groups)
-    if not (mixed := abridged([volume.name for volume in volumes if volume.is_mixed], _MAX_NAMED)):
+    if not (mixed := _volume_names(volume for volume in volumes if volume.is_mixed)):
         return []
     text = f"the copies of {mixed} are from different moments, so a database may fail to start from them"
     others = [
@@ -206,14 +231,14 @@ def _mixed_copy_sentence(plans: Sequence[HostLossPlan]) -> str:
 
 
 def _newer_copy_phrases(groups: Iterable[GroupPlan]) -> list[str]:
-    """Returns a phrase for each volume, up to ``_MAX_NAMED``, of which a host that is down has a newer backup or
-    standby than the planned one. Waiting for that host would lose fewer writes.
+    """Returns a phrase for each host that is down and has newer backups or standbys than the planned ones. Waiting
+    for that host would lose fewer writes.
     """
-    volumes = [volume for volume in _continuing_volumes(groups) if volume.newer_hostname]
-    return [
-        f"{volume.newer_hostname} has a newer copy of {volume.name}, but is down"
-        for volume in volumes[:_MAX_NAMED]
-    ]
+    by_host: dict[str, list[VolumePlan]] = {}
+    for volume in _continuing_volumes(groups):
+        if volume.newer_hostname:
+            by_host.setdefault(volume.newer_hostname, []).append(volume)
+    return [f"{host} has a newer copy of {_volume_names(newer)}, but is down" for host, newer in by_host.items()]
 
 
 def _explained(problem: LossObstacle) -> str:
@@ -228,11 +253,11 @@ def _losing(volumes: Iterable[VolumePlan]) -> list[VolumePlan]:
     return sorted(older, key=lambda volume: -volume.loss_s)
 
 
-def _lost_writes(losing: Sequence[VolumePlan]) -> str:
-    """Returns a phrase for the writes that a failover loses, which names or counts all the ``losing`` volumes. It
-    gives the longest span of time, rounded up, because that is promised as an upper bound.
+def _lost_writes(losing: Sequence[VolumePlan], names: str = "") -> str:
+    """Returns a phrase for the writes that a failover loses. It gives the longest span of time, rounded up,
+    because that is promised as an upper bound. Without ``names``, it names the volumes or their projects.
     """
-    names = abridged(list(dict.fromkeys(volume.name for volume in losing)), _MAX_NAMED)
+    names = names or names_or_projects((volume.project, volume.display_name) for volume in _largest_first(losing))
     doubt = ""
     if any(volume.is_in_doubt for volume in losing):
         doubt = f" (more if {'its' if len(losing) == 1 else 'a'} standby's disk had failed)"
@@ -266,15 +291,16 @@ def _lost_writes_phrase(plans: Sequence[HostLossPlan]) -> str:
     return f", and with it up to {_lost_writes(losing)}" if losing else ""
 
 
-def _at_stake(plans: Sequence[HostLossPlan]) -> str:
+def _at_stake(view: View, plans: Sequence[HostLossPlan]) -> str:
     """Returns clauses that say what would not survive in these plans for the loss of hosts: the managers'
     quorum, services, and domains whose DNS points only to the host.
     """
     clauses = ["the managers would lose their quorum"] if any(plan.quorum for plan in plans) else []
-    names = sorted({service.name for plan in plans for service in plan.blocked})
+    blocked = sorted((service for plan in plans for service in plan.blocked), key=lambda service: service.name)
+    names = [_service_names(view, blocked)] if blocked else []
     domains = sorted(name for plan in plans for name in plan.domains)
     if names or domains:
-        clauses.append(f"{abridged([*names, *domains], 2 * _MAX_NAMED)} would not continue")
+        clauses.append(f"{', '.join([*names, *domains])} would not continue")
     return ", and ".join(clauses)
 
 
@@ -283,12 +309,12 @@ def _shortfall(plan: HostLossPlan) -> str:
     services with fewer tasks, and volumes that stay behind. Returns an empty string if nothing would.
     """
     fewer = [service.name for service in plan.services if service.problem is not None]
-    unused = [volume.name for group in plan.groups if group.problem is not None for volume in group.volumes]
+    unused = [volume for group in plan.groups if group.problem is not None for volume in group.volumes]
     parts = []
     if fewer:
         parts.append(f"{abridged(fewer, _MAX_NAMED)} would have fewer tasks")
     if unused:
-        parts.append(f"volume {abridged(unused, _MAX_NAMED)} would stay behind")
+        parts.append(f"volume {_volume_names(unused)} would stay behind")
     return f", but {' and '.join(parts)}" if parts else ""
 
 
@@ -300,26 +326,26 @@ def _host_summary(view: View, plan: HostLossPlan) -> str:
     if plan.is_survivable:
         cost = _lost_writes_phrase([plan]) + _shortfall(plan) + _large_restore_sentence(plan.groups)
         return f"Can lose {plan.hostname}{cost}.{_mixed_copy_sentence([plan])}"
-    return f"Cannot lose {plan.hostname}: {_at_stake([plan])}."
+    return f"Cannot lose {plan.hostname}: {_at_stake(view, [plan])}."
 
 
-def _waiting_services_sentence(plans: Sequence[HostLossPlan]) -> str:
+def _waiting_services_sentence(view: View, plans: Sequence[HostLossPlan]) -> str:
     """Returns a sentence that names the services that wait for data on hosts that are down, or an empty string if
     no service does.
 
     It replaces the promise that the swarm can lose another host, as the next host to fail may have the last copy
     of that data.
     """
-    names = set()
+    services = []
     for plan in plans:
         if not plan.is_down:
             continue
         for service in plan.services:
             if service.volumes and not service.is_idle and service.outcome is not LossOutcome.CONTINUES:
-                names.add(service.name)
-    if not names:
+                services.append(service)
+    if not services:
         return ""
-    waiting = abridged(sorted(names), _MAX_NAMED)
+    waiting = _service_names(view, sorted(services, key=lambda service: service.name))
     return f"Data of {waiting} is on a host that is down: recover that data first."
 
 
@@ -332,14 +358,14 @@ def swarm_summary(view: View, plans: Sequence[HostLossPlan]) -> str:
     fatal = sorted((plan for plan in up if not plan.is_survivable), key=lambda plan: plan.hostname)
     if not fatal:
         host = "host" if len(up) == len(plans) else "more host"
-        return _waiting_services_sentence(plans) or (
+        return _waiting_services_sentence(view, plans) or (
             f"Can lose any one {host}{_lost_writes_phrase(up)}.{_mixed_copy_sentence(up)}" if up else ""
         )
     hosts = abridged([plan.hostname for plan in fatal], _MAX_NAMED)
     if len(fatal) > 1:
         hosts = f"any of {hosts}"
     dry_run = quoted_command("pyswarm node failover --dry-run", view.nodes.ref_of(fatal[0].node_id))
-    return f"Cannot lose {hosts}: {_at_stake(fatal)}. See {dry_run}.{_mixed_copy_sentence(up)}"
+    return f"Cannot lose {hosts}: {_at_stake(view, fatal)}. See {dry_run}.{_mixed_copy_sentence(up)}"
 
 
 def advice_for(view: View, plan: HostLossPlan) -> Advice | None:
@@ -355,7 +381,7 @@ def advice_for(view: View, plan: HostLossPlan) -> Advice | None:
             if plan.needs_upgrade
             else (command_line("pyswarm node failover", ref),)
         )
-        return Advice(_failover_phrase(plan, movable) + aside, commands)
+        return Advice(_failover_phrase(view, plan, movable) + aside, commands)
     if any(volume.source for group in plan.groups if not group.is_automatic for volume in group.volumes):
         dry_run = command_line("pyswarm node failover --dry-run", ref)
         return Advice(f"see why the copies of its volumes cannot be used{aside}", (dry_run,))
@@ -369,22 +395,22 @@ def _caveats(plan: HostLossPlan) -> list[str]:
     """
     caveats = []
     if plan.blocked:
-        caveats.append(f"{abridged([service.name for service in plan.blocked], _MAX_NAMED)} cannot continue")
+        caveats.append(f"{', '.join(service.name for service in plan.blocked)} cannot continue")
     unused = [group for group in plan.groups if group.problem is not None and not group.service_ids]
-    if names := [volume.name for group in unused for volume in group.volumes]:
-        caveats.append(f"volume {abridged(names, _MAX_NAMED)} stays behind")
+    if names := _volume_names(volume for group in unused for volume in group.volumes):
+        caveats.append(f"volume {names} stays behind")
     if plan.domains:
-        caveats.append(f"the DNS record of {abridged(plan.domains, _MAX_NAMED)} must point to another host")
+        caveats.append(f"the DNS record of {', '.join(plan.domains)} must point to another host")
     return caveats + _mixed_copy_phrases(plan.groups) + _newer_copy_phrases(plan.groups)
 
 
-def _failover_phrase(plan: HostLossPlan, movable: Sequence[GroupPlan]) -> str:
+def _failover_phrase(view: View, plan: HostLossPlan, movable: Sequence[GroupPlan]) -> str:
     """Returns the part of an advice that says what a failover would do with the ``movable`` groups of volumes and
     which writes it loses, such as "continue db elsewhere from backups. That loses up to ...".
     """
-    names = [service.name for service in plan.services if service.outcome is LossOutcome.FAILOVER]
+    names = _service_names(view, (service for service in plan.services if service.outcome is LossOutcome.FAILOVER))
     volumes = [volume for group in movable for volume in group.volumes]
-    text = f"continue {abridged(names, _MAX_NAMED) or 'its volumes'} elsewhere"
+    text = f"continue {names or 'its volumes'} elsewhere"
     if caches := _cache_names(volumes):
         text += f" with an empty {caches}"
     kinds = sorted({volume.source for volume in volumes if not volume.is_cache})

@@ -23,7 +23,6 @@ from msgspec.structs import replace
 
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.errors import FailedPrecondition, UpdateOutOfSequence
-from pyswarm.common.text import abridged
 from pyswarm.common.types import Task
 from pyswarm.common.types.host_loss import GroupPlan, HostLossPlan, LossOutcome, VolumePlan
 from pyswarm.common.types.operation import Operation, OperationSpec, OperationState
@@ -365,4 +364,4 @@ def _begin_part(tx: Transaction, op: Operation, state: _State, group: _Group, pl
 
 
 def _volume_names(group: GroupPlan) -> str:
-    return f"volume {abridged([volume.name for volume in group.volumes], _MAX_NAMED)}"
+    return f"volume {', '.join(volume.display_name or volume.name for volume in group.volumes)}"

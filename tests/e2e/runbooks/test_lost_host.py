@@ -1,5 +1,7 @@
 """The host with all data dies. Each volume comes back as its best copy has it."""
 
+import re
+
 import pytest
 from support.created_swarm import CreatedSwarm
 from support.env import wait_until
@@ -30,7 +32,12 @@ def test_the_services_of_a_dead_host_continue_with_their_data(swarm: CreatedSwar
 
     swarm.write("after the loss")
     swarm.lab.up(3)
-    page.wait("pyswarm status")
+    wait_until(
+        lambda: "shop_data-unsent" in (said := status(swarm)) and "shop_uploads-unsent" in said,
+        120,
+        "both are offered",
+    )
+    (page.values["h3/shop@7c1e09ab"],) = re.findall(r"h3/shop@\w+", page.wait("pyswarm status"))
     assert not any(each["State"]["Running"] for each in swarm.containers("h3").values())
     assert swarm.orders() == ["after the loss"] * 2
     page.run("pyswarm volume restore-unsent")
@@ -44,6 +51,10 @@ def test_the_services_of_a_dead_host_continue_with_their_data(swarm: CreatedSwar
     page.run("pyswarm node rm")
     page.wait("pyswarm status")
     page.leave_out("pyswarm node add", "it needs systemd, which tests/systemd/over_ssh.py has")
+
+
+def status(swarm: CreatedSwarm) -> str:
+    return swarm.lab.sh("h1", "pyswarm", "status", check=False).stdout
 
 
 def copies(swarm: CreatedSwarm, name: str) -> list[str]:

@@ -283,7 +283,7 @@ class Host:
             raise VolumeInUse(f"remove {query.name}: volume is in use")
         if query.must_keep and query.name in self.volumes and not self._trash_s_for(self.volumes[query.name]):
             raise FailedPrecondition(trash_cannot_keep(query.name, self.name))
-        self._trash(query.name, query.uid, purge=query.purge)
+        self._trash(query.name, query.uid, purge=query.purge, deletion_id=query.deletion_id)
 
     def prune_volumes(self, order: VolumePrune) -> list[VolumeInfo]:
         gone = [volume for volume in self.list_volumes(VolumeQuery()) if self._is_pruned(volume, order)]
@@ -308,11 +308,11 @@ class Host:
     def _trash_s_for(self, directory: Directory) -> int:
         return self.trash_s if self.format >= features.VOLUME_TRASH and not directory.options else 0
 
-    def _trash(self, name: str, uid: str, *, purge: bool) -> None:
+    def _trash(self, name: str, uid: str, *, purge: bool, deletion_id: str = "") -> None:
         directory = self.volumes.get(name)
         if directory is not None and not purge and self._trash_s_for(directory):
             entry = TrashEntry(
-                id=hashlib.sha256(f"{self.node_id}/{name}/{self.now()}".encode()).hexdigest()[:12],
+                id=(deletion_id + hashlib.sha256(f"{self.node_id}/{name}/{self.now()}".encode()).hexdigest())[:12],
                 name=name,
                 labels=self.list_volumes(VolumeQuery(name=name))[0].labels,
                 uid=uid,

@@ -9,6 +9,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.naming import display_name
 from pyswarm.manager.volume_data.operations.steps import unfinished
 from support.simulated.admin import DIFFERENT_MOMENTS, Admin, problems_in, suggested_in
 from support.simulated.agents import DOWN_AFTER_S, IMAGE_WITH_VOLUME
@@ -27,6 +29,7 @@ _SETTLE_S = 20.0
 BY_ITSELF, FEWER, FROM_COPY, BLOCKED = "by itself", "with fewer tasks", "after a failover", "cannot continue"
 _MAX_REMEDIES = 12
 _CONSISTENT = "--consistent"
+_LOSS = re.compile(rf"(\d+) (second|minute)s? of writes to ([\w.-]+(?:, {PROJECT}_[\w.-]+)*)")
 
 
 class Promise(NamedTuple):
@@ -39,16 +42,24 @@ class Promise(NamedTuple):
     caches: list[str]
 
 
-def promises_in(output: str) -> dict[str, Promise]:
+def _rows(output: str) -> Iterator[tuple[str, str]]:
+    yield from re.findall(rf"^({PROJECT}_\w+)  +(.*)$", output, re.MULTILINE)
+    for names, text in re.findall(rf"^{PROJECT}  +(.*?): each (.*)$", output, re.MULTILINE):
+        yield from ((f"{PROJECT}_{name}", text) for name in names.split(", "))
+
+
+def promises_in(output: str, view: View) -> dict[str, Promise]:
     """Parses the output of ``node failover``, and returns the prediction for each service by its name."""
+    for volume in view.volumes.values():
+        output = output.replace(display_name(view, volume), volume.spec.name)
     found = {}
-    for name, text in re.findall(rf"^({PROJECT}_\w+)  +(.*)$", output, re.MULTILINE):
+    for name, text in _rows(output):
         outcome = next((each for each in (BLOCKED, FEWER, BY_ITSELF) if each in text), FROM_COPY)
         caches = re.findall(rf"{PROJECT}_[\w.-]+", text.partition("starts with an empty")[2].partition(";")[0])
-        losses = re.findall(r"(\d+) (second|minute)s? of writes to ([\w.-]+)", text.partition(_CONSISTENT)[0])
-        found[name] = Promise(
-            outcome, {volume: int(count) * _UNITS_S[unit] for count, unit, volume in losses}, caches
-        )
+        losses_s = {}
+        for count, unit, names in _LOSS.findall(text.partition(_CONSISTENT)[0]):
+            losses_s |= dict.fromkeys(names.split(", "), int(count) * _UNITS_S[unit])
+        found[name] = Promise(outcome, losses_s, caches)
     return found
 
 
@@ -182,7 +193,7 @@ class Loss:
         self.log.append(self._layout())
         lost = self._choose_host()
         self._is_survivable, output = self._run("node", "failover", "--dry-run", lost.name)
-        self.promises = promises_in(output)
+        self.promises = promises_in(output, world.store.view)
         names = {container.task.service_name for container in lost.containers.values()}
         self._check(names == self.promises.keys(), "the plan has other services than the host")
         self._cut_off()
@@ -279,7 +290,7 @@ class Loss:
         if flags:
             plan = self._follow_remedies(*flags)
             self._check(_CONSISTENT not in plan, "the plan still offers what was asked for")
-        self.promises = promises_in(plan)
+        self.promises = promises_in(plan, world.store.view)
         self._allow_promised_data()
         is_ok, plan = self._run("node", "failover", "--force", *flags, lost.name)
         self._check_moments(plan)

@@ -60,7 +60,7 @@ def with_protection(view: View, volumes: list[VolumeInfo]) -> list[VolumeInfo]:
     which says what copies exist outside the volume's host, and ``last_backup_at``, the latest time at which its
     data is known to have been in a backup, as well as ``backup_bytes`` and ``display_name``.
     """
-    sizes = backed_up_bytes(view)
+    sizes = backed_up_bytes(view.backups.values())
     backups = records.by_volume(records.existing(view, view.backups.values()))
 
     def completed(info: VolumeInfo, volume: Volume) -> VolumeInfo:

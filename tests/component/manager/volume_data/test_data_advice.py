@@ -87,7 +87,7 @@ def test_a_restored_swarm_starts_no_service_without_the_volume_of_its_image(user
     user.run(adopt)
     user.up()
     assert user.data() == [(1,)]
-    assert "Data: no copy on another host: app_db-var-cache.1." in user.up()
+    assert "Data: no copy on another host: app_db: /var/cache" in user.up()
 
 
 def test_a_name_for_the_volume_of_an_image_needs_its_data(user: User) -> None:

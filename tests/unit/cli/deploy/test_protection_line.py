@@ -33,7 +33,7 @@ def test_volumes_that_do_not_exist_yet_go_by_their_mounts() -> None:
     mounts = (mount("a"), mount("b", backup_every="0"), mount("c", backup_every="1d", standby="1"))
     assert protection_line([service(*mounts, {"Type": "bind", "Source": "/srv"})], [], 3600) == (
         "Data: backup every 1h: a; standby and backup every 1d: c; "
-        "no copy on another host: /srv, b ('pyswarm status' says what to do)"
+        "no copy on another host: b, /srv ('pyswarm status' says what to do)"
     )
 
 

@@ -292,9 +292,9 @@ def test_status_names_unsent_data_and_the_way_back_to_it(world: World) -> None:
     world.bring_back(host)
     world.wait(30)
     output = " ".join(run(world, "status").split())
-    assert f"Volume app_data-unsent on {host.name} has writes that app_data may lack" in output
-    restore, removal = f"volume restore-unsent {host.name}/app_data-unsent", suggested(output)[0]
-    assert f"pyswarm {restore}" in output
+    assert f"Project app may lack writes that are only on {host.name}" in output
+    restore, removal = output.rpartition("$ pyswarm ")[2], suggested(output)[0]
+    assert restore.startswith(f"volume restore-unsent {host.name}/app@")
     run(world, f"{restore} --force")
     assert running_data(world) == {"app_data": (1,)}
     run(world, removal)

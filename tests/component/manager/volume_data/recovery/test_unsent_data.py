@@ -1,7 +1,6 @@
 """On a simulated swarm: the writes that a failover has left behind are named, and return together."""
 
 import json
-import shlex
 from collections.abc import Iterator
 from contextlib import AbstractContextManager
 from functools import wraps
@@ -31,6 +30,7 @@ from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import User, Volume
 from pyswarm.common.types.replacement import FormerData, Swap
 from pyswarm.common.types.volume import OutdatedCopy
+from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import entry
 
 GOLDEN = Path(__file__).parents[4] / "golden/state/volume_unsent_path_v6.hex"
@@ -47,7 +47,7 @@ def test_the_suggested_command_returns_all_data_of_the_task(db: Database, names:
     db.up(names)
     lost = db.fail_over()
     (problem,) = db.unsent_problems()
-    assert all(name in problem["Title"] for name in (*names, lost.name))
+    assert all(name in problem["Remedy"] for name in (*names, lost.name))
     db.started_on.clear()
     said = db.run(f"{db.suggested()} --force")
     assert db.started_on == [{UNSENT}]
@@ -96,7 +96,7 @@ def test_a_path_is_still_named_after_a_move_has_taken_its_place(db: Database, is
     lost = db.fail_over()
     db.run(f"volume move -q {DATA} {lost.name}")
     kept = f"{DATA}/.pyswarm-kept/data-unsent" if is_disk else f"{DATA}-unsent"
-    assert db.suggested() == f"pyswarm volume restore-unsent {lost.name}:{kept}"
+    assert f"{lost.name}:{kept}" in db.run(f"{db.suggested()} --dry-run")
     assert kept not in [entry["Name"] for entry in db.status().get("Unprotected", ())]
     db.run(f"{db.suggested()} --force")
     assert db.started_on[-1] == {UNSENT}
@@ -178,7 +178,7 @@ def test_a_part_of_the_data_does_not_return(db: Database) -> None:
     lost = db.fail_over()
     db.started_on.clear()
     part = f"volume restore-unsent --force {lost.name}/app_wal-unsent"
-    assert f"'{db.suggested()}'" in db.run(part, is_ok=False)
+    assert f"restore-unsent {lost.name}/app_data-unsent {lost.name}/app_wal-unsent'" in db.run(part, is_ok=False)
     db.run(f"volume rm {lost.name}/app_data-unsent")
     assert "the same task writes to app_data" in db.run(part, is_ok=False)
     assert db.suggested() == f"pyswarm volume backup {lost.name}/app_wal-unsent"
@@ -227,8 +227,8 @@ def test_unsent_data_is_no_part_of_the_project_or_of_the_loss_of_a_host(
     db.up(names)
     db.world.wait(70)
     lost = db.fail_over()
-    for ref in shlex.split(db.suggested())[3:]:
-        db.run(f"volume backup '{ref}'")
+    for name in list(lost.volumes):
+        db.run(f"volume backup '{on_host(lost.name, name)}'")
     db.world.wait(200)
     assert "No service depends on" in db.run(f"node failover --dry-run {lost.name}")
     summary = db.status()["HostLoss"]
@@ -251,12 +251,12 @@ def test_a_failover_never_continues_from_a_backup_of_unsent_data(db: Database) -
 
 def test_only_a_user_with_the_stack_and_bind_returns_a_path(db: Database) -> None:
     db.up(MIXED)
-    db.fail_over()
+    lost = db.fail_over()
     command = f"{db.suggested()} --force"
     operator = User(name="ann", role="operator", stacks=("app",))
     with db.world.as_user(replace(operator, stacks=("other",), allowed=("bind",))):
         assert "is no data that a failover" in db.run(command, is_ok=False)
-        db.run(f"volume backup '{shlex.split(command)[3]}'", is_ok=False)
+        db.run(f"volume backup '{lost.name}:{WAL}'", is_ok=False)
     with db.world.as_user(operator):
         assert "--allow bind" in db.run(command, is_ok=False)
     with db.world.as_user(replace(operator, allowed=("bind",))):
