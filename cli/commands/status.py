@@ -178,7 +178,7 @@ def _notice_lines(found: Any, rights: Rights) -> list[str]:
     if names := found.get("RebootRequired"):
         lines += _wrapped("NOTICE", f"Updates on {abridged(names)} need a reboot")
         lines += _command_lines(command_line("pyswarm node reboot", *names), rights)
-    if found.get("CanRebalance"):
+    if found.get("CanRebalance") and not found["Problems"]:
         rebalance = command_line("pyswarm swarm rebalance")
         who = "" if rights.may_run(rebalance) else "an admin has to "
         lines += _wrapped("NOTICE", f"Some hosts run more tasks than others: {who}run {in_quotes(rebalance)}")

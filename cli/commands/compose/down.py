@@ -18,6 +18,7 @@ from pyswarm.cli.deploy.history.lock import project_lock, project_path
 from pyswarm.cli.deploy.storage.removal import external_volumes, own_volumes, remove_volumes, warn_of_unlabelled
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import CliError, UsageError
+from pyswarm.cli.shared.messages import conclude
 from pyswarm.cli.shared.output import emit_lines, fail_with
 from pyswarm.common.command_lines import quoted_command
 
@@ -81,6 +82,8 @@ def down(client: Client, services: tuple[str, ...], timeout: int | None, volumes
     is_in_swarm = bool(present) or (move is not None and move.is_finished)
     warn_of_unlabelled(client, own_volumes(declared, present.values()))
     fail_with(remove_volumes(client, name, external=external, is_in_swarm=is_in_swarm))
+    if present:
+        conclude(f"Project {name} is removed.")
 
 
 def _project_if_readable() -> Project | None:

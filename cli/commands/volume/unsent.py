@@ -17,6 +17,7 @@ from pyswarm.cli.deploy.project_data.requests import ask_until_begun, operation
 from pyswarm.cli.deploy.project_data.restore import show_replaced, show_stop, wait_until_restarted
 from pyswarm.cli.parsing.base import command, is_confirmed, pass_client
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.messages import conclude
 from pyswarm.cli.shared.output import emit, note, table, truncated_id
 from pyswarm.cli.shared.units import parse_time
 from pyswarm.cli.tasks.progress.operation import follow
@@ -71,6 +72,7 @@ def restore_unsent(client: Client, refs: tuple[str, ...], dry_run: bool, force: 
     note(f"  {command_line('pyswarm backup rm', *map(truncated_id, backup_ids))}")
     if project:
         wait_until_restarted(client, project)
+        conclude(f"Project {project} has its data from {split_ref(copies[0])[0]} again.")
 
 
 def _show_plan(parts: Sequence[Any]) -> None:

@@ -11,7 +11,8 @@ import msgspec
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.cli.shared.output import note, warn
+from pyswarm.cli.shared.messages import advise
+from pyswarm.cli.shared.output import warn
 from pyswarm.cli.shared.units import human_duration
 from pyswarm.cli.shared.volume_names import display_name, largest_first
 from pyswarm.common.command_lines import quoted_command
@@ -145,7 +146,7 @@ def _show_undo(
         if len(refs) <= _MAX_NAMED:
             how = f"{quoted_command('pyswarm volume undelete', *refs)} brings it back"
     kept_s = min(volume["Pyswarm"]["TrashFor"] for volume in volumes)
-    note(f"The trash keeps {what} for up to {human_duration(kept_s).lower()}: {how}")
+    advise(f"The trash keeps {what} for up to {human_duration(kept_s).lower()}: {how}")
 
 
 def _warn_of_short_disks(added: Sequence[TrashEntry]) -> None:

@@ -16,6 +16,7 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.text import one_line
 from pyswarm.common.types import EPOCH, Node, NodeState, VolumeInfo, VolumeQuery, paths, timestamp
 from pyswarm.common.types.volume import ForeignUse, VolumeUsage
+from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.consensus.state import Store
 from pyswarm.manager.monitoring.status.host_networks import host_network_problems
 from pyswarm.manager.monitoring.status.tunnels import FailedPath
@@ -41,6 +42,8 @@ _SETTLE_TIME = timedelta(seconds=45)
 #: outdated volumes aside soon after its return. From then on it is due at this interval, or in each round while it
 #: has such volumes.
 _UNSENT_TIME = timedelta(minutes=2)
+#: For at most this long after a node is back, the status waits for the node to set its outdated volumes aside.
+_RENAMING_TIME = timedelta(minutes=1)
 _TIMEOUT_S = 3.0
 _MAX_ERROR_CHARS = 200
 _MAC_CHARS = 17
@@ -69,6 +72,8 @@ class NodeObserver:
         #: Each node's volumes with unsent data, and when it was last asked for them, by node ID.
         self.unsent: dict[str, list[VolumeInfo]] = {}
         self._listed_at: dict[str, datetime] = {}
+        #: The nodes that had no volume left to set aside when they were last asked.
+        self._renamed_ids: set[str] = set()
         #: Who uses each outdated copy, by the id of its node and by its name.
         self.outdated_uses: Mapping[str, Mapping[str, ForeignUse]] = {}
         #: Why the keeper of each node's volumes cannot start, by node ID.
@@ -81,6 +86,14 @@ class NodeObserver:
         self.failed_paths, self.firewall_faults, self.usages = [], {}, {}
         self.host_networks, self._explained_at, self.keeper_faults = {}, {}, {}
         self.unsent, self.exposed, self._listed_at, self.outdated_uses = {}, {}, {}, {}
+        self._renamed_ids = set()
+
+    def renaming_ids(self) -> set[str]:
+        """Returns the nodes that have just come back, and of whose unsent data ``unsent`` may have only a part."""
+        now, nodes = timestamp(self._clock.now()), self._store.view.nodes.values()
+        return {
+            node.id for node in nodes if abs(now - (node.status.since or EPOCH)) < _RENAMING_TIME
+        } - self._renamed_ids
 
     async def observe(self) -> None:
         """Asks the nodes once for the facts that the status needs, and keeps the results: which of their probes to
@@ -219,10 +232,13 @@ class NodeObserver:
         ]
         requests = dict.fromkeys(sorted(due, key=self._listed_at.__getitem__)[:SAMPLE_NODES], VolumeQuery())
         self._listed_at |= dict.fromkeys(requests, now)
+        named = (volume for volume in view.volumes.values() if not is_path(volume.spec.name))
+        without_outdated = up.keys() - {copy.node_id for volume in named for copy in volume.outdated}
         answers = await self._queries.ask_all(LIST_VOLUMES, requests, at_most_s=_TIMEOUT_S)
         for node_id, listed in answers.replies.items():
             self.unsent[node_id] = listed_unsent(view, node_id, listed)
             self.exposed[node_id] = [info for info in listed if info.is_unsheltered or info.is_name_taken]
+        self._renamed_ids = self._renamed_ids.union(answers.replies) & without_outdated
         self.exposed = {node_id: found for node_id, found in self.exposed.items() if found and node_id in up}
         self.unsent = {node_id: found for node_id, found in self.unsent.items() if found and node_id in up}
 

@@ -121,6 +121,8 @@ class StatusFacts:
     host_networks: Mapping[str, HostNetwork] = field(default_factory=dict)
     #: The volumes that each node has set aside after a failover, by its id.
     unsent: Mapping[str, Sequence[VolumeInfo]] = field(default_factory=dict)
+    #: The nodes that may still be setting such volumes aside.
+    renaming_ids: Set[str] = frozenset()
     #: The copies that are unsheltered, or whose name is taken, by node ID.
     exposed: Mapping[str, Sequence[VolumeInfo]] = field(default_factory=dict)
     #: Who uses each outdated copy of a volume, by the id of its node and by its name.
@@ -174,7 +176,7 @@ def swarm_status(view: View, facts: StatusFacts) -> SwarmStatus:
         found += unrestorable_problems(view, facts.path_reports)
         found += zone_problems(view)
         found += history_problems(view, facts.now)
-        found += unsent_problems(view, facts.unsent, facts.path_reports)
+        found += unsent_problems(view, facts.unsent, facts.path_reports, facts.renaming_ids)
         found += set_aside_problems(view, facts.exposed)
         found += outdated_use_problems(view, facts.outdated_uses)
         found += keeper_problems(view, facts.keeper_faults)

@@ -5,7 +5,7 @@ The data that one failover has left of a project shares one problem, so that one
 whose failover is not known, such as those of release 0.6, have a problem for each task.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence, Set
 
 from pyswarm.common.command_lines import command_line, quoted_command
 from pyswarm.common.types import Node, VolumeInfo
@@ -36,17 +36,18 @@ _MAX_IN_REMEDY = 2
 
 
 def unsent_problems(
-    view: View, listed: Mapping[str, Sequence[VolumeInfo]], reports: PathReports
+    view: View, listed: Mapping[str, Sequence[VolumeInfo]], reports: PathReports, renaming_ids: Set[str]
 ) -> Iterator[Problem]:
     """Yields warnings for the unsent data on nodes, unless the data was restored since or the node is away.
 
     ``listed`` has the nodes' volumes with such data, by node ID. ``reports`` are their answers about host paths.
+    The nodes in ``renaming_ids`` are left out for now, as the advice would cover only a part of a project.
     """
     node_ids = set(listed)
     for volume in view.volumes.values():
         if is_path(volume.spec.name):
             node_ids.update((volume.node_id, *(outdated.node_id for outdated in volume.outdated)))
-    for node in map(view.nodes.get, sorted(node_ids)):
+    for node in map(view.nodes.get, sorted(node_ids - renaming_ids)):
         if node is None or node.status.is_away:
             continue
         for group in waiting_groups(view, unsent_sets(view, node.id, listed.get(node.id, ()), reports)):

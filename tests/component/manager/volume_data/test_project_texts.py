@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 from support.failed_over_database import LATER, MIXED, SAVED, UNSENT, VOLUMES, Database, running_database
-from support.simulated.agents import IMAGE_WITH_VOLUME
 
 from pyswarm.common.types.notify import Notifications, NotifyTarget
 from pyswarm.manager.monitoring.notify import alerts
@@ -80,15 +79,26 @@ def test_a_plan_names_all_data_and_begins_with_the_largest(db: Database) -> None
     assert plan.endswith("of writes to project app.\n")
 
 
-def test_anonymous_volumes_are_called_by_service_and_mount(db: Database) -> None:
-    db.world.write_project({"db": {"image": IMAGE_WITH_VOLUME, "pull_policy": "never", "volumes": ["/tmp"]}}, {})
+def test_an_anonymous_volume_is_called_by_service_and_mount(db: Database) -> None:
+    db.world.write_project({"db": {"image": "db", "pull_policy": "never", "volumes": ["/tmp"]}}, {})
     db.run("compose up -d")
-    for host in db.world.hosts:
-        for directory in host.volumes.values():
-            directory.data = SAVED
-    db.status()
-    said = " ".join(db.run("status").split())
-    assert said.count("app_db: /") == len(db.world.store.view.volumes) > 1
+    assert "app_db: /tmp on " in db.run("status")
+
+
+def test_the_status_offers_no_part_while_a_host_sets_its_volumes_aside(db: Database) -> None:
+    db.up(MIXED)
+    db.write(SAVED)
+    db.run("compose backup")
+    db.world.run(db.world.lose(lost := db.home()))
+    db.world.wait(15)
+    db.run(f"node failover --force {lost.name}")
+    db.world.bring_back(lost)
+    verbs: set[str] = set()
+    for _ in range(20):
+        db.world.wait(2)
+        problems = db.world.run(db.world.status.without_logs()).problems
+        verbs.update(problem.commands[0].split()[2] for problem in problems if problem.id.endswith("/unsent"))
+    assert verbs == {"restore-unsent"}
 
 
 def test_one_cause_is_one_entry_in_texts_and_several_in_json(db: Database) -> None:

@@ -221,6 +221,8 @@ def test_the_advice_for_the_volume_of_an_image_reaches_the_service_after_another
     run(world, "compose up -d")
     mounted(OLD)
     run(world, "compose backup")
+    if verb == "restore":
+        run(world, "swarm update --volume-trash 0")
     command = advice(run(world, "compose down -v"), verb)
     run(world, "compose up -d")
     if is_written:
