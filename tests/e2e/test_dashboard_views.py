@@ -293,6 +293,7 @@ def test_a_project_shows_its_data_with_commands_that_work(swarm: Cluster, page: 
         pyswarm(swarm, *shlex.split(row(table, text).locator("code").inner_text())[1:], *flags)
 
     (swarm.lab.srv("h2") / "notes").mkdir()
+    (swarm.lab.srv("h2") / "notes/first").write_text("note")
     compose = ("compose", "--project-name=notes", f"--file={tmp_path}/compose.yaml")
     project = PATH_PROJECT.replace('"/srv/data:/data"', '"db:/data", "/srv/notes:/files", "/cache"')
     (tmp_path / "compose.yaml").write_text(project + "volumes: {db: {}}")
@@ -308,8 +309,8 @@ def test_a_project_shows_its_data_with_commands_that_work(swarm: Cluster, page: 
     pyswarm(swarm, *compose, "down", "-v")
     run_command("Set aside", "notes_db")
     run_command("Trash", "notes_db")
-    run_command("Trash", "cache")
-    expect(row("Data", "notes_db")).to_be_visible()
+    page.reload()
+    expect(row("Data", "cache")).to_be_visible()
 
 
 def test_zones_and_notification_targets_show_their_state_and_no_secret(

@@ -46,7 +46,7 @@ function Items({ title, items, columns, actions }) {
     { title: "Name", cell: (item) => html`<strong class="long data-name" title=${item.Name}>${item.Title}</strong>` },
     { title: "Host", cell: (item) => html`<a href=${href(`/nodes/${placeOf(item).NodeID}`)}>${placeOf(item).Hostname}</a>` },
     ...columns,
-    { title: "Command", cell: (item) => html`<${Command} text=${item.Command} />` },
+    { title: "Command", wide: true, cell: (item) => html`<${Command} text=${item.Command} />` },
   ];
   return html`
     <${Card} title=${title} actions=${actions} flush>

@@ -33,3 +33,11 @@ def test_the_commands_depend_on_whether_the_volume_still_exists() -> None:
         ("db", f"pyswarm volume backup h1/{KEPT['Name']}"),
         ("db", "pyswarm volume undelete db@1f"),
     ]
+
+
+def test_volumes_that_were_deleted_together_return_together() -> None:
+    trash: Any = [
+        {"Name": "db", "ID": entry_id, "DiskBytes": 0} for entry_id in ("aaaaaa01", "aaaaaa02", "bbbbbb01")
+    ]
+    refs = [item["Command"].split()[-1] for item in data_items("shop", [], trash, {})["Trash"]]
+    assert refs == ["shop@aaaaaa-2", "shop@aaaaaa-2", "db@bbbbbb01"]
