@@ -85,9 +85,9 @@ def set_other_hosts(library: Library, availability: str) -> None:
 
 
 def has_only_unsent_data(swarm: Cluster) -> bool:
-    """Returns whether the swarm is healthy, and the returned host has renamed all four of its volumes."""
+    """Returns whether the returned host has renamed all four of its volumes, and that is the only warning."""
     names = [volume["Name"] for volume in swarm.get("/pyswarm/volumes")["Volumes"]]
     if sum(name.endswith("-unsent") for name in names) < 4:
         return False
     status = swarm.lab.sh("h1", "pyswarm", "status", check=False)
-    return status.returncode == 0 and "restore-unsent" in status.stdout
+    return "healthy: 1 warning." in status.stdout and "restore-unsent" in status.stdout
