@@ -167,7 +167,7 @@ def _conclude(
     selection: Selection, plan: "ProjectPlan", after: "ProjectSnapshot", *, has_waited: bool, builds: bool
 ) -> None:
     """Sets the last lines of a deployment that has succeeded."""
-    from pyswarm.cli.deploy.reporting.outcome import changed_line
+    from pyswarm.cli.deploy.planning.outcome import changed_line
     from pyswarm.cli.deploy.rollout import to_start, unchanged_line
 
     project, translation, choices = selection
