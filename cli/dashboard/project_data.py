@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, Any
 
 from pyswarm.cli.api.rights import rights_of
 from pyswarm.cli.api.stack_objects import filters_of, listed
+from pyswarm.cli.api.volume_names import display_name, largest_first
 from pyswarm.cli.dashboard.request import PageRequest, PageRoute
 from pyswarm.cli.shared.errors import Unsupported
 from pyswarm.cli.shared.node_refs import node_ref
-from pyswarm.cli.shared.volume_names import display_name, largest_first
 from pyswarm.common.command_lines import command_line, option
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.types.replacement import KEPT_INFIX

@@ -5,7 +5,6 @@ deletion ID, with which the IDs of its entries begin. The count shows whether th
 """
 
 import re
-import secrets
 from typing import NamedTuple
 
 from pyswarm.common.errors import InvalidArgument
@@ -14,7 +13,6 @@ from pyswarm.common.types.copies import TrashEntry
 from pyswarm.common.volumes.names import split_ref
 
 DELETION_ID = re.compile("[0-9a-f]{6}")
-_ENTRY_ID_CHARS = 12
 
 
 class ProjectDeletion(NamedTuple):
@@ -65,13 +63,3 @@ def parse_deletion(ref: str) -> ProjectDeletion | None:
     """Returns the deletion that a reference means, or None if the reference has another form."""
     found = re.fullmatch(rf"([^/@]+)@({DELETION_ID.pattern})-([0-9]{{1,6}})", ref)
     return ProjectDeletion(found[1], found[2], int(found[3])) if found else None
-
-
-def new_deletion_id() -> str:
-    """Returns a random ID that matches ``DELETION_ID``."""
-    return secrets.token_hex(3)
-
-
-def new_entry_id(deletion_id: str) -> str:
-    """Returns a random ID for an entry of the trash. It begins with ``deletion_id``, which may be empty."""
-    return (deletion_id + secrets.token_hex(_ENTRY_ID_CHARS))[:_ENTRY_ID_CHARS]

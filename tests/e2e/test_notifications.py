@@ -84,7 +84,7 @@ def test_the_leader_with_the_database_is_lost_and_then_the_quorum(tmp_path: Path
         swarm.lab.off("h2", "h3")
         mail = inbox.get(timeout=180)
         # The data that h3 has set aside is announced with its return, or a few seconds later.
-        if "-unsent on h3" in mail["subject"]:
+        if "writes that are only on h3" in mail["subject"]:
             mail = inbox.get(timeout=180)
         assert mail["subject"] == "[pyswarm] ERROR: Manager h1 cannot reach the other managers"
         assert "force-new-cluster" not in mail["text"]

@@ -70,7 +70,7 @@ class Operator:
         def is_printed() -> bool:
             done = self.shop.cluster.lab.sh("h1", "pyswarm", "status", check=False)
             print(done.stdout)
-            # Commands are not wrapped, and the last line ends with one.
+            # Commands are not wrapped, and the line on a host's loss ends with one.
             assert all(
                 len(line) <= 80 or line.startswith(("  $ ", "Cannot lose ")) for line in done.stdout.splitlines()
             )

@@ -11,6 +11,7 @@ The caller holds the locks of the volume's old and new name.
 """
 
 import os
+import secrets
 import shutil
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -38,7 +39,6 @@ from pyswarm.common.system.durable import make_directory_durably, remove_durably
 from pyswarm.common.types import timestamp
 from pyswarm.common.types.copies import TrashEntry, Undeletion
 from pyswarm.common.volumes.removal_messages import trash_cannot_keep
-from pyswarm.common.volumes.trash_refs import new_entry_id
 
 FOLDER = "transit"
 
@@ -81,7 +81,8 @@ class Transit:
         volume of the engine, that volume is removed, and an undeletion gives it the driver ``options`` again. A
         volume with a size has to be unmounted. The entry's ID begins with ``deletion_id``.
         """
-        entry = replace(entry, id=new_entry_id(deletion_id), deleted_at=timestamp(self._store.clock.now()))
+        entry_id = deletion_id + secrets.token_hex(6)[len(deletion_id) :]
+        entry = replace(entry, id=entry_id, deleted_at=timestamp(self._store.clock.now()))
         is_engines = not data.is_sized and data != self._shelter.data(data.name)
         record = Record(
             entry=entry,

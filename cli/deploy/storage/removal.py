@@ -18,12 +18,12 @@ from urllib.parse import quote
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import filters_of
+from pyswarm.cli.api.volume_names import largest_first
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.deploy.storage.trash import as_info, described, must_keep, showing_undo, shown, warn_unless_kept
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import emit_lines, warn
 from pyswarm.cli.shared.pacing import rounds
-from pyswarm.cli.shared.volume_names import largest_first
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.labels import SOURCE_LABEL, STACK_LABEL
 from pyswarm.common.errors import InUse, VolumeInUse

@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.volume_names import display_name, largest_first
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import emit
-from pyswarm.cli.shared.volume_names import display_name, largest_first
 from pyswarm.cli.specs.backups import interval_text, swarm_interval_s
 from pyswarm.cli.specs.large_backups import has_large_backups
 from pyswarm.common.docker.host_paths import may_hold_data

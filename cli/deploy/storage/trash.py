@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import secrets
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
@@ -10,11 +11,11 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.volume_names import display_name, largest_first
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.messages import advise
 from pyswarm.cli.shared.output import warn
 from pyswarm.cli.shared.units import human_duration
-from pyswarm.cli.shared.volume_names import display_name, largest_first
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.services.volume_removal import provenance_in_labels
 from pyswarm.common.text import abridged
@@ -22,7 +23,7 @@ from pyswarm.common.types import VolumeInfo
 from pyswarm.common.types.copies import CopyState, Provenance, SetAside, SetAsideReason
 from pyswarm.common.volumes.legacy_names import mark_in_name
 from pyswarm.common.volumes.names import is_path, on_host
-from pyswarm.common.volumes.trash_refs import ProjectDeletion, new_deletion_id, trash_ref
+from pyswarm.common.volumes.trash_refs import ProjectDeletion, trash_ref
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import TrashEntry, Volume
@@ -101,7 +102,7 @@ def showing_undo(client: Client, volumes: Sequence[Volume], project: str = "") -
     """
     kept = _announced(volumes)
     before = _entries(client, kept) if kept else None
-    deletion_id = new_deletion_id()
+    deletion_id = secrets.token_hex(3)
     try:
         yield deletion_id
     finally:

@@ -40,7 +40,7 @@ from pyswarm.manager.control.volumes.trash import TrashControl, TrashListing
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records import undeleted, volume_id
 from pyswarm.manager.resources.volume_records.copies import volume_ref
-from pyswarm.manager.resources.volume_records.dataset import Dataset
+from pyswarm.manager.resources.volume_records.dataset import Dataset, only_project
 from pyswarm.manager.resources.volume_records.marks import restored_uid
 from pyswarm.manager.resources.volume_records.predecessors import successor_of
 from pyswarm.manager.resources.volume_records.removed import with_identity
@@ -355,7 +355,7 @@ def _reply(view: View, back: Sequence[_Back]) -> Undeleted:
             volumes.append(UndeletedVolume(volume=volume, copy=volume_ref(view, copy), needs_backup=needs_backup))
         else:
             volumes.append(UndeletedVolume(volume=_holder(view, item)))
-    project = data.only_project(view, [target for target, _ in swaps.values()])
+    project = only_project(view, [target for target, _ in swaps.values()])
     return Undeleted(volumes=tuple(volumes), project=project)
 
 

@@ -27,6 +27,7 @@ from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.control.volumes.foreign_users import require_no_foreign_user
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.copies import volume_ref
+from pyswarm.manager.resources.volume_records.dataset import only_project
 from pyswarm.manager.resources.volume_records.naming import (
     display_name,
     display_names,
@@ -89,7 +90,7 @@ class UnsentData:
                     for copy in copies
                 ),
                 mount_points=tuple(data.shown(view, plan.volume) for plan in plans if plan.is_mount_point),
-                project=data.only_project(view, [copy.volume for copy in copies]),
+                project=only_project(view, [copy.volume for copy in copies]),
             )
         )
 
@@ -110,7 +111,7 @@ class UnsentData:
             if [backup.repository.volume_id for backup in backups] != [copy.source.uid for copy in copies]:
                 raise InvalidArgument("name one backup of each unsent copy, in the order of the copies")
             plans = _plan_replacements(tx.view, copies, backups, reports)
-            if project := data.only_project(tx.view, volumes):
+            if project := only_project(tx.view, volumes):
                 op = restore.begin(tx, project, plans, "", stays_stopped=False)
             else:
                 op = restore.begin_without_project(tx, plans)

@@ -20,6 +20,7 @@ from pyswarm.manager.consensus.state import View
 from pyswarm.manager.consensus.state.clock_skew import MAX_SKEW_S, usual_offset_s
 from pyswarm.manager.monitoring.status.wording import MAX_NAMED, sentence
 from pyswarm.manager.resources.volume_records.copies import newest_copy, removal_command
+from pyswarm.manager.resources.volume_records.dataset import only_project
 from pyswarm.manager.resources.volume_records.index import why_closed
 from pyswarm.manager.resources.volume_records.losses import last_copies_on
 from pyswarm.manager.resources.volume_records.naming import (
@@ -30,7 +31,6 @@ from pyswarm.manager.resources.volume_records.stranded import down_since, is_nee
 from pyswarm.manager.tasks.dispatcher.liveness import LEFT_MESSAGE, SILENT_MESSAGE, is_down_on_purpose
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.keeping import redundancy
-from pyswarm.manager.volume_data.projects.data import only_project
 from pyswarm.manager.volume_data.recovery.loss_wording import Advice, advice_for
 
 LEADER_PROBLEM_ID = "swarm/leader"

@@ -5,8 +5,8 @@ from collections.abc import Iterable
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.types.status import ProblemSubject
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.dataset import only_project
 from pyswarm.manager.resources.volume_records.naming import backed_up_bytes, display_name
-from pyswarm.manager.volume_data.projects.data import only_project
 
 
 def subjects_of(view: View, problem_ids: Iterable[str]) -> dict[str, ProblemSubject]:

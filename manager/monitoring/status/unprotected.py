@@ -13,7 +13,7 @@ from pyswarm.common.volumes.names import on_host
 from pyswarm.common.volumes.settings import has_snapshots
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.wording import sentence
-from pyswarm.manager.resources.volume_records.dataset import Dataset
+from pyswarm.manager.resources.volume_records.dataset import Dataset, only_project
 from pyswarm.manager.resources.volume_records.mounts import unrecorded_binds
 from pyswarm.manager.resources.volume_records.naming import (
     display_name,
@@ -23,7 +23,6 @@ from pyswarm.manager.resources.volume_records.paths import inclusion
 from pyswarm.manager.resources.volume_records.states import set_aside_of
 from pyswarm.manager.volume_data.backups import defaults, records
 from pyswarm.manager.volume_data.backups.scheduling import protection
-from pyswarm.manager.volume_data.projects.data import only_project
 
 _MAX_HOSTNAMES = 3
 _REMEDIES = {

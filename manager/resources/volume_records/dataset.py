@@ -165,6 +165,14 @@ class Dataset:
         return sorted(found, key=lambda copy: copy.at, reverse=True)
 
 
+def only_project(view: View, volumes: Iterable[Volume]) -> str:
+    """Returns the one project to which all services belong that keep data in the volumes, or an empty text if
+    there is no such project.
+    """
+    stacks = {stack for volume in volumes for stack in Dataset(volume).owners.present_stacks(view)}
+    return stacks.pop() if len(stacks) == 1 else ""
+
+
 def is_gone(view: View, node_id: str) -> bool:
     """Returns whether the node was removed, or its agent does not report."""
     node = view.nodes.get(node_id)

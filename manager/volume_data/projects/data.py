@@ -45,14 +45,6 @@ def is_shared(view: View, volume: Volume, project: str) -> bool:
     return bool(Dataset(volume).owners.present_stacks(view) - {project})
 
 
-def only_project(view: View, volumes: Iterable[Volume]) -> str:
-    """Returns the one project to which all services belong that keep data in the volumes, or an empty text if
-    there is no such project.
-    """
-    stacks = {stack for volume in volumes for stack in Dataset(volume).owners.present_stacks(view)}
-    return stacks.pop() if len(stacks) == 1 else ""
-
-
 def shown(view: View, volume: Volume) -> str:
     """Returns the volume's name with its host, in the form that commands take."""
     return on_host(hostname_of(view, volume), volume.spec.name)

@@ -25,6 +25,7 @@ from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.access.users.visibility import whole_view
 from pyswarm.manager.access.users.volumes import path_for_caller
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.dataset import only_project
 from pyswarm.manager.resources.volume_records.naming import (
     display_names,
     largest_first,
@@ -39,7 +40,6 @@ from pyswarm.manager.resources.volume_records.unsent_copies import (
 )
 from pyswarm.manager.volume_data.backups.sets import by_writers
 from pyswarm.manager.volume_data.operations.restorability import PathReports, recorded_inside
-from pyswarm.manager.volume_data.projects.data import only_project
 
 
 class UnsentSet(NamedTuple):

@@ -39,7 +39,7 @@ from pyswarm.common.volumes.reserve import BESIDE_RESERVE
 from pyswarm.common.volumes.settings import FILE_SYSTEM_PACKAGES
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.copies import move_command, removal_command, volume_ref
-from pyswarm.manager.resources.volume_records.dataset import CURRENT, Dataset, RecoveryCopy, is_gone
+from pyswarm.manager.resources.volume_records.dataset import CURRENT, Dataset, RecoveryCopy, is_gone, only_project
 from pyswarm.manager.resources.volume_records.groups import Group, Groups, why_left_behind
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.naming import (
@@ -60,7 +60,6 @@ from pyswarm.manager.volume_data.operations.restorability import (
 from pyswarm.manager.volume_data.operations.steps import require_upgraded, running_on
 from pyswarm.manager.volume_data.operations.switchover import status_of
 from pyswarm.manager.volume_data.operations.targets import TargetCapacity, require_open
-from pyswarm.manager.volume_data.projects.data import only_project
 from pyswarm.manager.volume_data.recovery.caches import may_be_cache
 from pyswarm.manager.volume_data.recovery.moments import Copies, CopyChooser
 from pyswarm.manager.volume_data.synchronous.hosts import failover_obstacle

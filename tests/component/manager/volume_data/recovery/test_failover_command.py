@@ -293,7 +293,7 @@ def test_status_names_unsent_data_and_the_way_back_to_it(world: World) -> None:
     world.wait(30)
     output = " ".join(run(world, "status").split())
     assert f"Project app may lack writes that are only on {host.name}" in output
-    restore, removal = output.rpartition("$ pyswarm ")[2], suggested(output)[0]
+    restore, removal = output.rpartition("$ pyswarm ")[2], suggested(output)[-1]
     assert restore.startswith(f"volume restore-unsent {host.name}/app@")
     run(world, f"{restore} --force")
     assert running_data(world) == {"app_data": (1,)}
