@@ -147,9 +147,8 @@ class Admin:
         replaced, the model no longer accepts the former data.
         """
         asked = {}
-        if not self.run("volume", "restore-unsent", "--dry-run", *refs):
-            return False
-        for ref in re.findall(r"^\w+[:/].*?  +(\S.*?)  ", self.output, re.MULTILINE):
+        plan = self._world.pyswarm("volume", "restore-unsent", "--dry-run", *refs).output
+        for ref in re.findall(r"^\w+[:/].*?  +(\S.*?)  ", plan, re.MULTILINE):
             where, name = split_ref(ref)
             mark = mark_in_name(name)
             asked[mark.name if mark else name] = self._world.host(where).volumes[name].data

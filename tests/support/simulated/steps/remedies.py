@@ -20,6 +20,7 @@ from pyswarm.manager.monitoring.status.collector import ROUND_S
 from support.simulated.host import Data
 from support.simulated.model import includes
 from support.simulated.steps.hosts import HostSteps
+from support.simulated.world import PROJECT
 
 _MAX_ROUNDS = 6
 #: Matches the commands that show something, and so are not meant to end a problem.
@@ -128,6 +129,8 @@ class RemedySteps(HostSteps):
         for key, data in before.items():
             if includes(self.model.expected[key].current, data):
                 continue
-            is_named = any(name in text for name, each in self.model.keys.items() if each == key)
-            if not (_LOSS.search(text) and (is_named or re.search(r"and \d+ more", text))):
+            names = [name for name, other_key in self.model.keys.items() if other_key == key]
+            # The key of an image's volume is SERVICE.SLOT:PATH. A project stands for its many volumes.
+            names += [re.sub(r"(\.[01])?:/", ": /", key), f"project {PROJECT}", f"Project {PROJECT}"]
+            if not (_LOSS.search(text) and any(name in text for name in names)):
                 self.model.violations.append(f"{key} has lost writes, which the problem has not named: {text}")
