@@ -345,7 +345,7 @@ class RunningMembership:
         """
         self._membership = None
         self.error = self._role_error = self._join_error = ""
-        self.is_removed = False
+        self.is_removed = self.is_locked = False
         self._folders.forget_membership()
 
     def remove_manager_data(self) -> None:

@@ -1,6 +1,7 @@
 """The recovery key outlasts the last manager, which need not run or be unlocked for that."""
 
 from pathlib import Path
+from unittest.mock import Mock
 
 from support.state_objects import add
 from support.store import local_store
@@ -12,6 +13,7 @@ from pyswarm.common.types import Cluster
 from pyswarm.common.types.backup import Backup, Snapshot
 from pyswarm.common.types.backup_store import BackupStores, Repository
 from pyswarm.daemon.membership.last_key import save_recovery_key
+from pyswarm.daemon.membership.running import RunningMembership
 from pyswarm.daemon.state import Folders
 from pyswarm.manager.consensus.raft.disk import Disk
 from pyswarm.manager.consensus.raft.entries import SnapshotInfo
@@ -61,3 +63,11 @@ async def test_autolock_neither_loses_the_key_nor_leaves_it_on_the_disk(tmp_path
     given.add(unlock_key)
     assert KEY in save_recovery_key(folders, given, tmp_path, CLOCK)
     assert not any(KEY.encode() in path.read_bytes() for path in folders.data.rglob("*") if path.is_file())
+
+
+async def test_a_locked_manager_that_has_left_is_no_longer_locked(tmp_path: Path) -> None:
+    parts = dict.fromkeys(("engine", "settings", "lock", "collectors", "on_role", "on_failure"), Mock())
+    node = RunningMembership(folders=await stopped_manager(tmp_path), clock=CLOCK, **parts)
+    node.is_locked = True
+    node.forget()
+    assert not node.is_locked
