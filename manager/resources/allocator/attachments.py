@@ -9,6 +9,7 @@ import zlib
 from collections.abc import Iterator
 from datetime import datetime
 from ipaddress import IPv4Address, IPv4Network
+from itertools import chain
 
 import msgspec
 
@@ -25,7 +26,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.resources.allocator.names import require_no_service
-from pyswarm.manager.resources.allocator.pool import mac_of, reserved_numbers
+from pyswarm.manager.resources.allocator.pool import mac_of, overflow_numbers, reserved_numbers
 from pyswarm.manager.resources.allocator.transports import require_capable
 
 #: How many addresses at the end of a subnet are tried last. The engines keep them for what they allocate
@@ -107,7 +108,7 @@ def _requested_address(view: View, network: Network, text: str) -> str:
 def _free_attachment_address(view: View, network: Network, task_id: str) -> str:
     """Returns a free address of the network, with its mask. Raises FailedPrecondition if none is left."""
     prefix, reserved = IPv4Network(network.subnet).prefixlen, reserved_numbers(network)
-    for number in _candidates(network, task_id):
+    for number in chain(_candidates(network, task_id), overflow_numbers(network)):
         addr = f"{IPv4Address(number)}/{prefix}"
         if (
             number not in reserved

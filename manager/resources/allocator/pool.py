@@ -3,6 +3,7 @@
 from collections import deque
 from ipaddress import IPv4Address, IPv4Network
 
+from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.types import Network
 
 #: The prefix that Docker engines before 28 use.
@@ -26,7 +27,11 @@ class AddressPool:
         self._last = min(last, int(self.subnet.broadcast_address) - 1)
         self._reserved = reserved_numbers(network)
         inside = sum(1 for number in self._reserved if self._first <= number <= self._last)
-        self.capacity = max(self._last - self._first + 1 - inside, 0)
+        self._range_capacity = max(self._last - self._first + 1 - inside, 0)
+        self._overflow = overflow_numbers(network)
+        self.capacity = self._range_capacity
+        if self._overflow:
+            self.capacity = len(self._overflow) - sum(number in self._overflow for number in self._reserved)
         self._holders: dict[int, str] = {}
         self._outside = 0
         #: The next address to try. Addresses are taken once round the range, beginning above the highest that a
@@ -44,6 +49,8 @@ class AddressPool:
     @property
     def used(self) -> int:
         """How many of the addresses that the pool can hand out are in use."""
+        if self._overflow:
+            return len(self._holders) - sum(number in self._holders for number in self._reserved)
         return len(self._holders) - self._outside
 
     @property
@@ -55,12 +62,16 @@ class AddressPool:
         """Takes a free address for the task, and returns it with its mask. Returns None if the pool is full."""
         if self.full:
             return None
-        number = self._free_number()
+        if len(self._holders) - self._outside < self._range_capacity:
+            number = self._free_number()
+        else:
+            number = next(n for n in self._overflow if n not in self._holders and n not in self._reserved)
+            self._outside += 1
         self._holders[number] = task_id
         return f"{IPv4Address(number)}/{self.subnet.prefixlen}"
 
     def _free_number(self) -> int:
-        """Returns the next free address as an integer. The pool must not be full. Each address is passed over at
+        """Returns the next free address as an integer. The range must not be full. Each address is passed over at
         most once in the first round and once per release, so on average this is cheap however full the pool is.
         """
         while self._unvisited:
@@ -96,6 +107,19 @@ class AddressPool:
                 self._released.append(number)
             else:
                 self._outside -= 1
+
+
+def overflow_numbers(network: Network) -> range:
+    """Returns, as integers, the addresses that are tried once the network's range is full.
+
+    For a Compose project's network that is the whole subnet: its range was chosen for one host without virtual
+    IPs, and releases before 0.8 ignored it. Other networks have none. Stack files cannot set a range.
+    """
+    has_range = any(config.ip_range not in ("", network.subnet) for config in network.spec.ipam)
+    if not has_range or STACK_LABEL not in network.spec.labels:
+        return range(0)
+    subnet = IPv4Network(network.subnet)
+    return range(int(subnet.network_address) + 1, int(subnet.broadcast_address))
 
 
 def reserved_numbers(network: Network) -> set[int]:

@@ -9,11 +9,12 @@ service seldom gets the address of one that was just removed, which clients may 
 import zlib
 from collections.abc import Iterator
 from ipaddress import IPv4Address, IPv4Network
+from itertools import chain
 
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import Network, Service, VirtualIP
 from pyswarm.manager.consensus.state.view import View
-from pyswarm.manager.resources.allocator.pool import reserved_numbers
+from pyswarm.manager.resources.allocator.pool import overflow_numbers, reserved_numbers
 
 #: How many addresses at the end of a subnet are tried last. The engines keep them for what they allocate
 #: themselves.
@@ -67,7 +68,7 @@ def _may_keep(view: View, service: Service, network: Network, vip: VirtualIP) ->
 def _free_address(view: View, network: Network, service_id: str) -> str:
     subnet = IPv4Network(network.subnet)
     reserved = reserved_numbers(network)
-    for number in _candidates(network, subnet, service_id):
+    for number in chain(_candidates(network, subnet, service_id), overflow_numbers(network)):
         addr = f"{IPv4Address(number)}/{subnet.prefixlen}"
         if (
             view.tasks.by_address(network.id, addr) is None
