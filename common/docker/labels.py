@@ -42,6 +42,8 @@ AUTO = "auto"
 EXPOSE_LABEL = "pyswarm.compose.expose"
 #: On a service of a project whose network namespace others use.
 HAS_SIDECARS_LABEL = "pyswarm.compose.has-sidecars"
+#: On a service of a project: its fixed addresses that no setting in the files refers to, separated by commas.
+UNNEEDED_ADDRESSES_LABEL = "pyswarm.compose.unneeded-addresses"
 #: On a service that runs a registry's image in place of the image that its project builds.
 PULLED_LABEL = "pyswarm.compose.pulled"
 #: On the config with the digests of a project's image tags that no service holds.

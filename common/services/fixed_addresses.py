@@ -6,6 +6,7 @@ from typing import Final
 #: An auxiliary address of a network whose name begins with this is kept free for the services of the network's
 #: stack. So no task gets the address by chance before its service exists.
 RESERVATION_PREFIX: Final = "pyswarm.service."
+ONE_REPLICA_REASON: Final = "a fixed address is for a service with one replica"
 
 
 def why_unusable(text: str, subnet: str, gateway: str = "") -> str:

@@ -16,6 +16,7 @@ from pyswarm.manager.control.secrets_configs import require_files
 from pyswarm.manager.control.validate import cluster as cluster_checks
 from pyswarm.manager.control.validate import specs
 from pyswarm.manager.control.validate.mode import check_same_mode, with_numbers
+from pyswarm.manager.resources.allocator.fixed_addresses import without_ignored_addresses
 from pyswarm.manager.resources.fileversions.following import followed
 from pyswarm.manager.resources.fileversions.present import with_newest
 from pyswarm.manager.tasks.orchestrator.plan_rollback import only_scales_or_relabels
@@ -70,7 +71,7 @@ def changed_spec(spec: ServiceSpec, view: View, service: Service) -> ServiceSpec
     if stored.task_template != service.spec.task_template:
         require_allowed_by_policy(view, spec)
     cluster_checks.require_dependencies(view, spec)
-    return stored
+    return without_ignored_addresses(stored)
 
 
 def require_allowed_by_policy(view: View, spec: ServiceSpec) -> None:

@@ -54,6 +54,7 @@ from pyswarm.manager.control.volumes.started_empty import empty_start_warnings
 from pyswarm.manager.control.volumes.warnings import VolumeWarnings
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.allocator.endpoints import allocate_endpoint
+from pyswarm.manager.resources.allocator.fixed_addresses import ignored_address_warnings
 from pyswarm.manager.resources.allocator.ingress import ensure_ingress
 from pyswarm.manager.resources.allocator.names import ContainerNameConflict, require_no_container
 from pyswarm.manager.resources.domains.closed_paths import update_closed_paths
@@ -368,6 +369,7 @@ class ServiceChanges:
         warnings += port_warnings(built, before)
         if before is not None:
             warnings += loss_warnings(self._store.view, view, before)
+            warnings += ignored_address_warnings(built.spec, before.spec)
         return StoredService(view.services.get(built.id) or built, warnings)
 
     async def remove(self, ref: str) -> list[str]:

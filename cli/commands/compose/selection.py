@@ -94,18 +94,20 @@ def selection_of(client: Client, project: "Project", options: dict[str, Any]) ->
     from pyswarm.cli.deploy.planning.plan import Choices
     from pyswarm.cli.deploy.reporting.news import for_these_hosts
 
-    translation = for_these_hosts(client, translate(project, known_networks(client, project)))
+    from_variable = project.environment.get("COMPOSE_REMOVE_ORPHANS", "").lower() in ("1", "true")
+    remove_orphans = options["remove_orphans"] or from_variable
+    networks = known_networks(client, project, kept=_kept(project, options), remove_orphans=remove_orphans)
+    translation = for_these_hosts(client, translate(project, networks))
     everything = {spec["Name"] for spec in translation.stack.services}
     named = {service_name(project.name, service) for service in options["services"]} or everything
     forced = set(named if options["force_recreate"] else ())
     if options["always_recreate_deps"]:
         forced |= everything - named
-    from_variable = project.environment.get("COMPOSE_REMOVE_ORPHANS", "").lower() in ("1", "true")
     choices = Choices(
         forced=frozenset(forced),
         left_out=frozenset(everything - named if options["no_deps"] else ()),
         keep_existing=options["no_recreate"],
-        remove_orphans=options["remove_orphans"] or from_variable,
+        remove_orphans=remove_orphans,
         take_over=options["take_over"],
         resolve_image=_RESOLVE_IMAGE[options["pull"]],
         may_pull_builds=options["no_build"],
@@ -114,6 +116,14 @@ def selection_of(client: Client, project: "Project", options: dict[str, Any]) ->
         and (bool(project.disabled) or (options["no_deps"] and named != everything)),
     )
     return Selection(project, translation, choices)
+
+
+def _kept(project: "Project", options: dict[str, Any]) -> set[str]:
+    """Returns the selected services that the command-line ``options`` keep from being updated."""
+    names = set(project.model["services"])
+    if options["no_recreate"]:
+        return names
+    return names - set(options["services"] or names) if options["no_deps"] else set()
 
 
 def _scale(project: "Project", numbers: Sequence[tuple[str, int]]) -> None:

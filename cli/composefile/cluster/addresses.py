@@ -20,11 +20,14 @@ from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.composefile.syntax.value import InvalidValue
-from pyswarm.common.services.fixed_addresses import RESERVATION_PREFIX, why_unusable
+from pyswarm.common.docker.labels import UNNEEDED_ADDRESSES_LABEL
+from pyswarm.common.services.fixed_addresses import ONE_REPLICA_REASON, RESERVATION_PREFIX, why_unusable
 
 #: The keys of a service whose values may contain another service's fixed address.
 _USING_ADDRESSES = ("command", "dns", "entrypoint", "environment", "extra_hosts", "healthcheck", "labels")
 POOL_KEYS = ("gateway", "ip_range")
+#: The holder of an address that belongs to no service.
+STANDALONE_CONTAINER = "a standalone container"
 
 
 class SwarmNetwork(NamedTuple):
@@ -37,6 +40,8 @@ class SwarmNetwork(NamedTuple):
     ip_range: str = ""
     #: Who has each address that is not free, by address. A service is given by its name in the swarm.
     holders: Mapping[str, str] = {}
+    #: The fixed addresses of the services that this deployment updates, each with its service's name in the files.
+    releasable: Mapping[str, str] = {}
     #: The end of a message, which says how to create the network again. Empty for an external network.
     advice: str = ""
 
@@ -69,8 +74,14 @@ def add_addresses(project: Project, config: Config, known: Mapping[str, SwarmNet
             if attached is None:
                 continue
             why = network.why_ignored or _why_not_fixed(project, key, name, config["services"][name], network)
+            is_needed = bool(_first_use(address, project.all_services))
+            holder = network.releasable.get(address, name)
+            if not why and not is_needed and holder != name and name in _deployed_before(project, holder, known):
+                why = f"{address} is in use by {service_name(project.name, holder)}{network.advice}"
             if not why:
                 attached["fixed_address"] = address
+                if not is_needed:
+                    _mark_unneeded(config["services"][name]["deploy"]["labels"], address)
                 if project.moved_in is not None and not project.moved_in.is_finished:
                     notices.declare("fixed-address", name)
                 continue
@@ -80,6 +91,29 @@ def add_addresses(project: Project, config: Config, known: Mapping[str, SwarmNet
                 text = f"{use} needs this address, but {why}"
                 raise InvalidValue(text, "services", name, "networks", key, "ipv4_address")
             notices.declare("ignored-address", name, key="ipv4_address", reason=why)
+
+
+def _mark_unneeded(labels: dict[str, str], address: str) -> None:
+    """Tells the managers, which do not know the files, that scaling may take the address from a service."""
+    others = labels.get(UNNEEDED_ADDRESSES_LABEL)
+    labels[UNNEEDED_ADDRESSES_LABEL] = f"{others},{address}" if others else address
+
+
+def _deployed_before(project: Project, name: str, known: Mapping[str, SwarmNetwork]) -> set[str]:
+    """Returns the services that have to be deployed before the service ``name``, directly or through others: its
+    dependencies, and the services whose addresses it takes over.
+    """
+    found: set[str] = set()
+    pending = [name]
+    while pending:
+        current = pending.pop()
+        earlier = set(project.all_services.get(current, {}).get("depends_on", ()))
+        for key, network in known.items():
+            if holder := network.releasable.get(written_addresses(project, key).get(current, "")):
+                earlier.add(holder)
+        pending += earlier - found
+        found |= earlier
+    return found
 
 
 def _first_pool(project: Project, key: str, notices: Notices) -> Config:
@@ -183,7 +217,7 @@ def _why_not_fixed(project: Project, key: str, name: str, translated: Config, ne
     written, deploy = written_addresses(project, key), translated["deploy"]
     address = written[name]
     if deploy["mode"].startswith("global") or deploy.get("replicas", 1) > 1:
-        return "a fixed address is for a service with one replica"
+        return ONE_REPLICA_REASON
     if why := why_unusable(address, network.subnet or "0.0.0.0/0", network.gateway):
         return f"{address} {why}"
     # Services of different profiles may be alternatives that never run together.
@@ -193,7 +227,9 @@ def _why_not_fixed(project: Project, key: str, name: str, translated: Config, ne
         return f"{address} is given to {' and '.join(sharers)}"
     holder = network.holders.get(address)
     if holder and holder != service_name(project.name, name):
-        return f"{address} is in use by {holder}{network.advice}"
+        # A standalone container keeps its address through ``down`` and ``up``.
+        advice = "" if holder == STANDALONE_CONTAINER else network.advice
+        return f"{address} is in use by {holder}{advice}"
     return ""
 
 

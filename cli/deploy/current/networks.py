@@ -9,13 +9,18 @@ No running task has to give way, as the keys stay ignored until the project is r
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Any
+from collections.abc import Collection, Mapping
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.composefile.cluster.addresses import POOL_KEYS, SwarmNetwork, written_addresses
+from pyswarm.cli.composefile.cluster.addresses import (
+    POOL_KEYS,
+    STANDALONE_CONTAINER,
+    SwarmNetwork,
+    written_addresses,
+)
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.parsing.typed_command import typed_compose
@@ -31,9 +36,22 @@ if TYPE_CHECKING:
 _NOT_UPGRADED = SwarmNetwork("some nodes run a release of pyswarm before 0.8")
 
 
-def known_networks(client: Client, project: Project) -> dict[str, SwarmNetwork]:
+class _Deployed(NamedTuple):
+    """The swarm's services, and those of them that a deployment updates or removes."""
+
+    services: list[Service]
+    #: The names in the files, by the names in the swarm.
+    updated: Mapping[str, str]
+    removed: Collection[str]
+
+
+def known_networks(
+    client: Client, project: Project, *, kept: Collection[str] = (), remove_orphans: bool = False
+) -> dict[str, SwarmNetwork]:
     """Returns what the swarm says about each network for which the project's files have addresses, by its key in
     the files. Most projects have none, and cause no request.
+
+    ``kept`` are the selected services that the deployment does not update, by their names in the files.
     """
     declared = {
         key: given for key, given in project.model.get("networks", {}).items() if _has_addresses(project, key)
@@ -42,11 +60,20 @@ def known_networks(client: Client, project: Project) -> dict[str, SwarmNetwork]:
         return {}
     present = {network["Name"]: network for network in client.listed("networks", {"scope": ["swarm"]})}
     is_upgraded = _is_upgraded(client)
+    services = client.listed("services", {})
+    defined = {service_name(project.name, name): name for name in project.all_services}
+    own = {s["Spec"]["Name"] for s in services if s["Spec"]["Labels"].get(STACK_LABEL) == project.name}
+    selected = project.model["services"].keys() - set(kept)
+    deployed = _Deployed(
+        services,
+        updated={full: name for full, name in defined.items() if full in own and name in selected},
+        removed=own - defined.keys() if remove_orphans else set(),
+    )
     found = {}
     for key, given in declared.items():
         network = present.get(given["name"])
         if network is not None and _pool_of(network):
-            found[key] = _existing(client, project, key, network, is_upgraded=is_upgraded)
+            found[key] = _existing(client, project, key, network, deployed, is_upgraded=is_upgraded)
         elif given.get("external"):
             found[key] = SwarmNetwork(f"the swarm has no overlay network {given['name']} with that subnet")
         else:
@@ -73,9 +100,11 @@ def _is_upgraded(client: Client) -> bool:
     return True
 
 
-def _existing(client: Client, project: Project, key: str, network: Network, *, is_upgraded: bool) -> SwarmNetwork:
+def _existing(
+    client: Client, project: Project, key: str, network: Network, deployed: _Deployed, *, is_upgraded: bool
+) -> SwarmNetwork:
     """Returns what the swarm says about ``network``, which is the project's network ``key``."""
-    pool, services = _pool_of(network), client.listed("services", {})
+    pool, services = _pool_of(network), deployed.services
     wanting = {service_name(project.name, name) for name in written_addresses(project, key)}
     held = [_fixed_address(s, network["Id"]) for s in services if s["Spec"]["Name"] in wanting]
     # Services keep the addresses that they have, even if a host goes back to an earlier release.
@@ -87,33 +116,39 @@ def _existing(client: Client, project: Project, key: str, network: Network, *, i
     was_ignored = ("" in held and not any(held)) if is_external else not pool.get("IPRange")
     if was_ignored:
         return SwarmNetwork(f"network {key} was deployed without it{advice}")
-    holders = _holders(client, project, network["Id"], services)
+    holders = _holders(client, network["Id"], deployed)
+    releasable = {
+        address: deployed.updated[service["Spec"]["Name"]]
+        for service in services
+        if service["Spec"]["Name"] in deployed.updated and (address := _fixed_address(service, network["Id"]))
+    }
     if not is_external:
-        return SwarmNetwork(ip_range=pool["IPRange"], holders=holders, advice=advice)
+        return SwarmNetwork(ip_range=pool["IPRange"], holders=holders, releasable=releasable, advice=advice)
     holders |= {text: f"the auxiliary address {name}" for name, text in pool.get("AuxiliaryAddresses", {}).items()}
-    return SwarmNetwork(subnet=pool["Subnet"], gateway=pool.get("Gateway", ""), holders=holders)
+    return SwarmNetwork(
+        subnet=pool["Subnet"], gateway=pool.get("Gateway", ""), holders=holders, releasable=releasable
+    )
 
 
-def _holders(client: Client, project: Project, network_id: str, services: Iterable[Service]) -> dict[str, str]:
-    """Returns the name of the service that has each address, by address. It leaves out the fixed addresses that
-    this deployment can hand over. Addresses of other networks are included, and do no harm, as no subnets overlap.
+def _holders(client: Client, network_id: str, deployed: _Deployed) -> dict[str, str]:
+    """Returns who has each address, by address. It leaves out the fixed addresses that this deployment can hand
+    over. Addresses of other networks are included, and do no harm, as no subnets overlap.
     """
-    unselected = {service_name(project.name, name) for name in project.disabled}
     found: dict[str, str] = {}
-    dynamic_names, handed_over = {}, set()
-    for service in services:
+    dynamic_names, handed_over = {"": STANDALONE_CONTAINER}, set()
+    for service in deployed.services:
         name, address = service["Spec"]["Name"], _fixed_address(service, network_id)
         if not address:
-            dynamic_names[service["ID"]] = name
+            dynamic_names[name] = name
             found |= {vip["Addr"]: name for vip in service["Endpoint"].get("VirtualIPs", ())}
-        elif name in unselected or service["Spec"]["Labels"].get(STACK_LABEL) != project.name:
+        elif name not in deployed.updated and name not in deployed.removed:
             found[address] = name
         else:
             handed_over.add(address)
-    for task in client.listed("tasks", {"desired-state": ["running"]}):
-        if task["ServiceID"] in dynamic_names:
-            for attached in task.get("NetworksAttachments", ()):
-                found |= dict.fromkeys(attached["Addresses"], dynamic_names[task["ServiceID"]])
+    # Standalone containers are listed under the empty name.
+    for name, listed in client.get(f"/networks/{network_id}", verbose="true")["Services"].items():
+        if name in dynamic_names:
+            found |= {task["EndpointIP"]: dynamic_names[name] for task in listed["Tasks"]}
     unmasked = {text.partition("/")[0]: name for text, name in found.items()}
     return {text: name for text, name in unmasked.items() if text not in handed_over}
 

@@ -1,17 +1,20 @@
 """Gives a service the fixed addresses that its spec asks for, and decides when its task may have them. Pure.
 
-- Only a service that runs one task at a time can have a fixed address.
+- Only a service that runs one task at a time can have a fixed address. A service that is scaled up gives up the
+  addresses that its Compose project does not need.
 - The service owns the address from the transaction that stores its spec, also while it has no task.
 - A new task waits while a task of another service or slot still has the address, unless that task was told to stop
   and its node is down. Within a slot, the orchestrator starts one task after the other.
 """
 
+from msgspec.structs import replace
+
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import require_format
-from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.labels import STACK_LABEL, UNNEEDED_ADDRESSES_LABEL
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument
-from pyswarm.common.services.fixed_addresses import RESERVATION_PREFIX, why_unusable
+from pyswarm.common.services.fixed_addresses import ONE_REPLICA_REASON, RESERVATION_PREFIX, why_unusable
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Network, NodeState, Service, ServiceSpec, Task
 from pyswarm.common.types.network import network_of
@@ -41,6 +44,31 @@ def allocate_fixed_addresses(view: View, service: Service, visible: View) -> dic
     if found and found != service.endpoint.fixed_addresses:
         require_format(view.nodes.values(), features.FIXED_ADDRESSES, "a fixed address")
     return found
+
+
+def without_ignored_addresses(spec: ServiceSpec) -> ServiceSpec:
+    """Returns the spec without its unneeded fixed addresses if it has several replicas."""
+    if not (ignored := _ignored_addresses(spec)):
+        return spec
+    networks = tuple(
+        replace(attached, ipv4_address="") if attached.ipv4_address in ignored else attached
+        for attached in spec.task_template.networks
+    )
+    return replace(spec, task_template=replace(spec.task_template, networks=networks))
+
+
+def ignored_address_warnings(spec: ServiceSpec, before: ServiceSpec) -> list[str]:
+    """Returns a warning for each fixed address that a service gives up as it is scaled from ``before``."""
+    return [
+        f"{spec.name}: ipv4_address {text} is ignored: {ONE_REPLICA_REASON}"
+        for text in before.task_template.fixed_addresses.values()
+        if text in _ignored_addresses(spec)
+    ]
+
+
+def _ignored_addresses(spec: ServiceSpec) -> list[str]:
+    unneeded = spec.labels.get(UNNEEDED_ADDRESSES_LABEL)
+    return unneeded.split(",") if unneeded and not _runs_one_task(spec) else []
 
 
 def _with_mask(text: str, network: Network) -> str:

@@ -14,6 +14,7 @@ from support.simulated.agents import DOWN_AFTER_S
 from support.simulated.model import Model
 from support.simulated.world import PROJECT, World, simulated_swarm
 
+from pyswarm.cli.commands.service.commands import scale_service
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT, format_of
 from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.errors import FailedPrecondition
@@ -22,6 +23,7 @@ from pyswarm.gateway.docker_json.kept_options import with_fixed_addresses
 from pyswarm.gateway.docker_json.specs import service_spec
 from pyswarm.manager.cluster.overlaymap.map import OverlayMap
 from pyswarm.manager.consensus.state import entry
+from pyswarm.manager.resources.allocator.attachments import AttachmentRequest, attachment
 from pyswarm.manager.resources.allocator.fixed_addresses import refuse_host_without_fixed_addresses
 
 SUBNET, FIXED = "172.29.0.0/24", "172.29.0.2"
@@ -54,17 +56,29 @@ def pool(**keys: str) -> dict[str, Any]:
     return {"ipam": {"config": [{"subnet": SUBNET, **keys}]}}
 
 
-def up(world: World, network: dict[str, Any], *, is_ok: bool = True, **services: dict[str, Any]) -> str:
+def up(
+    world: World,
+    network: dict[str, Any],
+    options: str = "--remove-orphans",
+    /,
+    *,
+    is_ok: bool = True,
+    **services: dict[str, Any],
+) -> str:
     common = {"image": "web", "pull_policy": "never", "restart": "always"}
     world.write_project(
         {name: common | keys for name, keys in services.items()}, {}, networks={"default": network}
     )
-    return run(world, "compose up -d --remove-orphans", is_ok=is_ok)
+    return run(world, f"compose up -d --verbose {options}", is_ok=is_ok)
 
 
 def task_of(world: World, name: str) -> Task:
     (task,) = (task for task in world.store.view.tasks.values() if task.service_name == name and task.is_serving)
     return task
+
+
+def serving_count(world: World) -> int:
+    return sum(task.is_serving for task in world.store.view.tasks.values())
 
 
 def address_of(world: World, name: str) -> str:
@@ -254,6 +268,69 @@ def test_the_address_survives_scaling_a_new_name_and_its_rollback(world: World) 
     up(world, pool(), app=at(FIXED))
     assert address_of(world, APP) == FIXED
     run(world, "compose rollback")
+    assert address_of(world, DNS) == FIXED
+
+
+@pytest.mark.parametrize("command", [f"service scale -d {DNS}=2", f"service update -d --replicas 2 {DNS}"])
+def test_scaling_gives_up_only_an_unneeded_address(world: World, command: str) -> None:
+    up(world, pool(), dns=at(FIXED))
+    assert f"{FIXED} is ignored" in run(world, command, wait_s=30)
+    assert serving_count(world) == 2
+    run(world, "compose up -d")
+    assert address_of(world, DNS) == FIXED
+
+    before = task_of(world, DNS).id
+    up(world, pool(), dns=at(FIXED), app={"dns": FIXED})
+    assert "one replica" in run(world, command, is_ok=False)
+    assert task_of(world, DNS).id == before
+
+
+def test_scaling_by_a_client_that_does_not_know_the_address(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    def as_docker(client: Any, service: Any, replicas: int) -> Any:
+        del service["Spec"]["TaskTemplate"]["Networks"][0]["IPv4Address"]
+        return scale_service(client, service, replicas)
+
+    up(world, pool(), dns=at(FIXED))
+    monkeypatch.setattr("pyswarm.cli.commands.service.commands.scale_service", as_docker)
+    assert f"{FIXED} is ignored" in run(world, f"service scale -d {DNS}=2", wait_s=30)
+    assert serving_count(world) == 2
+
+
+def test_an_unneeded_address_of_a_service_that_stays_gets_a_notice(world: World) -> None:
+    up(world, pool(), dns=at(FIXED))
+    assert f"in use by {DNS}" in up(world, pool(), "--no-recreate", app=at(FIXED), dns={})
+    assert f"in use by {DNS}" in up(world, pool(), "", app=at(FIXED))
+    assert address_of(world, DNS) == FIXED
+    up(world, pool(), app=at(FIXED))
+    assert address_of(world, APP) == FIXED
+
+
+def test_an_unneeded_address_of_a_standalone_container_gets_a_notice(world: World) -> None:
+    run(world, f"network create -d overlay --attachable --subnet {SUBNET} lan")
+    request, node_id = AttachmentRequest(network="lan", addr=FIXED), world.host("h1").node_id
+    world.run(world.store.update(lambda tx: tx.create(attachment(tx.view, node_id, "c" * 25, request, tx.now))))
+    assert "in use by a standalone container" in up(world, EXTERNAL, app=at(FIXED))
+
+
+@pytest.mark.parametrize(
+    "dns", [at("172.29.0.9"), at("172.29.0.9", dns="172.29.0.9"), at("172.29.0.8", depends_on=["app"])]
+)
+def test_an_unneeded_address_that_cannot_be_handed_over_gets_a_notice(world: World, dns: Any) -> None:
+    up(world, pool(), app=at("172.29.0.9"), dns=at(FIXED))
+    assert f"in use by {DNS}" in up(world, pool(), app=at(FIXED), dns=dns)
+    assert serving_count(world) == 2
+    run(world, "compose up -d")
+    assert (address_of(world, APP), address_of(world, DNS)) == (FIXED, dns["networks"]["default"]["ipv4_address"])
+
+
+def test_a_project_outgrows_its_range(world: World) -> None:
+    network, everywhere = pool(ip_range="172.29.0.8/29"), {"deploy": {"mode": "global"}}
+    assert "is ignored" not in up(world, network, app={}, dns=at(FIXED, profiles=["later"]))
+    run(world, f"service scale -d {APP}=9")
+    assert serving_count(world) == 9
+    up(world, network, app={"scale": 9}, dns=at(FIXED), agent=everywhere)
+    assert serving_count(world) > 11
+    assert all(task.is_serving for task in world.store.view.tasks.values())
     assert address_of(world, DNS) == FIXED
 
 
