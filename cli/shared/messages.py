@@ -8,16 +8,14 @@
 - Outside a command, and in other threads, everything is printed at once.
 """
 
-import signal
 import sys
-import threading
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from types import FrameType
 from typing import TextIO
 
 import click
 
+from pyswarm.cli.shared.signals import add_signal_cleanup, remove_signal_cleanup
 from pyswarm.common.text import escaped
 
 
@@ -48,13 +46,20 @@ class _Messages:
             self.print_once([f"See the {count} warnings above."])
         self.print_once(self.advice)
 
-    def end_by_signal(self, number: int, _frame: FrameType | None) -> None:
-        """Prints the warnings that were held back, and lets the signal end the process."""
+    @contextmanager
+    def printed_afterwards(self) -> Iterator[None]:
+        """Prints the last lines after the block. If a script's time limit (SIGTERM) or a lost SSH connection
+        (SIGHUP) ends the process before that, its log still gets the warnings.
+        """
+        add_signal_cleanup(self._print_warnings)
         try:
-            self.print_once(self.warnings)
+            yield
         finally:
-            signal.signal(number, signal.SIG_DFL)
-            signal.raise_signal(number)
+            remove_signal_cleanup(self._print_warnings)
+            self.print_last_lines()
+
+    def _print_warnings(self) -> None:
+        self.print_once(self.warnings)
 
 
 @contextmanager
@@ -68,7 +73,7 @@ def _messages() -> Iterator[_Messages]:
         return
     if __name__ not in context.meta:
         context.meta[__name__] = _Messages()
-        context.find_root().call_on_close(context.meta[__name__].print_last_lines)
+        context.find_root().with_resource(context.meta[__name__].printed_afterwards())
     yield context.meta[__name__]
 
 
@@ -106,19 +111,12 @@ def warnings_last() -> Iterator[None]:
     """Keeps all warnings of the block for the last lines, where the progress of many services cannot hide them.
     The block must not ask the user anything.
     """
-    is_main_thread = threading.current_thread() is threading.main_thread()
-    # The time limit of a script ends the command with SIGTERM, and its log must still have the warnings.
-    handles_signal = is_main_thread and signal.getsignal(signal.SIGTERM) is signal.SIG_DFL
     with _messages() as messages:
         held_before, messages.holds_warnings = messages.holds_warnings, True
-        if handles_signal:
-            signal.signal(signal.SIGTERM, messages.end_by_signal)
         try:
             yield
         finally:
             messages.holds_warnings = held_before
-            if handles_signal:
-                signal.signal(signal.SIGTERM, signal.SIG_DFL)
 
 
 def conclude(*lines: str, is_failure: bool = False) -> None:

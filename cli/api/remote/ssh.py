@@ -31,6 +31,7 @@ from pyswarm.cli.api.remote.ssh_config import (
     without_alias,
 )
 from pyswarm.cli.api.remote.ssh_logins import LoginPause, SharedLogin
+from pyswarm.cli.shared.signals import add_signal_cleanup, remove_signal_cleanup
 
 #: These options turn off the settings that a user's configuration has for interactive logins, as scp does.
 _OPTIONS = ("-T", "-oClearAllForwardings=yes", "-oRemoteCommand=none", "-oPermitLocalCommand=no")
@@ -42,8 +43,6 @@ _EXIT_TIMEOUT_S = 2.0
 #: The exit code with which ssh reports its own failure, as opposed to a failure of the remote command.
 _SSH_FAILED = 255
 _TERMINAL_SIGNALS = (signal.SIGINT, signal.SIGQUIT)
-#: The signals that end the command without unwinding its stack.
-_FATAL_SIGNALS = (signal.SIGTERM, signal.SIGHUP)
 #: How much of the end of ssh's messages is read.
 _ERRORS_BYTES = 4096
 #: Phrases in ssh's errors which show that a password, or the confirmation of a host key, may help.
@@ -75,9 +74,6 @@ class SshTransport:
 
     #: By default, sshd allows ten sessions on a connection.
     max_parallel = 8
-    #: All transports that are not closed. They share one signal handler, as a process has only one for each
-    #: signal.
-    _open: ClassVar[set["SshTransport"]] = set()
     #: The pause of each host and port. It outlasts a transport, as each search for a manager makes new transports.
     _pauses: ClassVar[dict[tuple[str, int], LoginPause]] = {}
 
@@ -101,29 +97,12 @@ class SshTransport:
         self._login: SharedLogin | None = None
         self._keeps_login = True
         self._sessions: list[_SshSession] = []
-        self._open.add(self)
-        self._replace_handlers(signal.SIG_DFL, self._die)
+        add_signal_cleanup(self._end_login)
 
-    @staticmethod
-    def _replace_handlers(old: Any, new: Any) -> None:
-        """Installs the handler ``new`` for each of SIGTERM and SIGHUP whose handler is ``old``. Does nothing
-        outside the main thread.
-        """
-        if threading.current_thread() is threading.main_thread():
-            for number in _FATAL_SIGNALS:
-                if signal.getsignal(number) == old:
-                    signal.signal(number, new)
-
-    @classmethod
-    def _die(cls, number: int, _frame: object) -> None:
-        """Handles SIGTERM or SIGHUP: ends the shared SSH connections that open transports have claimed, and then
-        lets the signal kill the process. It takes no lock, as the interrupted code may hold that lock.
-        """
-        for transport in tuple(cls._open):
-            if login := transport._login:
-                login.end()
-        signal.signal(number, signal.SIG_DFL)
-        os.kill(os.getpid(), number)
+    def _end_login(self) -> None:
+        """Ends the shared SSH connection that this transport has claimed, without taking a lock."""
+        if login := self._login:
+            login.end()
 
     def open(self, timeout_s: float) -> SocketLike:
         """Connects to the daemon."""
@@ -211,9 +190,7 @@ class SshTransport:
             login, self._login = self._login, None
             if login:
                 login.release(keep=self._keeps_login)
-        self._open.discard(self)
-        if not self._open:
-            self._replace_handlers(self._die, signal.SIG_DFL)
+        remove_signal_cleanup(self._end_login)
 
     def stop_sharing(self) -> None:
         """Makes later commands log in again instead of using the shared connection. Open sessions continue."""

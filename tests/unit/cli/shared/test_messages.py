@@ -8,11 +8,13 @@ import pytest
 
 COMMAND = """
 import signal, click
+from pyswarm.cli.api.remote.ssh import SshTransport
 from pyswarm.cli.shared.messages import advise, conclude, warnings_last
 from pyswarm.cli.shared.output import emit, warn
 
 @click.command()
 def command():
+    SshTransport("ssh://127.0.0.1")  # It never connects, but it too cleans up after signals.
     emit("plan")
     warn(None, ["early", "early"])
     advise("outdated advice")
@@ -21,8 +23,9 @@ def command():
         advise("advice")
         conclude("outcome")
         emit("progress")
-        END
+    END
 
+signal.signal(signal.SIGHUP, signal.SIG_DFL)  # The tests may run under nohup.
 command()
 """
 
@@ -32,6 +35,8 @@ command()
     [
         ("raise SystemExit(1)", 1, ["outcome", "advice"]),
         ("signal.raise_signal(signal.SIGTERM)", -signal.SIGTERM, []),
+        ("signal.raise_signal(signal.SIGHUP)", -signal.SIGHUP, []),
+        ("raise KeyboardInterrupt", 1, ["outcome", "advice", "", "Aborted!"]),
     ],
 )
 def test_each_warning_is_printed_once_however_the_command_ends(end: str, code: int, last: list[str]) -> None:
