@@ -6,6 +6,9 @@ from typing import NamedTuple
 from pyswarm.cli.composefile.cluster.differences import DIFFERENCES, NoticeKind
 from pyswarm.cli.composefile.syntax.merge import Config
 
+#: A brief line counts its services if they are more than this.
+_MAX_NAMED = 10
+
 
 class ProjectNotice(NamedTuple):
     """One notice about ``subject``, which is a service's name, or a kind and a name such as ``network back``."""
@@ -53,22 +56,28 @@ def literal(text: str) -> str:
     return text.replace("{", "{{").replace("}", "}}")
 
 
-def notice_lines(notices: Iterable[ProjectNotice]) -> list[str]:
+def notice_lines(notices: Iterable[ProjectNotice], *, is_brief: bool = False) -> list[str]:
     """Returns one line for each cause, in the form ``web, db: text``. Values that differ follow their subjects,
     and the text has their name instead: ``web (./a, ./b), db (./c): PATH is read-only``.
     """
     by_cause: dict[str, list[ProjectNotice]] = {}
     for notice in notices:
         by_cause.setdefault(notice.cause, []).append(notice)
-    return [_line(group) for group in by_cause.values()]
+    return [_line(group, is_brief=is_brief) for group in by_cause.values()]
 
 
-def _line(notices: list[ProjectNotice]) -> str:
+def _line(notices: list[ProjectNotice], *, is_brief: bool) -> str:
     first = dict(notices[0].fields)
     varying = {name: name.upper() for notice in notices for name, value in notice.fields if value != first[name]}
     values: dict[str, list[str]] = {}
     for notice in notices:
         own = " | ".join(value for name, value in notice.fields if name in varying)
         values.setdefault(notice.subject, []).append(own)
+    text = notices[0].cause.format(**first | varying)
+    are_services = not any(" " in subject for subject in values)
+    if is_brief and are_services and len(values) > _MAX_NAMED:
+        distinct = dict.fromkeys(value for listed in values.values() for value in listed)
+        values = {f"{len(values)} services": list(distinct)}
+        text += " ('up --verbose' names them)"
     subjects = (f"{subject} ({', '.join(values[subject])})" if varying else subject for subject in values)
-    return f"{', '.join(subjects)}: {notices[0].cause.format(**first | varying)}"
+    return f"{', '.join(subjects)}: {text}"

@@ -64,7 +64,7 @@ class News:
                 printed.append(notice)
             elif notice.kind is not NoticeKind.OWN:
                 self._old_causes.add(notice.cause)
-        inform(notice_lines(printed))
+        inform(notice_lines(printed, is_brief=not self._is_verbose))
         add_warnings(map(escaped, notice_lines(warnings)))
         self.mark_shown(printed)
 

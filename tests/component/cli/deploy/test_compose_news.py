@@ -11,7 +11,9 @@ from support.pages import ROOT
 from support.translated import translated
 
 from pyswarm.agent.engine.support import lacking_options
-from pyswarm.cli.deploy.reporting.news import for_these_hosts
+from pyswarm.cli.composefile.cluster.differences import NoticeKind
+from pyswarm.cli.composefile.cluster.notices import ProjectNotice
+from pyswarm.cli.deploy.reporting.news import News, for_these_hosts
 from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.nodes.engine_support import with_lacking
 from pyswarm.common.types import NodeDescription
@@ -79,6 +81,15 @@ def test_selinux_gets_one_line_unless_all_hosts_lack_it(
     translation = translated("services: {db: {image: x, restart: always, volumes: ['/a:/a:z', '/b:/b:Z']}}")
     line = "db (/a, /b): PATH is not relabelled: with SELinux, run chcon -Rt container_file_t on it"
     assert for_these_hosts(Mock(listed=lambda _kind: nodes), translation).notices == ([line] if is_printed else [])
+
+
+def test_many_services_are_counted_except_in_a_warning(capsys: pytest.CaptureFixture[str]) -> None:
+    notices = [ProjectNotice(f"s{n}", "{path} is sent", (("path", f"./{n % 2}"),)) for n in range(49)]
+    News(set()).show(notices)
+    assert capsys.readouterr().err == "49 services (./0, ./1): PATH is sent ('up --verbose' names them)\n"
+    News(set(), is_verbose=True).show(notices)
+    News(set()).show(notice._replace(kind=NoticeKind.WARNING) for notice in notices)
+    assert capsys.readouterr().err.count("s48 (./0)") == 2
 
 
 def test_shown_notices_are_stored_in_format_8() -> None:
