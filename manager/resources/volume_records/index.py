@@ -281,6 +281,10 @@ class VolumeIndex:
         target = min(volumes, key=obstacles)
         if (other := next((volume for volume in volumes if volume.node_id != target.node_id), None)) is None:
             return ""
+        for node in filter(None, (find(volume.node_id) for volume in volumes)):
+            if node.status.is_away:
+                # Nothing can be moved from there, and a failover passes through this state.
+                return f": waiting for {node.display_name} to return or to be failed over"
         ref, host = on_host(self._ref_of(other, find), other.spec.name), _host_name(target, find)
         if name := self._conflicting_name(target, volumes):
             move = quoted_command("pyswarm volume move", ref, "NODE")

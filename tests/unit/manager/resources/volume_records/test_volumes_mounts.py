@@ -161,6 +161,9 @@ async def test_a_slot_with_volumes_on_two_nodes_cannot_be_placed() -> None:
         "the data of slot 1 is on different nodes: data on h1, logs on h2: "
         "bring them together with 'pyswarm volume move h2/logs h1'"
     )
+    # This is the state in the middle of a failover of h2.
+    nodes = {"h1": node("h1"), "h2": replace(node("h2"), status=NodeStatus(state=NodeState.DOWN))}
+    assert index(store).reason(both, nodes.get).endswith("on h2: waiting for h2 to return or to be failed over")
 
 
 async def test_no_move_is_suggested_to_a_node_with_another_volume_of_that_name() -> None:
