@@ -200,7 +200,7 @@ def _operation_lines(operation: Any, now: datetime) -> list[str]:
         *_wrapped("  Since:", ago(operation["Since"], now)),
         *_wrapped("  Project:", abridged(operation["Projects"])),
         *_wrapped("  Step:", described_step(operation["Step"], operation["Progress"])),
-        *_wrapped("  Stopped:", abridged(operation["Stopped"])),
+        *_wrapped("  Stopped:", ", ".join(operation["Stopped"])),
     ]
 
 

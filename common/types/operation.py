@@ -101,6 +101,8 @@ class OperationStatus(Object, frozen=True):
 
     operation: Operation
     progress: OperationProgress = OperationProgress()
+    #: The operation's name, in which anonymous volumes are called by their service and mount.
+    display_name: str = ""
 
 
 class StreamEnd(Object, frozen=True):

@@ -6,8 +6,11 @@ Existing volumes are found by these names, so the way in which they are derived 
 import hashlib
 import os
 import re
+from collections.abc import Iterator
+from itertools import islice, product
 
 MAX_VOLUME_NAME_CHARS = 128
+_MAX_READINGS = 64
 
 
 def derived_name(project: str, text: str, *, max_chars: int, unique: str = "") -> str:
@@ -27,3 +30,12 @@ def anonymous_name(project: str, service: str, target: str) -> str:
     number that is appended to it.
     """
     return derived_name(project, f"{service} {target}", max_chars=MAX_VOLUME_NAME_CHARS)
+
+
+def possible_targets(name: str, service_name: str) -> Iterator[str]:
+    """Yields mount targets that may have given the service an ``anonymous_name``, in which each hyphen can stand
+    for a slash. Only deriving the name again tells which is right.
+    """
+    words = name.removeprefix(f"{service_name}-").split("-")[:-1]
+    for separators in islice(product("/-", repeat=len(words)), _MAX_READINGS):
+        yield "".join(separator + word for separator, word in zip(separators, words, strict=True))

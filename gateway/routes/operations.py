@@ -48,11 +48,16 @@ def operation_response(reply: pb.ObjectReply) -> web.Response:
     return json_response(operation_json(msgspec.msgpack.decode(reply.object, type=Operation)))
 
 
+def _status_json(status: OperationStatus) -> dict[str, Any]:
+    found = operation_json(status.operation, status.progress)
+    return found if status.display_name in ("", found["Name"]) else found | {"DisplayName": status.display_name}
+
+
 async def _listed(request: web.Request, ref: str) -> list[dict[str, Any]]:
     control = await request.app[BACKEND].control()
     reply = await control.call(calls.LIST_OPERATIONS, pb.OperationRequest(ref=ref, stale=flag(request, "stale")))
     found = (msgspec.msgpack.decode(encoded, type=OperationStatus) for encoded in reply.objects)
-    return [operation_json(status.operation, status.progress) for status in found]
+    return [_status_json(status) for status in found]
 
 
 async def listing(request: web.Request) -> web.Response:

@@ -96,7 +96,7 @@ class DeploymentBackup:
         else:
             self._storing_ids = begun
         warn_last(_left_out_warnings(answer.get("LeftOut", [])))
-        if self._is_required and (unscheduled := abridged(answer.get("Unscheduled", []), _MAX_NAMED)):
+        if self._is_required and (unscheduled := ", ".join(answer.get("Unscheduled", []))):
             warn_last([escaped(f"'rollback --data' will not work for data without a schedule: {unscheduled}")])
         return tuple(backup_id for backup in captured for backup_id in backup["Result"].split())
 
@@ -105,7 +105,8 @@ class DeploymentBackup:
         nothing although the project has data.
         """
         if left_out := answer.get("LeftOut"):
-            raise CliError(abridged([f"{part['Volume']}: {part['Reason']}" for part in left_out], _MAX_NAMED))
+            causes = (f"{_volume_names(parts)}: {reason}" for reason, parts in _by_reason(left_out).items())
+            raise CliError("; ".join(causes))
         if self._parts:
             return
         if answer.get("Operations"):
@@ -185,11 +186,21 @@ def _raise_if_failed(backup: Any) -> None:
         raise CliError(reason)
 
 
+def _by_reason(left_out: list[Any]) -> dict[str, list[Any]]:
+    found: dict[str, list[Any]] = {}
+    for part in left_out:
+        found.setdefault(part["Reason"], []).append(part)
+    return found
+
+
+def _volume_names(parts: list[Any]) -> str:
+    return ", ".join(part["Volume"] for part in parts)
+
+
 def _left_out_warnings(left_out: list[Any]) -> Iterator[str]:
     """Yields a warning for each reason for which the backup has left volumes out."""
-    for reason in dict.fromkeys(part["Reason"] for part in left_out):
-        parts = [part for part in left_out if part["Reason"] == reason]
-        volumes = abridged([part["Volume"] for part in parts], _MAX_NAMED)
+    for reason, parts in _by_reason(left_out).items():
+        volumes = _volume_names(parts)
         text = f"'rollback --data' will not work for {volumes}, which this deployment did not back up: {reason}"
         yield _with_newest_backups(text, parts)
 

@@ -51,7 +51,7 @@ def wait_ended(client: Client, operation: Any, *, quiet: bool = False) -> Any:
 
 def show_until_ended(client: Client, operation: Any, *, quiet: bool = False) -> Any:
     """Does the same as ``wait_ended``, but leaves it to the caller to handle Ctrl-C."""
-    display, title = Display(quiet), f"{operation['Kind']} of {operation['Name']}"
+    display, title = Display(quiet), f"{operation['Kind']} of {operation.get('DisplayName', operation['Name'])}"
     path = f"/pyswarm/operations/{operation['ID']}"
     step = None
     for seen in chain([operation], polls(lambda: client.get(path), _POLL_S, tell=display.show_outage)):

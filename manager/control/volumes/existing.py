@@ -142,7 +142,7 @@ def _warnings(
     if unknown and silent:
         warnings.append(
             f"{abridged(silent, _MAX_SHOWN)} did not answer, and may have a volume "
-            f"{abridged(unknown, _MAX_SHOWN)}: {spec.name} starts without that data"
+            f"{', '.join(unknown)}: {spec.name} starts without that data"
         )
     return warnings
 

@@ -3,7 +3,7 @@
 Hosts are asked for their trash only if there is such a predecessor, so other deployments cost no query.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
@@ -11,7 +11,7 @@ from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.image_volumes import keeps_image_volumes, mounted_paths
-from pyswarm.common.docker.labels import PROJECT_LABEL, SOURCE_LABEL
+from pyswarm.common.docker.labels import PROJECT_LABEL, SOURCE_LABEL, STACK_LABEL
 from pyswarm.common.docker.templates import has_template
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
@@ -20,7 +20,7 @@ from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.copies import TrashEntry
 from pyswarm.common.types.volume import RemovedVolume
 from pyswarm.common.volumes.names import on_host
-from pyswarm.common.volumes.trash_refs import entry_ref
+from pyswarm.common.volumes.trash_refs import DELETION_ID, ProjectDeletion, entry_ref
 from pyswarm.manager.access.users import require_caller
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.control.validate import specs
@@ -29,9 +29,11 @@ from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.resources.volume_records.locations import follows_by_name
 from pyswarm.manager.resources.volume_records.mounts import mounts_of_volume, stand_in
+from pyswarm.manager.resources.volume_records.naming import display_names
 from pyswarm.manager.resources.volume_records.outdated import removed_volumes
 from pyswarm.manager.resources.volume_records.predecessors import is_predecessor
 from pyswarm.manager.resources.volume_records.removed import may_be_in_trash, with_identity
+from pyswarm.manager.tasks.deployments.history import history_of
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.projects.predecessor_backups import restore_command, short_id
 from pyswarm.proto.queries import LIST_TRASH
@@ -59,18 +61,24 @@ async def empty_start_warnings(
     node_ids = {record.node_id for _, record in replaced} & reporting
     if any(is_gone(view, r.node_id) and may_be_in_trash(view, removed, now) for removed, r in replaced):
         node_ids = reporting  # the host may have joined again, as another node
-    answers = await queries.ask_all(LIST_TRASH, dict.fromkeys(sorted(node_ids)), at_most_s=_ANSWER_TIMEOUT_S)
-    entries = {
-        with_identity(view, replace(entry, node_id=node_id)).uid: entry
-        for node_id, listed in answers.replies.items()
-        for entry in listed
-    }
-    silent = {node.id for node in with_trash} - answers.replies.keys()
+    trash = await _trash_of(view, queries, node_ids)
+    entries = {entry.uid: entry for listed in trash.values() for entry in listed}
+    silent = {node.id for node in with_trash} - trash.keys()
+    project, whole_trash = spec.labels[PROJECT_LABEL], []
+    # ``down -v`` has deleted the history. After further deployments, other volumes have new data that must stay.
+    if entries and len(history_of(view, project)) <= 1:
+        trash |= await _trash_of(view, queries, reporting - node_ids)
+        if len(trash) == len(with_trash):
+            whole_trash = [entry for listed in trash.values() for entry in listed]
     backups = records.by_volume(records.existing(view, records.listed(view)))
     warnings: dict[str, str] = {}
     for removed, record in replaced:
+        entry = entries.get(removed.uid)
+        if entry is not None and (warning := _deletion_warning(view, project, entry, whole_trash)):
+            warnings.setdefault(_described(record), warning)
+            continue
         backup = backups[removed.uid][-1] if removed.uid in backups else None
-        ways = [_way_back(view, spec, removed, entries.get(removed.uid), backup)]
+        ways = [_way_back(view, spec, removed, entry, backup)]
         if removed.uid not in entries and record.node_id in silent and may_be_in_trash(view, removed, now):
             host = view.nodes.ref_of(record.node_id)
             command = quoted_command("pyswarm volume undelete --replace", on_host(host, removed.name))
@@ -82,7 +90,40 @@ async def empty_start_warnings(
             is_seeded = any(_is_newly_seeded(other, record) for other in view.volumes.named(removed.name))
             how = "with only the files of its directory" if is_seeded else "empty"
             warnings.setdefault(volume, f"{volume} starts {how}, as it was removed: {way_back}")
-    return list(warnings.values())
+    return list(dict.fromkeys(warnings.values()))
+
+
+async def _trash_of(view: View, queries: QueryBroker, node_ids: set[str]) -> dict[str, list[TrashEntry]]:
+    """Returns the trash of those of the nodes that answer, by their IDs."""
+    answers = await queries.ask_all(LIST_TRASH, dict.fromkeys(sorted(node_ids)), at_most_s=_ANSWER_TIMEOUT_S)
+    return {
+        node_id: [with_identity(view, replace(entry, node_id=node_id)) for entry in listed]
+        for node_id, listed in answers.replies.items()
+    }
+
+
+def _deletion_warning(view: View, project: str, entry: TrashEntry, trash: Sequence[TrashEntry]) -> str:
+    """Returns one warning for all volumes that were deleted together with ``entry``. It is the same for each of
+    the project's services, so that the client prints it once. Empty unless the ``trash`` has several of
+    them, and none has come back.
+    """
+    found = DELETION_ID.match(entry.id)
+    if found is None or any(volume.trash_entry_id.startswith(found[0]) for volume in view.volumes.values()):
+        return ""
+    uids = [other.uid for other in trash if other.id.startswith(found[0])]
+    if len(uids) <= 1 or entry.labels.get(STACK_LABEL, project) != project:
+        return ""
+    volumes = (removed.record for removed in removed_volumes(view) if removed.uid in uids)
+    names = ", ".join(display_names(view, filter(None, volumes)))
+    advice = _undelete_advice(view, ProjectDeletion(project, found[0], len(uids)).ref)
+    return f"project {project} starts without the removed data of {names}: {advice}"
+
+
+def _undelete_advice(view: View, ref: str) -> str:
+    command = quoted_command("pyswarm volume undelete --replace", ref)
+    caller = require_caller(view, ORIGIN.get())
+    by_whom = "" if caller is None or caller.role == "admin" else ", if an admin runs it"
+    return f"{command} brings its data back from the trash{by_whom}"
 
 
 def _about_to_be_replaced(view: View, spec: ServiceSpec) -> Iterator[tuple[RemovedVolume, Volume]]:
@@ -150,10 +191,7 @@ def _way_back(
 ) -> str:
     """Returns the advice that gives the new volume the removed volume's data, or an empty text if that is gone."""
     if entry is not None:
-        command = quoted_command("pyswarm volume undelete --replace", entry_ref(entry))
-        caller = require_caller(view, ORIGIN.get())
-        by_whom = "" if caller is None or caller.role == "admin" else ", if an admin runs it"
-        return f"{command} brings its data back from the trash{by_whom}"
+        return _undelete_advice(view, entry_ref(entry))
     if backup is None or removed.record is None or removed.removed_at is None:
         return ""
     if removed.record.spec.image_mount is None and follows_by_name(Service(id="", spec=spec)):

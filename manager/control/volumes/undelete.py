@@ -20,7 +20,6 @@ from pyswarm.common.compatibility import features
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument, NotFound
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.text import abridged
 from pyswarm.common.types import Volume, VolumeQuery, timestamp
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.copies import SetAside, SetAsideReason, TrashEntry, Undeletion
@@ -168,7 +167,7 @@ class UndeleteControl:
                 )
             raise AlreadyExists(
                 f"nothing was undeleted, as other data is in its place "
-                f"({abridged([item.occupant for item in taken])}): {command} swaps the deleted data in, and keeps "
+                f"({', '.join(item.occupant for item in taken)}): {command} swaps the deleted data in, and keeps "
                 "the present data"
             )
         await self._store.require_readers(features.DATA_IDENTITY)
@@ -251,9 +250,7 @@ def _find(view: View, trash: TrashListing, text: str) -> _Wanted:
     entries = trash.matching(view, ref)
     if len(entries) > 1:
         choices = [f"{entry_ref(e)} (deleted on {e.hostname} at {e.deleted_at:%F %T} UTC)" for e in entries]
-        raise InvalidArgument(
-            f"the trash has {len(entries)} volumes {ref.name}: name one of {abridged(choices, 5)}"
-        )
+        raise InvalidArgument(f"the trash has {len(entries)} volumes {ref.name}: name one of {', '.join(choices)}")
     nodes = asked_nodes(view, ref.node)
     begun = [volume for volume in view.volumes.values() if volume.trash_entry_id and volume.node_id in nodes]
     if entries:

@@ -25,7 +25,7 @@ MAX_SHOWN = 5
 
 def slots_of_node(view: View, node_id: str) -> str:
     """Returns a text that lists the slots that have to run on the node because of their data, such as
-    ``db.1 (volume data)``. It names only the first few. Empty if there are none.
+    ``db.1 (volume data)``. Empty if there are none.
     """
     found: dict[tuple[str, int], list[str]] = {}
     for volume in view.volumes.values():
@@ -33,9 +33,9 @@ def slots_of_node(view: View, node_id: str) -> str:
             continue
         for claim in volume.claims:
             if binds(view, claim):
-                found.setdefault((claim.service_name, claim.slot), []).append(volume.spec.name)
+                found.setdefault((claim.service_name, claim.slot), []).append(display_name(view, volume))
     shown = [f"{name}.{slot} (volume {', '.join(sorted(found[name, slot]))})" for name, slot in sorted(found)]
-    return abridged(shown, MAX_SHOWN) if shown else ""
+    return ", ".join(shown)
 
 
 def has_current_volumes(view: View, node_id: str) -> bool:

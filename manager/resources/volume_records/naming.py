@@ -4,13 +4,14 @@
 2. A list begins with the largest data. The managers know a volume's size from its newest backup.
 """
 
+import re
 from collections.abc import Iterable
 
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.types import Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.volume import ImageMount
-from pyswarm.common.volumes.derived_names import anonymous_name
+from pyswarm.common.volumes.derived_names import anonymous_name, possible_targets
 from pyswarm.manager.consensus.state import View
 
 
@@ -23,16 +24,32 @@ def display_name(view: View, volume: Volume) -> str:
     return f"{mount.service_name}{replica}: {mount.target}"
 
 
+def with_display_names(view: View, refs: str) -> str:
+    """Returns a text such as ``h1/a, b``, which names an operation's volumes, with their ``display_name``."""
+
+    def renamed(found: re.Match[str]) -> str:
+        names = (display_name(view, volume) for volume in view.volumes.named(found[0]))
+        return next((name for name in names if name != found[0]), found[0])
+
+    return re.sub(r"[\w.-]+", renamed, refs)
+
+
 def _anonymous_mount(view: View, volume: Volume) -> ImageMount | None:
     """Returns where the volume is mounted if it is an anonymous volume of a Compose file, and otherwise None."""
     stem, _, slot = volume.spec.name.rpartition(".")
     if not slot.isdecimal():
         return None
-    for service in filter(None, (view.services.get(claim.service_id) for claim in volume.claims)):
-        name, project = service.spec.name, service.spec.labels.get(STACK_LABEL, "")
-        for mount in service.spec.task_template.container_spec.mounts:
-            if stem == anonymous_name(project, name.removeprefix(f"{project}_"), mount.target):
-                return ImageMount(service_name=name, slot=int(slot), target=mount.target)
+    project = volume.spec.labels.get(STACK_LABEL, "")
+    for claim in volume.claims:
+        name = claim.service_name
+        if (service := view.services.get(claim.service_id)) is not None:
+            project = service.spec.labels.get(STACK_LABEL, "")
+            targets = [mount.target for mount in service.spec.task_template.container_spec.mounts]
+        else:
+            targets = list(possible_targets(stem, name))
+        for target in targets:
+            if stem == anonymous_name(project, name.removeprefix(f"{project}_"), target):
+                return ImageMount(service_name=name, slot=int(slot), target=target)
     return None
 
 

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.types.operation import Operation, OperationProgress, OperationState, OperationStatus
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.naming import with_display_names
 from pyswarm.manager.volume_data.operations import steps
 
 #: Returns the progress of an operation's present step, by the operation's ID.
@@ -25,5 +26,9 @@ def with_progress(view: View, op: Operation, progress_of: ProgressOf) -> Operati
     """
     parts = running_parts(view, op) if not op.state.ended else []
     shown = min(parts, key=lambda part: bool(progress_of(part.id).waits_for), default=op)
-    step = op.step if shown is op else f"{steps.title(shown)}: {shown.step}"
-    return OperationStatus(operation=replace(op, step=step, data=b""), progress=progress_of(shown.id))
+    step = op.step if shown is op else f"{with_display_names(view, steps.title(shown))}: {shown.step}"
+    return OperationStatus(
+        operation=replace(op, step=step, data=b""),
+        progress=progress_of(shown.id),
+        display_name=with_display_names(view, op.spec.name),
+    )

@@ -46,7 +46,6 @@ _STEP = "continuing on other nodes"
 #: How many restores run at once. More would only share the disks and links, and keep every service down for
 #: longer.
 MAX_RESTORES = 4
-_MAX_NAMED = 5
 
 
 class _Group(msgspec.Struct, frozen=True, kw_only=True):
@@ -124,7 +123,7 @@ def begin(tx: Transaction, plan: HostLossPlan, token: str) -> Operation:
     for service in plan.services:
         if service.problem is None and (service.outcome is LossOutcome.CONTINUES or not service.volumes):
             stateless_ids.append(service.service_id)
-    errors = [f"{service.name} cannot continue" for service in plan.blocked]
+    errors = [f"{', '.join(service.name for service in plan.blocked)} cannot continue"] if plan.blocked else []
     errors += [
         f"{_volume_names(g)} cannot continue" for g in plan.groups if g.problem is not None and not g.service_ids
     ]
@@ -188,10 +187,7 @@ def next_step(view: View, op: Operation) -> Run | WaitForChange:
     moves = (_move_in_the_way(view, group) for group in state.groups)
     if awaited := [*running, *filter(None, moves)]:
         return WaitForChange(f"the {steps.title(awaited[0])}")
-    errors = list(state.errors[:_MAX_NAMED])
-    if len(state.errors) > _MAX_NAMED:
-        errors.append(f"and {len(state.errors) - _MAX_NAMED} more")
-    ended = steps.aborted(op, "; ".join(errors)) if errors else steps.completed(op, op.result)
+    ended = steps.aborted(op, "; ".join(state.errors)) if state.errors else steps.completed(op, op.result)
     return Run((), lambda _tx, _results: ended)
 
 

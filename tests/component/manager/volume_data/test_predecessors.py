@@ -230,7 +230,7 @@ def test_up_names_the_way_back_to_a_removed_volume(world: World, is_in_trash: bo
     if not is_in_trash:
         empty_trash(world)
     said = up(world)
-    assert "volume app_data starts empty" in said
+    assert ("without the removed data of app_data" if is_in_trash else "volume app_data starts empty") in said
     for command in suggested(said):
         assert ("undelete" in command) is is_in_trash
         run(world, command)

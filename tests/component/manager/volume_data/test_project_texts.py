@@ -80,9 +80,41 @@ def test_a_plan_names_all_data_and_begins_with_the_largest(db: Database) -> None
 
 
 def test_an_anonymous_volume_is_called_by_service_and_mount(db: Database) -> None:
-    db.world.write_project({"db": {"image": "db", "pull_policy": "never", "volumes": ["/tmp"]}}, {})
+    db.world.write_project({"db": {"image": "db", "pull_policy": "never", "volumes": ["/var/my-tmp"]}}, {})
     db.run("compose up -d")
-    assert "app_db: /tmp on " in db.run("status")
+    assert "app_db: /var/my-tmp on " in db.run("status")
+    assert "/app_db: /var/my-tmp: completed" in db.run("compose backup")
+    assert "/app_db: /var/my-tmp\n" in db.run("compose down -v")
+
+
+def test_up_after_down_repeats_the_short_name_once(db: Database) -> None:
+    db.up(VOLUMES)
+    db.write(SAVED)
+    undelete = only_advice(db.run("compose down -v"))
+    swap = only_advice(db.run("compose up -d"))
+    assert swap == undelete.replace("undelete", "undelete --replace")
+    db.run(swap)
+    assert db.started_on[-1] == {SAVED}
+
+
+def test_only_the_first_up_offers_to_replace_all_volumes(db: Database) -> None:
+    services = {name: {"image": "db", "pull_policy": "never", "volumes": ["/data"]} for name in "abc"}
+    db.world.write_project(services, {})
+    db.run("compose up -d")
+    db.run("compose down -v")
+    assert only_advice(db.run("compose up -d a b")).endswith("-3")
+    assert "--replace app_c-data" in only_advice(db.run("compose up -d"))
+
+
+def test_a_failover_names_all_services_that_cannot_continue(db: Database) -> None:
+    names, db.names = "abcdefg", ("app_data",)
+    services = {name: {"image": "db", "pull_policy": "never", "volumes": ["data:/data"]} for name in names}
+    db.world.write_project(services, {"data": {}})
+    db.run("compose up -d")
+    db.world.run(db.world.lose(lost := db.home()))
+    db.world.wait(15)
+    error = db.run(f"node failover --force {lost.name}", is_ok=False).splitlines()[-1]
+    assert all(f"app_{name}" in error for name in names)
 
 
 def test_the_status_offers_no_part_while_a_host_sets_its_volumes_aside(db: Database) -> None:
