@@ -49,7 +49,13 @@ class FakeVolumes:
         ]
 
     async def remove_volume(
-        self, name: str, node: str = "", force: bool = False, all_nodes: bool = False, must_keep: Any = ()
+        self,
+        name: str,
+        node: str = "",
+        force: bool = False,
+        all_nodes: bool = False,
+        must_keep: Any = (),
+        deletion_id: str = "",
     ) -> None:
         found = await self.list_volumes(node=node, name=name)
         if not found and not force:
