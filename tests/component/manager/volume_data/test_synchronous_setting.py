@@ -33,7 +33,11 @@ def _others(user: User) -> list[Host]:
 
 
 @pytest.mark.parametrize("other", ["0", "1"])
-def test_a_volume_is_adopted_and_goes_back_with_one_restart_each(user: User, other: str) -> None:
+def test_a_volume_is_adopted_and_goes_back_with_one_restart_each(
+    user: User, other: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # The copy takes 15 seconds, because a log gets the progress of long work only.
+    monkeypatch.setattr("support.simulated.drbd.RESYNC_STEPS", 150)
     user.up(data={**SIZED, "pyswarm.standby": other})
     host = user.primary
 
