@@ -42,6 +42,7 @@ class Message(Object, frozen=True, kw_only=True, omit_defaults=False):
     title: str
     text: str
     notifications: tuple[Notification, ...]
+    #: What is needed to word the text again for a service of Apprise. It is not posted.
     subjects: dict[str, ProblemSubject] = {}
 
 

@@ -33,13 +33,20 @@ def call_url(order: DeliveryOrder) -> DeliveryOutcome:
         return DeliveryOutcome(Result.FAILED, _INVALID)
     if order.action == "check":
         return DeliveryOutcome()
-    outcome = _request(order.url, order.message)
+    outcome = _request(order.url, order.message and _without_subjects(order.message))
     if outcome.result is not Result.GIVEN_UP:
         return outcome
     if order.action == "ping":
         return DeliveryOutcome(Result.FAILED, outcome.error)  # a heartbeat has no content to give up
     message = msgspec.json.decode(order.message, type=Message)
-    return _request(order.url, msgspec.json.encode(reduced(message)))
+    return _request(order.url, _without_subjects(msgspec.json.encode(reduced(message))))
+
+
+def _without_subjects(message: bytes) -> bytes:
+    """Returns a message's JSON with only its documented fields."""
+    fields = msgspec.json.decode(message)
+    fields.pop("Subjects", None)
+    return msgspec.json.encode(fields)
 
 
 def _is_valid(url: str) -> bool:
