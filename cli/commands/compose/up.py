@@ -80,6 +80,7 @@ def up(
     from pyswarm.cli.deploy.elections.checks import outlast_elections
     from pyswarm.cli.deploy.history.record import Recorder
     from pyswarm.cli.deploy.project_data.capture import DeploymentBackup
+    from pyswarm.cli.deploy.reporting.exposure import warn_of_open_databases
     from pyswarm.cli.deploy.reporting.lost_hosts import lost_host_warnings
     from pyswarm.cli.deploy.reporting.news import News
     from pyswarm.cli.deploy.rollout import build_mode, deploy_project, print_addresses
@@ -131,8 +132,9 @@ def up(
             recorder=recorder,
             backup=backup if backs_up else None,
         )
-        names = sorted({spec["Name"] for spec in translation.stack.services} - choices.left_out)
-        snapshot = plan.before
+        specs = [spec for spec in translation.stack.services if spec["Name"] not in choices.left_out]
+        warn_of_open_databases(specs)
+        names, snapshot = sorted(spec["Name"] for spec in specs), plan.before
         if waits:
             way_back = recorder.way_back if choices.takeover is None else _way_back_from_move
             with recorder.waiting():
@@ -156,7 +158,6 @@ def up(
     wait_for_copies(client, names)
     if waits:
         print_addresses(client, names, snapshot)
-    specs = (spec for spec in translation.stack.services if spec["Name"] not in choices.left_out)
     deployed = [with_moves(spec, plan.moves.get(spec["Name"], ())) for spec in specs]
     print_protection(client, deployed)
     warn_if_untrusted(client, deployed)

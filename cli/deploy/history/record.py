@@ -121,8 +121,8 @@ def _rollback_hints(project: str, history: list[Any]) -> Iterator[str]:
         if present["RollbackTo"] == target["Number"]:
             yield f"To try again: {command_line(rollback_with_data if present['WithData'] else rollback, number)}"
             if target["Backups"] and not present["WithData"]:
-                yield f"To return to its data too: {command_line(rollback_with_data, number)}"
+                yield f"To also undo all writes since then: {command_line(rollback_with_data, number)}"
             return
         yield f"To return to deployment {number}: {rollback}"
         if target["Backups"]:
-            yield f"To return to its data too: {rollback_with_data}"
+            yield f"To also undo all writes since then: {rollback_with_data}"

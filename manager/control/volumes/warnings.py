@@ -107,7 +107,7 @@ def _image_volume_warnings(view: View, service: Service, image_volumes: Collecti
     if paths := sorted(set(map(clean_path, image_volumes)) - mounted_paths(container) - written.keys()):
         yield (
             f"once {service.spec.name} writes to {', '.join(map(excerpt, paths[:_MAX_SHOWN]))}, a VOLUME of its "
-            f"image, it stays with that data, unless it has the label {IMAGE_VOLUMES_LABEL}: cache"
+            f"image, it stays on that host, unless it has the label {IMAGE_VOLUMES_LABEL}: cache"
         )
 
 

@@ -67,7 +67,7 @@ def _problem(view: View, node: Node, group: UnsentGroup) -> Problem:
     else:
         way_back, commands = _backup_advice(view, node, group.sets[0], waiting)
     if group.project and not _is_brief(view, waiting):
-        removal = "With --dry-run, the command lists the data, and how to delete it."
+        removal = f"With --dry-run, the command lists the data on {host}, and how to delete it."
     else:
         removal = f"{_ONCE_UNNEEDED} on {host}, {_removal_advice(view, node, waiting)}."
     services = dict.fromkeys(
@@ -96,8 +96,7 @@ def _restore_advice(view: View, node: Node, group: UnsentGroup) -> tuple[str, tu
     at = failed_over_at(group.copies)
     failover = "the failover" if at is None else f"the failover at {at:%Y-%m-%d %H:%M} UTC"
     advice = (
-        f"Going back to the data on {node.display_name} undoes all writes since {failover}, "
-        "and sets the present data aside."
+        f"Do nothing to keep the present data. Going back sets it aside, and undoes all writes since {failover}."
     )
     names = [group.short_name] if group.project else [copy.source.spec.name for copy in group.copies]
     refs = [on_host(view.nodes.ref_of(node.id), name) for name in names]

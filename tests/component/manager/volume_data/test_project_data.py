@@ -474,7 +474,7 @@ def test_a_plain_rollback_that_fails_names_the_way_to_the_data(world: World) -> 
     released(world)
     with mock.patch("pyswarm.cli.deploy.waiting.watch.wait_until_up", side_effect=ReportedError):
         output = world.pyswarm("compose", "rollback").output
-    (command,) = re.findall(r"To return to its data too: pyswarm (.*)", output)
+    (command,) = re.findall(r"To also undo all writes since then: pyswarm (.*)", output)
     ok(world, *command.split(), "--force")
     assert (image_of_web(world), found(world)) == ("web:1", {(1,)})
 

@@ -87,6 +87,19 @@ def test_an_anonymous_volume_is_called_by_service_and_mount(db: Database) -> Non
     assert "/app_db: /var/my-tmp\n" in db.run("compose down -v")
 
 
+def test_each_up_warns_once_of_an_open_database_port(db: Database) -> None:
+    service = {"image": "db", "pull_policy": "never"}
+    services = {
+        "db": {**service, "ports": ["5432:5432"]},
+        "local": {**service, "ports": ["127.0.0.1:3306:3306"]},
+        "limited": {**service, "ports": ["6379:6379"], "labels": {"pyswarm.ports.allow": "192.0.2.0/24"}},
+    }
+    db.world.write_project(services, {})
+    for _ in range(2):
+        (warning,) = (line for line in db.run("compose up -d").splitlines() if "everybody" in line)
+        assert re.findall(r"port (\d+)", warning) == ["5432"]
+
+
 def test_up_after_down_repeats_the_short_name_once(db: Database) -> None:
     db.up(VOLUMES)
     db.write(SAVED)

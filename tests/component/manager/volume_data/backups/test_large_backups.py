@@ -365,7 +365,7 @@ def test_the_plan_tells_the_time_of_a_large_restore_for_which_others_do_not_wait
     site.world.wait(SOON_S + MAX_RESTORES * 200)
     plan = site.run(f"node failover --dry-run {site.home.name}")
     rows = {line.split()[0]: line for line in plan.splitlines() if line}
-    assert "the restore of app_a0 (100GB) takes about 4 minutes" in rows["app_worker"]
+    assert "the restore of app_a0 (100GB) takes about 4 minutes" in rows["app"].partition("a0, worker: each")[2]
     assert "takes about" not in rows["app_web"] + rows["app_db"]
 
     site.manager.bytes_per_s = site.spare.bytes_per_s = GB // 4
