@@ -179,10 +179,9 @@ def _expanded(view: View, sets: Sequence[UnsentSet], ref: str) -> list[str]:
     Otherwise returns ``ref`` itself.
     """
     visible = callers_view(view).volumes
-    for group in (*unsent.waiting_groups(view, sets), *unsent.grouped(view, sets)):
-        is_named = group.project and group.short_name == split_ref(ref)[1]
-        if is_named and all(copy.volume.id in visible for copy in group.copies):
-            return [volume_ref(view, copy.source) for copy in unsent.by_size(view, group.copies)]
+    group = unsent.named_group(view, sets, split_ref(ref)[1])
+    if group is not None and all(copy.volume.id in visible for copy in group.copies):
+        return [volume_ref(view, copy.source) for copy in unsent.by_size(view, group.copies)]
     return [ref]
 
 

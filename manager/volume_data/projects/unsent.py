@@ -16,6 +16,7 @@
 import hashlib
 from collections.abc import Iterable, Sequence
 from datetime import datetime
+from itertools import product
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -83,14 +84,14 @@ class UnsentGroup(NamedTuple):
         return f"{self.project}@{digest}" if self.project else ""
 
 
-def grouped(view: View, sets: Iterable[UnsentSet]) -> list[UnsentGroup]:
-    """Groups a node's sets by project and failover. A set stays alone if one of the two is not known, or if the
-    set is not offered.
+def _grouped(view: View, sets: Iterable[UnsentSet], *, only_offered: bool) -> list[UnsentGroup]:
+    """Groups a node's sets by project and failover. A set stays alone if one of the two is not known. With
+    ``only_offered``, so does a set that is not offered.
     """
     alone = []
     shared: dict[tuple[str, str], UnsentGroup] = {}
     for unsent in sets:
-        can_share = unsent.has_known_failover and is_offered(view, unsent)
+        can_share = unsent.has_known_failover and (not only_offered or is_offered(view, unsent))
         if can_share and (project := only_project(view, unsent.volumes)):
             shared.setdefault((project, unsent.failover_id), UnsentGroup([], project)).sets.append(unsent)
         else:
@@ -100,7 +101,19 @@ def grouped(view: View, sets: Iterable[UnsentSet]) -> list[UnsentGroup]:
 
 def waiting_groups(view: View, sets: Iterable[UnsentSet]) -> list[UnsentGroup]:
     """Returns the groups of those sets that were not restored yet."""
-    return grouped(view, (unsent for unsent in sets if not unsent.is_returned))
+    return _grouped(view, (unsent for unsent in sets if not unsent.is_returned), only_offered=True)
+
+
+def named_group(view: View, sets: Sequence[UnsentSet], short_name: str) -> UnsentGroup | None:
+    """Returns the group that ``PROJECT@ID`` names, or None. Since the status printed the name, the group may have
+    been restored, or something may have come to prevent its return.
+    """
+    waiting = [unsent for unsent in sets if not unsent.is_returned]
+    for candidates, only_offered in product((waiting, sets), (True, False)):
+        for group in _grouped(view, candidates, only_offered=only_offered):
+            if group.project and group.short_name == short_name:
+                return group
+    return None
 
 
 def by_size(view: View, copies: Sequence[UnsentCopy]) -> list[UnsentCopy]:
