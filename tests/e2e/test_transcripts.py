@@ -1,5 +1,6 @@
 """What the commands print for a project of 13 services, from its first ``up`` to ``down -v``."""
 
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -15,6 +16,8 @@ UP = "pyswarm compose up --pull never"
 ROLLBACK = "pyswarm compose -p library rollback"
 #: The most lines for an update of one service, and for the status after a failover.
 MAX_LINES = 15
+#: Matches the subject of a line of progress.
+PROGRESS = re.compile(r"(?:Waiting for )?(backup|library_\w+): |(Waiting for the) ")
 
 
 @pytest.fixture
@@ -63,13 +66,19 @@ def test_each_command_ends_with_what_matters(swarm: Cluster, tmp_path: Path, out
         assert sum(cause in line for line in first_up) == count, cause
     assert_ends_with(first_up, "Project library is up: created 13 services")
     assert_ends_with(update, "earlier notices still apply", "Project library is up: updated catalog")
-    assert len(update) <= MAX_LINES
+    assert count_lines(update) <= MAX_LINES
     assert_ends_with(failed_update, "library_catalog failed", "12 of 13 services are up", ROLLBACK)
     assert_ends_with(drill, "The drill passed. Restored 10 of 10 volumes, started 13 of 13 services")
     assert_ends_with(failover, f"The services of {HOME} run on other nodes", "pyswarm status")
     assert sum("restore-unsent" in line for line in status) == 1
     assert len(status) <= MAX_LINES
     assert_ends_with(down, "Project library is removed", "pyswarm volume undelete library@")
+
+
+def count_lines(lines: list[str]) -> int:
+    """Counts the lines. All progress of one subject counts as one, as a busy machine prints more of it."""
+    matches = [PROGRESS.match(line) for line in lines]
+    return matches.count(None) + len({found.groups() for found in matches if found})
 
 
 def assert_ends_with(lines: list[str], *texts: str) -> None:
