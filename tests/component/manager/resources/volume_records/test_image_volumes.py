@@ -78,7 +78,8 @@ async def test_only_the_slot_that_has_written_waits_for_its_node(swarm: Swarm) -
     first, second = swarm.running(service)
     name = await report(swarm, first)
     assert [task.id for task in swarm.running(service)] == [first.id, second.id], "nothing restarts"
-    assert format_of(swarm.store.view.tasks.find(first.id)) < 4
+    # Apart from the slow start that a Compose task gets, the report leaves no newer field in the task.
+    assert format_of(replace(swarm.store.view.tasks.find(first.id), may_start_slowly=False)) < 4
     for task in (first, second):
         await swarm.agents.lose(task.node_id)
     await swarm.clock.advance(SETTLE_S)
