@@ -106,6 +106,12 @@ def will_warn_of(*words: str) -> bool:
         return any(set(words) <= set(warning.split()) for warning in messages.warnings)
 
 
+def withdraw_warnings(start: str) -> None:
+    """Drops the warnings for the last lines that begin with ``start``, because later events have outdated them."""
+    with _messages() as messages:
+        messages.warnings = [line for line in messages.warnings if not line.startswith(f"WARNING: {start}")]
+
+
 @contextmanager
 def warnings_last() -> Iterator[None]:
     """Keeps all warnings of the block for the last lines, where the progress of many services cannot hide them.

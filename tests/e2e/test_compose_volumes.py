@@ -1,6 +1,7 @@
 """A project keeps what its tasks write to a ``VOLUME`` of their image, and labels change its volumes."""
 
 import json
+import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -64,8 +65,10 @@ def test_data_in_a_volume_of_the_image_outlives_updates_a_crash_a_move_and_down(
     for name in ("kept_db", "kept_cache"):
         inside(cluster, name, "echo precious > /data/row")
     inside(cluster, "kept_db", "echo too > /unused/row")
-    notices = [line.split()[1] for line in up(2).splitlines() if "and so stays on" in line]
-    assert notices == ["kept_db", "kept_late"]
+    said = up(2)
+    (notice,) = (line for line in said.splitlines() if "and so stays on" in line)
+    assert re.findall(r"kept_\w+", notice) == ["kept_db", "kept_late"]
+    assert not re.search("once kept_(db|late) writes to", said)
     assert inside(cluster, "kept_late", "cat /data/row") == "saved"
     assert inside(cluster, "kept_cache", "ls /data") == "seed"
 

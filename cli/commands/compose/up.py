@@ -14,10 +14,9 @@ from pyswarm.cli.commands.compose.selection import Selection, plan_options, sele
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.parsing.typed_command import typed_command, typed_compose, typed_up
 from pyswarm.cli.shared.errors import UsageError
-from pyswarm.cli.shared.messages import advise, conclude, warnings_last, will_warn_of
+from pyswarm.cli.shared.messages import advise, conclude, warnings_last, withdraw_warnings
 from pyswarm.cli.shared.output import warn
 from pyswarm.common.command_lines import command_line, option
-from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL
 
 if TYPE_CHECKING:
     from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
@@ -151,9 +150,10 @@ def up(
         else:
             warn(None, lost_host_warnings(client, snapshot, names))
         kept = list(kept_with_data(snapshot, names))
-        # The managers say the same when a service gets such an image.
-        news.show(notice for notice in kept if not will_warn_of(notice.subject, f"{IMAGE_VOLUMES_LABEL}:"))
-        news.mark_shown(kept)
+        for notice in kept:
+            # The managers have warned that this may happen. The notice says that it has, and on which host.
+            withdraw_warnings(f"once {notice.subject} writes to ")
+        news.show(kept)
         _conclude(selection, plan, snapshot, has_waited=waits, builds=not options["no_build"])
     wait_for_copies(client, names)
     if waits:

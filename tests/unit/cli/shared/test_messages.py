@@ -9,7 +9,7 @@ import pytest
 COMMAND = """
 import signal, click
 from pyswarm.cli.api.remote.ssh import SshTransport
-from pyswarm.cli.shared.messages import advise, conclude, warnings_last
+from pyswarm.cli.shared.messages import advise, conclude, warnings_last, withdraw_warnings
 from pyswarm.cli.shared.output import emit, warn
 
 @click.command()
@@ -19,7 +19,8 @@ def command():
     warn(None, ["early", "early"])
     advise("outdated advice")
     with warnings_last():
-        warn(None, ["early", "held", "held"])
+        warn(None, ["early", "held", "held", "outdated warning"])
+        withdraw_warnings("outdated")
         advise("advice")
         conclude("outcome")
         emit("progress")
