@@ -28,7 +28,14 @@ def parse_timeout_ns(text: str) -> int:
 
 def comma_separated(_ctx: click.Context, _param: click.Parameter, texts: Iterable[str]) -> tuple[str, ...]:
     """Splits the values of a repeatable option at their commas. Use it as the option's callback."""
-    return tuple(part.strip() for text in texts for part in text.split(","))
+    names: list[str] = []
+    for text in texts:
+        parts = [part.strip() for part in text.split(",")]
+        # An empty value can lift a limit, which "$A,$B" with unset variables must not do.
+        if text and not any(parts):
+            raise click.BadParameter(f"{text!r} names nothing")
+        names += parts
+    return tuple(names)
 
 
 TIMEOUT_NS = duration_type(parse_timeout_ns)

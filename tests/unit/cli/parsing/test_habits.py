@@ -79,6 +79,11 @@ def test_lists_of_names_take_commas() -> None:
             assert value(param, ["bind,device"]) == value(param, ["bind", "device"]), param
 
 
+def test_a_lone_comma_does_not_give_a_user_all_stacks() -> None:
+    with pytest.raises(click.BadParameter, match="names nothing"):
+        run("user update ann --stack ,")
+
+
 def test_a_refused_option_of_compose_names_a_substitute() -> None:
     for path in (path for path in all_commands() if path.startswith("compose")):
         assert "--dry-run" in options_of(path), path
