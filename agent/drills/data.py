@@ -19,7 +19,7 @@ from pyswarm.common.runtime.asyncio_tasks import uninterrupted
 from pyswarm.common.system.mount_table import read_mounts
 from pyswarm.common.system.programs import output_of, require_program
 from pyswarm.common.system.tmpfs import unmount
-from pyswarm.common.text import abridged, excerpt
+from pyswarm.common.text import excerpt
 from pyswarm.common.types.backup import ReadOrder
 from pyswarm.common.types.container import Mount
 from pyswarm.common.types.drill_order import DrillCause, DrillData, DrillMount
@@ -63,7 +63,7 @@ class CopiedData:
         """Raises DrillFailed if a backup could not be restored."""
         if self.errors:
             first, *others = self.errors
-            more = f"; nor can that of {abridged(others, 3)}" if others else ""
+            more = f"; nor can that of {', '.join(others)}" if others else ""
             raise DrillFailed(DrillCause.RESTORE, self.errors[first] + more)
 
     async def _read(

@@ -19,7 +19,7 @@ from pyswarm.common.command_lines import command_line, option
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.types.replacement import KEPT_INFIX
 from pyswarm.common.volumes.names import on_host
-from pyswarm.common.volumes.trash_refs import DELETION_ID, ProjectDeletion, trash_ref
+from pyswarm.common.volumes.trash_refs import DELETION_ID, trash_ref
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import TrashEntry, Volume
@@ -76,17 +76,19 @@ def data_items(
     # Only the managers know which volume has taken a deleted one's place. Without one, the option has no effect.
     options = [option("--replace")] if present else []
     for entry in sorted(trash, key=lambda entry: -entry["DiskBytes"]):
-        command = command_line("pyswarm volume undelete", *options, _deletion_ref(project, entry, trash))
-        items["Trash"].append({**entry, "Title": titles.get(entry["Name"], entry["Name"]), "Command": command})
+        command = command_line("pyswarm volume undelete", *options, *_deletion_refs(entry, trash))
+        title = entry.get("DisplayName", "").removeprefix(f"{project}_") or titles.get(entry["Name"])
+        items["Trash"].append({**entry, "Title": title or entry["Name"], "Command": command})
     return items
 
 
-def _deletion_ref(project: str, entry: TrashEntry, trash: Sequence[TrashEntry]) -> str:
-    """Returns the reference to an entry and to those that were deleted with it, which belong together."""
+def _deletion_refs(entry: TrashEntry, trash: Sequence[TrashEntry]) -> list[str]:
+    """Returns the references to an entry and to those that were deleted with it, which belong together."""
+    if short := entry.get("Deletion"):
+        return [short]
     deletion = DELETION_ID.match(entry["ID"])
-    if deletion and (count := sum(other["ID"].startswith(deletion[0]) for other in trash)) > 1:
-        return ProjectDeletion(project, deletion[0], count).ref
-    return trash_ref(entry["Name"], entry["ID"])
+    together = [other for other in trash if other["ID"].startswith(deletion[0])] if deletion else [entry]
+    return [trash_ref(other["Name"], other["ID"]) for other in together]
 
 
 def _former_name(volume: Volume) -> str:

@@ -1,11 +1,8 @@
 """Counts what a restore drill has proved, in one sentence. Pure."""
 
 from pyswarm.common.docker.labels import DRILL_CHECK_LABEL
-from pyswarm.common.text import abridged
 from pyswarm.common.types.drill import DrillResult
 from pyswarm.common.types.drill_order import DrillCopyState, DrillLevel
-
-_MAX_NAMED = 3
 
 
 def drill_summary(result: DrillResult) -> str:
@@ -34,7 +31,7 @@ def _checks(result: DrillResult) -> str:
         "passed": passed,
         "failed": failed,
         "could not run": len(plan.checked) - passed - failed + len(plan.blocked),
-        f"untested ({abridged(plan.untested, _MAX_NAMED)})": len(plan.untested),
+        f"untested ({', '.join(plan.untested)})": len(plan.untested),
     }
     parts = [f"{_counted(count, 'check')} {outcome}" for outcome, count in counts.items() if count]
     return ", ".join(parts) or f"no check has looked at the data (label {DRILL_CHECK_LABEL})"

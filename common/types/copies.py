@@ -105,6 +105,10 @@ class TrashEntry(Object, frozen=True):
     #: The managers fill in the node.
     node_id: str = ""
     hostname: str = ""
+    #: In a list for clients: the service and mount of an anonymous volume.
+    display_name: str = ""
+    #: In a list for clients: the reference to all that was deleted with the entry, while the trash has all of it.
+    deletion: str = ""
 
 
 class Undeletion(Object, frozen=True):

@@ -62,7 +62,7 @@ class Part(Object, frozen=True):
 
     #: ``HOST/NAME`` or ``HOST:/PATH``.
     volume: str = ""
-    #: What the plan for unsent data calls the volume, without its host.
+    #: What a text calls the volume, without its host. If it is empty, the name is used.
     display_name: str = ""
     backup_id: str = ""
     #: The backup has all that was written before this time.

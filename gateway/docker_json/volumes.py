@@ -30,6 +30,10 @@ def trash_json(entry: TrashEntry) -> dict[str, Any]:
         "DiskBytes": entry.disk_bytes,
         "SizeBytes": entry.size_bytes,
     }
+    if entry.display_name:
+        view["DisplayName"] = entry.display_name
+    if entry.deletion:
+        view["Deletion"] = entry.deletion
     if entry.grace_s:
         view["Grace"] = entry.grace_s
     if entry.set_aside is not None:

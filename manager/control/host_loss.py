@@ -4,7 +4,6 @@ from msgspec.structs import replace
 
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.security.origin import ORIGIN
-from pyswarm.common.text import abridged
 from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.access.users.advice import advice_for_user
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
@@ -60,5 +59,5 @@ def find_node_id(view: View, ref: str) -> str:
     meanings = [f"{node_id} (removed, but it has data)" for node_id in removed_ids]
     meanings += [f"{node.id} (in the swarm)" for node in view.nodes.named(ref)]
     if len(meanings) > 1:
-        raise InvalidArgument(f"node {ref} is ambiguous: name one of {abridged(meanings)}")
+        raise InvalidArgument(f"node {ref} is ambiguous: name one of {', '.join(meanings)}")
     return removed_ids[0]

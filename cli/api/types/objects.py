@@ -381,6 +381,8 @@ class TrashEntry(TypedDict, total=False):
     DiskBytes: int
     SizeBytes: int
     SetAside: SetAside
+    DisplayName: str
+    Deletion: str
 
 
 class ImageMount(TypedDict, total=False):

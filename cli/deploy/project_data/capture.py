@@ -14,7 +14,14 @@ from typing import Any
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.polling import polls
 from pyswarm.cli.deploy.planning.plan import ProjectPlan
-from pyswarm.cli.deploy.project_data.requests import POLL_S, ask, newest_backup, operation
+from pyswarm.cli.deploy.project_data.requests import (
+    POLL_S,
+    ask,
+    awaited_in_words,
+    newest_backup,
+    operation,
+    part_name,
+)
 from pyswarm.cli.deploy.project_data.stalls import NO_PROGRESS, StallTimer
 from pyswarm.cli.shared.display import Display
 from pyswarm.cli.shared.errors import CliError, NoDaemon, ReportedError
@@ -83,7 +90,7 @@ class DeploymentBackup:
         answer = ask(client, self._project, "backup", {"IsForDeployment": True}, gives_up=True, hint=self._hint)
         self._parts, begun = answer.get("Parts", []), answer.get("Operations", [])
         if awaited := answer.get("WaitsFor"):
-            raise CliError(f"the {awaited} {NO_PROGRESS}")
+            raise CliError(f"the {awaited_in_words(client, awaited)} {NO_PROGRESS}")
         with _cancelled_on_error(client, begun):
             if self._is_required:
                 self._require_complete(answer)
@@ -167,7 +174,8 @@ def _wait_until_captured(client: Client, operation_ids: list[str]) -> list[Any]:
         if not (capturing := [backup for backup in found if not backup["Result"]]):
             break
         if timer.has_stalled(capturing):
-            raise CliError(f"the backup of {capturing[0]['Name']} {NO_PROGRESS} ({described(capturing[0])})")
+            name = capturing[0].get("DisplayName", capturing[0]["Name"])
+            raise CliError(f"the backup of {name} {NO_PROGRESS} ({described(capturing[0])})")
         display.set_passing("backup", described(capturing[0]))
     if display.is_terminal:
         display.settle("backup", "captured")
@@ -194,7 +202,7 @@ def _by_reason(left_out: list[Any]) -> dict[str, list[Any]]:
 
 
 def _volume_names(parts: list[Any]) -> str:
-    return ", ".join(part["Volume"] for part in parts)
+    return ", ".join(map(part_name, parts))
 
 
 def _left_out_warnings(left_out: list[Any]) -> Iterator[str]:

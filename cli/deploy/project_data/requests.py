@@ -2,17 +2,20 @@
 ``common/types/project_data.py`` has the types of their answers.
 """
 
+from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Any
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.deploy.history.lock import project_path
 from pyswarm.cli.deploy.project_data.stalls import StallTimer
+from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.messages import warn_last
 from pyswarm.cli.shared.output import note, truncated_id
 from pyswarm.cli.shared.pacing import rounds
 from pyswarm.cli.shared.units import ago
 from pyswarm.common.text import escaped
+from pyswarm.common.volumes.names import on_host, split_ref
 
 POLL_S = 0.1
 _BUSY_POLL_S = 0.5
@@ -44,9 +47,17 @@ def ask_until_begun(
             break
         if awaited != announced:
             announced = awaited
-            note(escaped(f"Waiting for the {awaited}{hint}"))
+            note(escaped(f"Waiting for the {awaited_in_words(client, awaited)}{hint}"))
     warn_last(map(escaped, answer.get("Warnings", ())))
     return answer
+
+
+def awaited_in_words(client: Client, title: str) -> str:
+    """Returns an answer's ``WaitsFor``, with anonymous volumes called by their service and mount."""
+    with suppress(CliError):
+        for op in _operations_called(client, title):
+            return f"{op['Kind']} of {op.get('DisplayName', op['Name'])}"
+    return title
 
 
 def _operations_called(client: Client, title: str) -> list[Any]:
@@ -59,9 +70,15 @@ def operation(client: Client, operation_id: str) -> Any:
     return client.get(f"/pyswarm/operations/{operation_id}")
 
 
+def part_name(part: Any) -> str:
+    """Returns what a text calls a volume of the managers' answer, with its host."""
+    name = part.get("DisplayName")
+    return on_host(split_ref(part["Volume"])[0], name) if name else str(part["Volume"])
+
+
 def newest_backup(part: Any) -> str:
     """Returns a phrase that names a volume's newest backup and its age, or says that the volume has none."""
     if not part.get("BackupID"):
-        return f"{part['Volume']} has no backup"
+        return f"{part_name(part)} has no backup"
     age = ago(part["At"], datetime.now(UTC)).lower()
-    return f"the newest backup of {part['Volume']} is {truncated_id(part['BackupID'])}, from {age}"
+    return f"the newest backup of {part_name(part)} is {truncated_id(part['BackupID'])}, from {age}"

@@ -5,7 +5,6 @@ from collections.abc import Iterator, Mapping
 
 from pyswarm.common.docker.labels import DOMAIN_LABEL, DOMAIN_PORT_LABEL
 from pyswarm.common.docker.traefik import traefik_labels
-from pyswarm.common.text import abridged
 
 _OF_ROUTER = re.compile(r"traefik\.(http|tcp|udp)\.routers\.([^.]+)\.(.+)")
 _PORT = re.compile(r"traefik\.http\.services\.([^.]+)\.loadbalancer\.server\.port")
@@ -45,10 +44,10 @@ def without_traefik(name: str, container_labels: Mapping[str, str]) -> str:
             suggested.append(f"{DOMAIN_PORT_LABEL}={min(ports.values())}")
         sentences.append(f"To use the built-in proxy instead, add {' and '.join(suggested)} to its labels")
         if others:
-            sentences.append(f"There is no equivalent for the rule of {abridged(others)}")
+            sentences.append(f"There is no equivalent for the rule of {', '.join(others)}")
         lists = (options.get("middlewares", "") for options in routers.values())
         middlewares = {word.strip() for text in lists for word in text.split(",")} - {""}
-        named = f" ({abridged(sorted(middlewares))})" if middlewares else ""
+        named = f" ({', '.join(sorted(middlewares))})" if middlewares else ""
         sentences.append(f"Middlewares{named} are not carried over, and may be its access control")
     return ". ".join(sentences)
 

@@ -20,19 +20,20 @@ from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.copies import TrashEntry
 from pyswarm.common.types.volume import RemovedVolume
 from pyswarm.common.volumes.names import on_host
-from pyswarm.common.volumes.trash_refs import DELETION_ID, ProjectDeletion, entry_ref
+from pyswarm.common.volumes.trash_refs import DELETION_ID, entry_ref
 from pyswarm.manager.access.users import require_caller
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.control.validate import specs
 from pyswarm.manager.control.validate.thread import run_check
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.dataset import is_gone
+from pyswarm.manager.resources.volume_records.deletions import short_ref
 from pyswarm.manager.resources.volume_records.locations import follows_by_name
 from pyswarm.manager.resources.volume_records.mounts import mounts_of_volume, stand_in
 from pyswarm.manager.resources.volume_records.naming import display_names
 from pyswarm.manager.resources.volume_records.outdated import removed_volumes
 from pyswarm.manager.resources.volume_records.predecessors import is_predecessor
-from pyswarm.manager.resources.volume_records.removed import may_be_in_trash, with_identity
+from pyswarm.manager.resources.volume_records.removed import last_record, may_be_in_trash, with_identity
 from pyswarm.manager.tasks.deployments.history import history_of
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.projects.predecessor_backups import restore_command, short_id
@@ -110,17 +111,19 @@ def _deletion_warning(view: View, project: str, entry: TrashEntry, trash: Sequen
     found = DELETION_ID.match(entry.id)
     if found is None or any(volume.trash_entry_id.startswith(found[0]) for volume in view.volumes.values()):
         return ""
-    uids = [other.uid for other in trash if other.id.startswith(found[0])]
+    together = [other for other in trash if other.id.startswith(found[0])]
+    uids = [other.uid for other in together]
     if len(uids) <= 1 or entry.labels.get(STACK_LABEL, project) != project:
         return ""
-    volumes = (removed.record for removed in removed_volumes(view) if removed.uid in uids)
+    volumes = (last_record(removed) for removed in removed_volumes(view) if removed.uid in uids)
     names = ", ".join(display_names(view, filter(None, volumes)))
-    advice = _undelete_advice(view, ProjectDeletion(project, found[0], len(uids)).ref)
+    ref = short_ref(view, project, entry, trash)
+    advice = _undelete_advice(view, *([ref] if ref else sorted(map(entry_ref, together))))
     return f"project {project} starts without the removed data of {names}: {advice}"
 
 
-def _undelete_advice(view: View, ref: str) -> str:
-    command = quoted_command("pyswarm volume undelete --replace", ref)
+def _undelete_advice(view: View, *refs: str) -> str:
+    command = quoted_command("pyswarm volume undelete --replace", *refs)
     caller = require_caller(view, ORIGIN.get())
     by_whom = "" if caller is None or caller.role == "admin" else ", if an admin runs it"
     return f"{command} brings its data back from the trash{by_whom}"

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by
+from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import InvalidArgument, NotFound
 from pyswarm.common.text import abridged, excerpt
 from pyswarm.common.types import VolumeInfo
@@ -22,6 +23,9 @@ from pyswarm.manager.control.replies import list_reply
 from pyswarm.manager.control.volumes.filters import check_filters, passes
 from pyswarm.manager.control.volumes.removal import REMOVAL_EXTRA_S
 from pyswarm.manager.nodes.queries import QueryBroker
+from pyswarm.manager.resources.volume_records.deletions import short_ref
+from pyswarm.manager.resources.volume_records.naming import display_name
+from pyswarm.manager.resources.volume_records.removed import last_record, removed_with
 from pyswarm.proto.control import calls
 from pyswarm.proto.queries import LIST_TRASH, PURGE_TRASH
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -72,7 +76,8 @@ class TrashControl:
         wanted = decode_filters(request.filters)
         check_filters(wanted)
         entries, warnings = await self.ask(wanted.get("node") or [""])
-        return list_reply([entry for entry in entries if passes(_as_volume(entry), wanted)], warnings)
+        listed = (entry for entry in entries if passes(_as_volume(entry), wanted))
+        return list_reply([_for_clients(self._store.view, entry, entries) for entry in listed], warnings)
 
     @handles(calls.PURGE_TRASH)
     async def purge(self, request: pb.VolumesRequest, _context: HandlerContext) -> pb.Empty:
@@ -95,6 +100,14 @@ class TrashControl:
             entry_ids = [entry.id for entry in entries if entry.node_id == node_id]
             await self._queries.ask(node_id, PURGE_TRASH, entry_ids, REMOVAL_EXTRA_S)
         return pb.Empty()
+
+
+def _for_clients(view: View, entry: TrashEntry, trash: Sequence[TrashEntry]) -> TrashEntry:
+    removed = removed_with(view, entry.uid)
+    record = last_record(removed) if removed is not None else None
+    if record is not None and (name := display_name(view, record)) != record.spec.name:
+        entry = replace(entry, display_name=name)
+    return replace(entry, deletion=short_ref(view, entry.labels.get(STACK_LABEL, ""), entry, trash))
 
 
 def _as_volume(entry: TrashEntry) -> VolumeInfo:

@@ -114,6 +114,11 @@ def removed_with(view: View, uid: str) -> RemovedVolume | None:
     return next((removed for removed in remembered if removed.uid == uid), None)
 
 
+def last_record(removed: RemovedVolume) -> Volume | None:
+    """Returns the remembered record with its claims, which an anonymous volume's ``display_name`` needs."""
+    return None if removed.record is None else replace(removed.record, claims=removed.claims)
+
+
 def is_entry_of(entry: TrashEntry, record: Volume) -> bool:
     """Returns whether an entry in the trash of the record's node has the data of that record. An entry without an
     identity, as after a deletion on a worker, cannot be older than its record.

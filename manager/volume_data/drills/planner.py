@@ -32,8 +32,6 @@ from pyswarm.manager.volume_data.drills.copies import Omission, ProjectBackups, 
 from pyswarm.manager.volume_data.drills.past import PastService, deployment_at, present_services, services_at
 from pyswarm.manager.volume_data.projects import choice, data
 
-_MAX_NAMED = 3
-
 
 class RestoredData(NamedTuple):
     """A volume or path that a drill restores, under its name for users."""
@@ -119,10 +117,10 @@ def _project_backups(
 
 
 def _obstacles_in_words(view: View, available: ProjectBackups) -> str:
-    """Returns the first volumes that are not restored, each with the reason."""
+    """Returns the volumes that are not restored, each with the reason."""
     omitted = (volume for volume in available.volumes if volume.id in available.obstacles)
     clauses = [f"{data.shown(view, volume)} {available.obstacles[volume.id].reason}" for volume in omitted]
-    return abridged(clauses, _MAX_NAMED)
+    return ", ".join(clauses)
 
 
 def _moment_of(backups: Collection[Backup]) -> datetime:

@@ -21,7 +21,7 @@ from pyswarm.common.compatibility import features
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.services.drill_labels import check_command, drill_interval_s, is_skipped
-from pyswarm.common.text import abridged, one_line
+from pyswarm.common.text import one_line
 from pyswarm.common.types import EPOCH, ServiceSpec
 from pyswarm.common.types.drill import DrillPlan, DrillResult, ProjectDrills
 from pyswarm.common.types.drill_order import DrillCause, DrillCopyState, DrillLevel, DrillReport
@@ -77,7 +77,7 @@ def judged(view: View, drill: PlannedDrill, report: DrillReport) -> DrillReport:
     if plan.blocked and not report.error:
         blocked = (left for left in plan.left_out if left.name in plan.blocked)
         errors = [f"the check of {left.name} could not run, as {left.reason}" for left in blocked]
-        report = replace(report, cause=DrillCause.CHECK, error=abridged(errors, 3))
+        report = replace(report, cause=DrillCause.CHECK, error=", ".join(errors))
     return report
 
 

@@ -27,6 +27,7 @@ from pyswarm.common.types.volume import Obstacle
 from pyswarm.common.volumes.settings import has_snapshots
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.dataset import Dataset
+from pyswarm.manager.resources.volume_records.naming import with_display_names
 from pyswarm.manager.volume_data.backups import defaults, large, records, sets
 from pyswarm.manager.volume_data.backups.making import create
 from pyswarm.manager.volume_data.backups.scheduling.protection import of_present_data
@@ -94,7 +95,7 @@ def begin(
     for candidate in candidates:
         reason = reasons[candidate.volume.id]
         if not reason and (op := steps.running_on(view, candidate.volume.id)) is not None:
-            reason = f"the {steps.title(op)} is in progress"
+            reason = f"the {with_display_names(view, steps.title(op))} is in progress"
         parts.append(data.with_newest_backup(view, candidate.volume, reason))
         if not reason:
             ready.append(candidate)
@@ -108,7 +109,7 @@ def begin(
     return ProjectData(
         parts=tuple(part for part in parts if not part.reason),
         left_out=tuple(part for part in parts if part.reason),
-        unscheduled=tuple(data.shown(view, volume) for volume in volumes if volume.id not in covered_ids),
+        unscheduled=tuple(data.in_words(view, volume) for volume in volumes if volume.id not in covered_ids),
         operations=tuple(operations),
         warnings=tuple(_split_warnings(view, [candidate.volume for candidate in ready])),
     )
@@ -118,7 +119,7 @@ def _split_warnings(view: View, volumes: Sequence[Volume]) -> Iterator[str]:
     """Yields a warning for each list of volumes that belong together, but are too many for one backup set."""
     for part in sets.belonging_together(view, volumes):
         if len(part) > sets.MAX_MEMBERS:
-            names = abridged([data.shown(view, volume) for volume in part], _MAX_NAMED)
+            names = abridged([data.in_words(view, volume) for volume in part], _MAX_NAMED)
             yield f"the backups of {names} are not all of one moment: a set has at most {sets.MAX_MEMBERS} volumes"
 
 
@@ -235,7 +236,7 @@ def _awaited(
     if taken:
         unmeasured = [volume for volume in unmeasured if volume.id not in measurements.slow]
     if unmeasured:
-        return f"measuring of {abridged([data.shown(view, volume) for volume in unmeasured], _MAX_NAMED)}"
+        return f"measuring of {abridged([data.in_words(view, volume) for volume in unmeasured], _MAX_NAMED)}"
     return ""
 
 

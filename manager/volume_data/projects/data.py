@@ -2,6 +2,8 @@
 
 from collections.abc import Iterable
 
+from msgspec.structs import replace
+
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.types import Service, Volume
 from pyswarm.common.types.project_data import Part
@@ -9,6 +11,7 @@ from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.naming import (
+    display_name,
     largest_first,
 )
 from pyswarm.manager.resources.volume_records.states import set_aside_of
@@ -50,14 +53,19 @@ def shown(view: View, volume: Volume) -> str:
     return on_host(hostname_of(view, volume), volume.spec.name)
 
 
+def in_words(view: View, volume: Volume) -> str:
+    """Returns what a text calls the volume, with its host."""
+    return on_host(hostname_of(view, volume), display_name(view, volume))
+
+
 def with_newest_backup(view: View, volume: Volume, reason: str = "") -> Part:
     """Returns the volume's entry for a reply about a project's data, with the newest good backup of its present
     data if there is one. A ``reason`` says why the volume is left out.
     """
     backup = next((copy.backup for copy in Dataset(volume).copies(view) if copy.backup is not None), None)
-    if backup is None:
-        return Part(volume=shown(view, volume), reason=reason)
-    return Part(volume=shown(view, volume), backup_id=backup.original_id, at=backup.fresh_at, reason=reason)
+    name = display_name(view, volume)
+    part = Part(volume=shown(view, volume), display_name="" if name == volume.spec.name else name, reason=reason)
+    return part if backup is None else replace(part, backup_id=backup.original_id, at=backup.fresh_at)
 
 
 def running_backup(view: View, volumes: Iterable[Volume]) -> str:

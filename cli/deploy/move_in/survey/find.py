@@ -195,7 +195,7 @@ def _only_server(project: str, hosts: list[ForeignHost], by_host: _ContainersByH
     other_projects = sorted({container.project for host in hosts for container in host.containers} - {""})
     message = f"no host has containers of Docker Compose for {project}: "
     if other_projects:
-        message += f"choose another project with -p ({abridged(other_projects, MAX_NAMED)}), or "
+        message += f"choose another project with -p ({', '.join(other_projects)}), or "
     raise CliError(
         f"{message}run 'docker compose up -d' on its server, as only its containers say where its data is"
     )

@@ -28,7 +28,6 @@ from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.image_volumes import moved_volumes, named_mount
 from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL, STACK_LABEL
 from pyswarm.common.docker.templates import has_template
-from pyswarm.common.text import abridged
 from pyswarm.common.types.volume import ImageMount
 from pyswarm.common.volumes.names import on_host
 
@@ -89,7 +88,7 @@ def _notices_of_replaced_volumes(spec: Json, deployed_spec: Json, volumes: Seque
     for path, source in written_mounts(deployed_spec).items():
         if source in sources:
             continue
-        left_names = abridged(sorted({volume["Name"] for volume in of_source(volumes, source)}))
+        left_names = ", ".join(sorted({volume["Name"] for volume in of_source(volumes, source)}))
         if left_names:
             successor = mounts_of(spec).get(path, {}).get("Source")
             instead = f", and gets {successor} instead" if successor else ""

@@ -407,9 +407,12 @@ def _failed_for(op: Operation, data: _Data, errors: dict[str, str]) -> Operation
     """Returns the operation as failed with these errors, which are by volume name. Its spec keeps only those
     volumes, so that it does not count as a failed attempt for the volumes that got a backup.
     """
-    reasons = [f"{name}: {one_line(error, _MAX_ERROR_CHARS)}" for name, error in errors.items()]
+    names_by_error: dict[str, list[str]] = {}
+    for name, error in errors.items():
+        names_by_error.setdefault(one_line(error, _MAX_ERROR_CHARS), []).append(name)
+    reasons = [f"{', '.join(names)}: {error}" for error, names in names_by_error.items()]
     spec = replace(op.spec, volumes=tuple(volume_id(data.node_id, name) for name in errors))
-    return steps.aborted(replace(op, spec=spec), on_host(data.spec.hostname, abridged(reasons, _MAX_NAMED)))
+    return steps.aborted(replace(op, spec=spec), on_host(data.spec.hostname, ", ".join(reasons)))
 
 
 def _record_result(tx: Transaction, op: Operation, data: _Data, answer: bytes) -> Operation:

@@ -289,3 +289,25 @@ def test_a_host_without_a_trash_is_named_before_the_deletion(world: World, comma
         assert "undelete" not in run(world, command)
     assert warned == [(f"the deletion of {host.name}/{NAME} cannot be undone", True)]
     assert not host.volumes
+
+
+def test_the_short_form_is_advised_only_while_the_trash_has_all_of_the_data(world: World) -> None:
+    service = {"image": "db", "pull_policy": "never", "volumes": ["data:/data", "wal:/wal", "/extra"]}
+    world.write_project({"db": service}, {"data": {}, "wal": {}})
+    run(world, "compose up -d")
+    run(world, "compose backup")
+    run(world, "compose restore --force")
+    short = advice(run(world, "compose down -v")).split()[-1]
+
+    def listed(key: str) -> set[str | None]:
+        with mock.patch("pyswarm.cli.commands.volume.undelete.warn") as warn:  # It gets the API's answer.
+            run(world, "volume ls --deleted")
+        return {entry.get(key) for entry in warn.call_args.args[0]["Entries"]}
+
+    assert listed("Deletion") == {short}
+    assert listed("DisplayName") == {None, f"{PROJECT}_db: /extra"}
+    run(world, f"volume rm --deleted {WAL}")
+    assert listed("Deletion") == {None}
+    undo = advice(run(world, "compose up -d"))
+    assert f"{NAME}@" in undo
+    assert undo.count("@") == 2

@@ -39,5 +39,9 @@ def test_volumes_that_were_deleted_together_return_together() -> None:
     trash: Any = [
         {"Name": "db", "ID": entry_id, "DiskBytes": 0} for entry_id in ("aaaaaa01", "aaaaaa02", "bbbbbb01")
     ]
-    refs = [item["Command"].split()[-1] for item in data_items("shop", [], trash, {})["Trash"]]
-    assert refs == ["shop@aaaaaa-2", "shop@aaaaaa-2", "db@bbbbbb01"]
+    refs = [item["Command"].split()[3:] for item in data_items("shop", [], trash, {})["Trash"]]
+    assert refs == [["db@aaaaaa01", "db@aaaaaa02"]] * 2 + [["db@bbbbbb01"]]
+
+    trash[0] |= {"Deletion": "shop@aaaaaa-2", "DisplayName": "shop_db: /data"}
+    item = data_items("shop", [], trash, {})["Trash"][0]
+    assert (item["Title"], item["Command"]) == ("db: /data", "pyswarm volume undelete shop@aaaaaa-2")
