@@ -94,7 +94,7 @@ def shown() -> Iterator[tuple[type, views.Json]]:
     yield objects.Task, service_views.task(filled(stored.Task), {"x": network})
     yield objects.Swarm, views.swarm(filled(stored.Cluster), {})
     yield objects.Network, views.network(network, {}, [])
-    yield objects.VolumeList, {"Volumes": [volume_json(filled(VolumeInfo))], "Warnings": []}
+    yield objects.VolumeList, {"Volumes": [volume_json(filled(VolumeInfo, display_name="y"))], "Warnings": []}
     yield objects.TrashEntry, trash_json(filled(TrashEntry))
     yield objects.SecretOrConfig, views.secret(secret, history)
     yield objects.SecretOrConfig, views.config(filled(stored.Config), history)
