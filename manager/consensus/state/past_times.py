@@ -19,10 +19,10 @@ T = TypeVar("T")
 #: field is listed: the ``timestamp`` of a task's status, for example, is not. Deadlines are not listed either: the
 #: code that sets a deadline has to deal with a wrong clock itself.
 PAST_FIELDS = frozenset({
-    "at", "checked_at", "completed_at", "copied_at", "created_at", "dependencies_met", "ended_at",
-    "failing_since", "last_execution", "last_seen_at", "outdated_at", "previous_dependencies_met", "redated_at",
-    "removed_at", "resolved_at", "restored_at", "running_since", "seen_at", "since", "started_at", "unchanged_at",
-    "updated_at", "verified_at",
+    "at", "checked_at", "compared_at", "completed_at", "copied_at", "created_at", "dependencies_met", "ended_at",
+    "failing_since", "found_at", "last_execution", "last_seen_at", "outdated_at", "previous_dependencies_met",
+    "redated_at", "removed_at", "resolved_at", "restored_at", "running_since", "seen_at", "since", "started_at",
+    "unchanged_at", "updated_at", "verified_at",
 })  # fmt: skip
 #: Fields that are not searched, because they are large and have no timestamps.
 _SKIPPED = frozenset({"spec", "previous_spec", "description", "endpoint"})

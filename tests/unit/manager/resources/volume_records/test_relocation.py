@@ -60,6 +60,8 @@ OF_THE_VOLUME = {
     "provenance": Provenance(made_for="shop"),
     "predecessors": (Predecessor(uid="u0"),),
     "trash_entry_id": "e1",
+    "compared_at": datetime(2026, 1, 3, tzinfo=UTC),
+    "compared_parts": 3,
 }
 CLAIM = VolumeClaim(service_name="db", slot=1)
 VOLUME = Volume(

@@ -111,7 +111,7 @@ def test_a_user_s_backup_goes_where_the_schedule_keeps_large_data(setting: Large
     volume = replace(VOLUME, id=volume_id("h1", "photos"), pending_large=PENDING)
     view = view_of(cluster(setting, has_s3=True), volume)
     tx = mock.Mock(view=view)
-    with mock.patch.object(steps, "begin", lambda _tx, spec, data, step: (spec, data, step)):
+    with mock.patch.object(steps, "begin", lambda _tx, spec, data, step, **_options: (spec, data, step)):
         spec, data, step = create.begin(tx, volume, max_pause_s=5)
     op = Operation(id="o", spec=spec, step=step, data=msgspec.msgpack.encode(data))
     (chosen,) = records.repositories_of([create.next_step(view, op).then(tx, ())])
