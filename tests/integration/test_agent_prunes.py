@@ -3,10 +3,12 @@
 import asyncio
 import os
 from pathlib import Path
+from unittest import mock
 
 import pytest
 from support.agents import a_network, a_task
 from support.dockerd import Dockerd
+from support.managers import eventually
 from support.worker_bench import NODE
 
 from pyswarm.agent.engine import Attachment, DockerEngine, NoSuchNetwork
@@ -125,7 +127,9 @@ async def test_a_later_agent_loads_a_saved_image_with_its_tags(
 
 async def test_the_kernel_tells_when_a_containers_process_ends(engine: DockerEngine, dockerd: Dockerd) -> None:
     container = await engine.inspect(dockerd.docker("run", "-d", "--network=none", "busybox", "sleep", "600"))
-    watch = asyncio.ensure_future(watch_process(container.id, container.pid))
+    with mock.patch.object(os, "pidfd_open", wraps=os.pidfd_open) as opening:
+        watch = asyncio.ensure_future(watch_process(container.id, container.pid))
+        await eventually(lambda: opening.called, "the watch has begun")
     assert not await engine.until_exited(container.id, os.getpid()), "the engine seems to have other PIDs"
     assert not watch.done()
     dockerd.docker("rm", "--force", container.id)

@@ -38,7 +38,7 @@ from pyswarm.manager.consensus.leading.forward import LeaderCalls
 from pyswarm.manager.control import requests
 from pyswarm.proto.control.calls import CREATE_SERVICE, GET, LIST_OPERATIONS
 from pyswarm.proto.control.client import ControlClient
-from pyswarm.proto.errors import error_from_rpc
+from pyswarm.proto.errors import error_from_rpc, was_never_sent
 from pyswarm.proto.roles import UNKNOWN_CALLER, RoleInterceptor
 from pyswarm.proto.v1 import control_pb2, control_pb2_grpc
 
@@ -125,14 +125,20 @@ async def test_a_caller_with_a_short_time_limit_gets_the_reason_before_it_ends(t
         await three.client().reading(timeout_s=2.0).list_nodes()
 
 
-async def test_a_call_goes_to_the_successor_of_a_dead_leader(three: TestCluster) -> None:
+async def test_a_call_goes_to_the_successor_of_a_dead_leader(
+    three: TestCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The follower still names the dead leader. Nothing could be sent to it, so even a change is tried again."""
+
+    # The election ends between two attempts. During an attempt, the follower could not know what was sent.
+    def elect_after_attempt(error: grpc.aio.AioRpcError) -> bool:
+        three.raft.leader = three.managers[2].seat
+        return was_never_sent(error)
+
+    monkeypatch.setattr(forward, "was_never_sent", elect_after_attempt)
     await three.managers[0].server.stop(grace=None)
-    call = three.owner.spawn(three.client(manager=1).create_service(service_spec()), "create")
-    await asyncio.sleep(0.3)
-    assert not call.done()
-    three.raft.leader = three.managers[2].seat
-    assert (await call).spec.name == "web"
+    assert (await three.client(manager=1).create_service(service_spec())).spec.name == "web"
+    assert three.raft.leader is three.managers[2].seat
 
 
 async def test_a_restarted_leader_without_state_does_not_count_as_the_leader(
