@@ -94,11 +94,13 @@ def test_the_volume_of_an_image_returns_to_the_new_host_of_its_service(db: Datab
     backup_id = db.back_up(name)
     db.run("compose down -v")
     db.run(f"node update --availability pause {former.name}")
-    commands = sorted(advised(db.run("compose up -d"), "undelete"), reverse=way == "reversed")
+    commands = advised(db.run("compose up -d"), "undelete")
     if way != "alone":
         db.run(f"node update --availability active {former.name}")
+    if way == "reversed":
+        commands = [f"volume undelete --replace {name}", "volume undelete --replace app_data"]
     if way == "restore":
-        commands[-1] = f"volume restore {backup_id} {name}"
+        commands = ["volume undelete --replace app_data", f"volume restore {backup_id} {name}"]
     if way == "down":
         db.run("compose down")
     for command in commands:

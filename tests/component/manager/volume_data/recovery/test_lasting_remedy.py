@@ -20,4 +20,4 @@ def test_a_notification_leaves_the_deletion_of_unsent_data_to_the_status(tmp_pat
         queued = alerts.decide(timers, stored, status, view, alerts.ANNOUNCE_AFTER_S).queued_for("ops")
         (remedy,) = (each.remedy for each in queued if each.id == problem["ID"])
         assert "undoes all writes" in remedy
-        assert remedy.endswith("aside. Once you no longer need the data, 'pyswarm status' shows how to delete it.")
+        assert remedy.endswith("UTC. Once you no longer need the data, 'pyswarm status' shows how to delete it.")
