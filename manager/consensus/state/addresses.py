@@ -3,7 +3,7 @@
 - A virtual IP or a fixed address belongs to one service.
 - A task gets a dynamic address only if no service and no other task has that address.
 - The tasks of a service share its fixed address, so that a replacement can be prepared while the old task runs.
-- A service can take a fixed address from its own task, and from a task that is on its way out.
+- A service can take a fixed address from its own task, and from a task that is being shut down.
 """
 
 from pyswarm.common.types import Service, Task
