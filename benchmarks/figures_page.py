@@ -1,0 +1,64 @@
+"""Writes the benchmarks' tables into ``docs/figures.md``.
+
+- A table stands between the lines ``<!-- table NAME -->`` and ``<!-- end -->``, and a run replaces it as a whole.
+- A caption gives the release, the processor, the number of rounds and the command.
+- Every run prints its tables and samples. Only a run with ``WRITE_FIGURES=1`` changes the page.
+"""
+
+import json
+import os
+import re
+import shlex
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+
+from storebench.figures import log
+
+from pyswarm.common.version import VERSION
+
+PAGE = Path(__file__).resolve().parent.parent / "docs/figures.md"
+RELEASE = VERSION.removesuffix(".0")
+_END = "<!-- end -->"
+
+
+def publish_table(name: str, rows: Sequence[Sequence[str]], *, rounds: int, samples: object) -> None:
+    """Prints a table, whose first row is its heading, and the ``samples`` from which it was made as JSON. If the
+    run is meant for the page, the table also replaces the page's table of that name.
+    """
+    table = f"{markdown_table(rows)}\n\n{_caption(rounds)}"
+    log(f"\nsamples of {name}: {json.dumps(samples)}\n\n{table}\n")
+    if is_for_the_page():
+        PAGE.write_text(with_table(PAGE.read_text(), name, table))
+
+
+def is_for_the_page() -> bool:
+    """Returns whether this run was asked to write its figures into the manual."""
+    return os.environ.get("WRITE_FIGURES") == "1"
+
+
+def with_table(page: str, name: str, table: str) -> str:
+    """Returns the page's text with ``table`` in the place of that name, or at the end if it has no such place."""
+    marker = f"<!-- table {name} -->"
+    before, found, rest = page.partition(marker)
+    if not found:
+        return f"{page}\n{marker}\n\n{table}\n\n{_END}\n"
+    return f"{before}{marker}\n\n{table}\n\n{rest[rest.index(_END) :]}"
+
+
+def markdown_table(rows: Sequence[Sequence[str]]) -> str:
+    """Returns the rows as a Markdown table, with the first row as its heading."""
+    heading, *body = (f"| {' | '.join(row)} |" for row in rows)
+    return "\n".join([heading, "|---" * len(rows[0]) + "|", *body])
+
+
+def _caption(rounds: int) -> str:
+    command = shlex.join([".venv/bin/python", f"benchmarks/{Path(sys.argv[0]).name}", *sys.argv[1:]])
+    counted = "one round" if rounds == 1 else f"medians of {rounds} rounds"
+    return f"Release {RELEASE}, {_processor()}, {counted}: `{command}`"
+
+
+def _processor() -> str:
+    model = re.search(r"^model name\s*: (.+)$", Path("/proc/cpuinfo").read_text(), re.MULTILINE)
+    name = re.sub(r"\((R|TM)\)| Processor", "", model[1]) if model else os.uname().machine
+    return f"{len(os.sched_getaffinity(0))} cores of {name}"
