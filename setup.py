@@ -21,7 +21,12 @@ class FreshBuild(build_py):
 setup(
     packages=[f"pyswarm.{name}" for c in COMPONENTS for name in (c, *(f"{c}.{sub}" for sub in find_packages(c)))],
     package_dir={f"pyswarm.{c}": c for c in COMPONENTS},
-    package_data={"pyswarm.proto.v1": ["*.proto", "*.pyi"], "pyswarm.cli.dashboard": ["static/**/*"]},
+    # pyswarm is a namespace package, so each component has its own py.typed (PEP 561).
+    package_data={
+        "": ["py.typed"],
+        "pyswarm.proto.v1": ["*.proto", "*.pyi"],
+        "pyswarm.cli.dashboard": ["static/**/*"],
+    },
     # Units stay below the folder of the Python environment; deploy/install.sh gives them to systemd.
     # cli/provision/release.py sends the same files to hosts.
     data_files=[

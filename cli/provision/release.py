@@ -15,7 +15,7 @@ from typing import NamedTuple
 from pyswarm.cli.shared.errors import CliError
 
 _DISTRIBUTION = "pyswarm-cluster"
-_SOURCE_SUFFIXES = (".py", ".pyi", ".proto", ".css", ".html", ".js", ".svg", ".txt")
+_SOURCE_SUFFIXES = (".py", ".pyi", ".typed", ".proto", ".css", ".html", ".js", ".svg", ".txt")
 _INSTALLER = "install.sh"
 #: The files of ``deploy/`` that setup.py packs: the units, and these.
 _SHARED_FILES = (_INSTALLER, "constraints.txt")

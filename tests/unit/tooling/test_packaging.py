@@ -45,6 +45,7 @@ def test_the_wheel_contains_every_module_and_the_systemd_units(built: Path) -> N
     units = {Path(name).name for name in listed("deploy") if re.search(r"\.(service|timer)$", name)}
     modules = {name.removeprefix("pyswarm/") for name in names if name.startswith("pyswarm/")}
     assert modules == set(listed(*COMPONENTS))
+    assert {f"{name.partition('/')[0]}/py.typed" for name in modules} <= modules
     assert (
         {Path(name).name for name in names if "/data/lib/systemd/system/" in name} == units >= {"pyswarmd.service"}
     )
