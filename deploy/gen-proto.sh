@@ -7,6 +7,8 @@ out=$(mktemp -d)
 trap 'rm -rf "$out"' EXIT
 $python -m grpc_tools.protoc -I .links --python_out="$out" --pyi_out="$out" --grpc_python_out="$out" \
   .links/pyswarm/proto/v1/*.proto
+# The clients and the server of Control are made from the table in proto/control/calls.py.
+rm "$out"/pyswarm/proto/v1/control_pb2_grpc.py
 if [[ ${1:-} == --check ]]; then
   status=0
   for file in "$out"/pyswarm/proto/v1/*; do

@@ -21,7 +21,8 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import Node
 from pyswarm.daemon.state import Membership
-from pyswarm.proto.v1 import control_pb2, control_pb2_grpc, raft_pb2, raft_pb2_grpc
+from pyswarm.proto.control import calls
+from pyswarm.proto.v1 import control_pb2, raft_pb2, raft_pb2_grpc
 
 log = get_logger("node")
 
@@ -120,7 +121,7 @@ async def _count_managers(
     try:
         async with identity.channel(addr, expect=expect) as channel:
             while True:
-                reply = await control_pb2_grpc.ControlStub(channel).List(request, timeout=LIST_TIMEOUT_S)
+                reply = await calls.LIST.stub(channel)(request, timeout=LIST_TIMEOUT_S)
                 nodes += [msgspec.msgpack.decode(data, type=Node) for data in reply.objects]
                 if not reply.next:
                     break

@@ -31,7 +31,8 @@ from pyswarm.daemon.membership.own_certificate import FutureCertificate
 from pyswarm.daemon.ownaddress import OwnAddress
 from pyswarm.daemon.state import Folders, Membership, save_membership
 from pyswarm.overlay.api import Overlay
-from pyswarm.proto.v1 import control_pb2, control_pb2_grpc
+from pyswarm.proto.control import calls
+from pyswarm.proto.v1 import control_pb2
 
 log = get_logger("node")
 
@@ -540,12 +541,11 @@ async def _until_ready(identity: TLSIdentity, membership: Membership, failure: C
     Raises Unavailable as soon as ``failure`` returns a reason why the manager cannot run.
     """
     async with identity.channel(membership.manager_addr, expect=membership.node_id) as channel:
-        stub = control_pb2_grpc.ControlStub(channel)
         while True:
             if failure():
                 raise Unavailable(failure())
             try:
-                await stub.Get(control_pb2.GetRequest(kind="cluster"), timeout=5.0)
+                await calls.GET.stub(channel)(control_pb2.GetRequest(kind="cluster"), timeout=5.0)
                 return
             except grpc.aio.AioRpcError:
                 await asyncio.sleep(POLL_S)

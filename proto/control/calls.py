@@ -6,12 +6,15 @@ from this table. ``proto/v1/control.proto`` describes the messages.
 
 import enum
 from dataclasses import KW_ONLY, dataclass
-from typing import Generic, Literal, TypeVar
+from typing import TYPE_CHECKING, Generic, Literal, TypeVar
 
 from google.protobuf.message import Message
 
 from pyswarm.common.election_times import LONGEST_ELECTION_S
 from pyswarm.proto.v1 import control_pb2 as pb
+
+if TYPE_CHECKING:
+    import grpc.aio
 
 Request = TypeVar("Request", bound=Message)
 Reply = TypeVar("Reply", bound=Message)
@@ -90,6 +93,12 @@ class Call(Generic[Request, Reply]):
         manager may have received it.
         """
         return self.always_fail_over or (self.effect is Effect.READ and self.role is None)
+
+    def stub(self, channel: "grpc.aio.Channel") -> "grpc.aio.UnaryUnaryMultiCallable[Request, Reply]":
+        """Returns a function that makes this call on ``channel`` as a plain gRPC call, which has no default
+        timeout, is not retried, and raises gRPC's own errors.
+        """
+        return channel.unary_unary(self.path, self.request.SerializeToString, self.reply.FromString)
 
 
 READ, IDEMPOTENT, WRITE = Effect.READ, Effect.IDEMPOTENT, Effect.WRITE

@@ -29,7 +29,8 @@ from pyswarm.common.types import (
     TaskSpec,
 )
 from pyswarm.manager.control import replies
-from pyswarm.proto.v1 import control_pb2, control_pb2_grpc
+from pyswarm.proto.control import calls
+from pyswarm.proto.v1 import control_pb2
 
 PAYLOAD = b"hunter2\x00\xff"
 
@@ -83,14 +84,13 @@ async def test_no_reply_of_any_call_holds_a_payload(cluster: TestCluster) -> Non
     manager = cluster.managers[0]
     spec = msgspec.msgpack.encode(SecretSpec(name="tok", data=PAYLOAD))
     async with manager.identity.channel(manager.addr) as channel:
-        stub: Any = control_pb2_grpc.ControlStub(channel)
-        created = await stub.CreateSecret(control_pb2.CreateRequest(spec=spec))
+        created = await calls.CREATE_SECRET.stub(channel)(control_pb2.CreateRequest(spec=spec))
         update = control_pb2.UpdateRequest(ref="tok", version=cluster.store.view.index, spec=spec)
         replies_ = [
             created,
-            await stub.UpdateSecret(update),
-            await stub.Get(control_pb2.GetRequest(kind="secret", ref="tok")),
-            await stub.List(control_pb2.ListRequest(kind="secret")),
+            await calls.UPDATE_SECRET.stub(channel)(update),
+            await calls.GET.stub(channel)(control_pb2.GetRequest(kind="secret", ref="tok")),
+            await calls.LIST.stub(channel)(control_pb2.ListRequest(kind="secret")),
         ]
     assert all(b"tok" in reply.SerializeToString() for reply in replies_)
     assert not any(b"hunter2" in reply.SerializeToString() for reply in replies_)
@@ -250,11 +250,12 @@ async def test_workers_may_not_read_secrets_and_configs(cluster: TestCluster) ->
 async def test_the_error_for_an_unreadable_spec_does_not_contain_the_spec(cluster: TestCluster) -> None:
     manager = cluster.managers[0]
     async with manager.identity.channel(manager.addr) as channel:
-        stub: Any = control_pb2_grpc.ControlStub(channel)
         good = msgspec.msgpack.decode(msgspec.msgpack.encode(SecretSpec(name="tok", data=PAYLOAD)))
         for bad in ({**good, "Labels": {"k": 5}}, {**good, "Data": "hunter2"}, {**good, "Name": PAYLOAD}):
             with pytest.raises(Exception) as caught:  # noqa: PT011 - whatever it is, it must not tell
-                await stub.CreateSecret(control_pb2.CreateRequest(spec=msgspec.msgpack.encode(bad)))
+                await calls.CREATE_SECRET.stub(channel)(
+                    control_pb2.CreateRequest(spec=msgspec.msgpack.encode(bad))
+                )
             assert "hunter2" not in str(caught.value)
             assert "aHVudGVy" not in str(caught.value)
 

@@ -36,11 +36,12 @@ from pyswarm.common.types import (
 from pyswarm.manager.consensus.leading import forward
 from pyswarm.manager.consensus.leading.forward import LeaderCalls
 from pyswarm.manager.control import requests
+from pyswarm.proto.control import calls
 from pyswarm.proto.control.calls import CREATE_SERVICE, GET, LIST_OPERATIONS
 from pyswarm.proto.control.client import ControlClient
 from pyswarm.proto.errors import error_from_rpc, was_never_sent
 from pyswarm.proto.roles import UNKNOWN_CALLER, RoleInterceptor
-from pyswarm.proto.v1 import control_pb2, control_pb2_grpc
+from pyswarm.proto.v1 import control_pb2
 
 
 @pytest.fixture
@@ -307,9 +308,7 @@ async def test_calls_are_forwarded_only_once(three: TestCluster) -> None:
     request = control_pb2.GetRequest(kind="cluster")
     async with three.managers[2].identity.channel(follower.addr, follower.seat.node_id) as channel:
         with pytest.raises(grpc.aio.AioRpcError) as caught:
-            await control_pb2_grpc.ControlStub(channel).Get(
-                request, metadata=((forward.FORWARDED_KEY, "x"),), timeout=5
-            )
+            await calls.GET.stub(channel)(request, metadata=((forward.FORWARDED_KEY, "x"),), timeout=5)
     assert leader.addr in str(error_from_rpc(caught.value))
 
 

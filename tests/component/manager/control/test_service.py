@@ -40,8 +40,9 @@ from pyswarm.common.types import (
     TaskState,
 )
 from pyswarm.manager.consensus.state import Transaction
+from pyswarm.proto.control import calls
 from pyswarm.proto.errors import error_from_rpc
-from pyswarm.proto.v1 import control_pb2, control_pb2_grpc
+from pyswarm.proto.v1 import control_pb2
 
 
 @pytest.fixture
@@ -151,7 +152,7 @@ async def test_only_managers_may_call(cluster: TestCluster) -> None:
     worker = await cluster.add_worker()
     async with worker.channel(cluster.managers[0].addr) as channel:
         with pytest.raises(grpc.aio.AioRpcError) as caught:
-            await control_pb2_grpc.ControlStub(channel).Get(control_pb2.GetRequest(kind="cluster"))
+            await calls.GET.stub(channel)(control_pb2.GetRequest(kind="cluster"))
     error = error_from_rpc(caught.value)
     assert isinstance(error, PermissionDenied)
     assert str(error) == "a worker may not call Get"
@@ -176,7 +177,7 @@ async def test_certificates_of_another_cluster_are_refused(cluster: TestCluster)
     options = (("grpc.ssl_target_name_override", f"swarm-manager.{cluster.pki.cluster_id}"),)
     async with grpc.aio.secure_channel(addr, credentials, options=options) as channel:
         with pytest.raises(grpc.aio.AioRpcError) as caught:
-            await control_pb2_grpc.ControlStub(channel).Get(control_pb2.GetRequest(kind="cluster"))
+            await calls.GET.stub(channel)(control_pb2.GetRequest(kind="cluster"))
     assert str(error_from_rpc(caught.value)) == "the certificate is of another swarm"
 
 
@@ -258,12 +259,13 @@ async def test_nodes_are_shown_updated_and_removed(cluster: TestCluster) -> None
 async def test_malformed_requests_get_an_error_of_one_line(cluster: TestCluster) -> None:
     manager = cluster.managers[0]
     async with manager.identity.channel(manager.addr) as channel:
-        stub = control_pb2_grpc.ControlStub(channel)
         for call in (
-            stub.CreateService(control_pb2.CreateRequest(spec=b"\xff")),
-            stub.CreateService(control_pb2.CreateRequest(spec=msgspec.msgpack.encode({"Name": 5}))),
-            stub.Get(control_pb2.GetRequest(kind="spell", ref="x")),
-            stub.List(control_pb2.ListRequest(kind="spell")),
+            calls.CREATE_SERVICE.stub(channel)(control_pb2.CreateRequest(spec=b"\xff")),
+            calls.CREATE_SERVICE.stub(channel)(
+                control_pb2.CreateRequest(spec=msgspec.msgpack.encode({"Name": 5}))
+            ),
+            calls.GET.stub(channel)(control_pb2.GetRequest(kind="spell", ref="x")),
+            calls.LIST.stub(channel)(control_pb2.ListRequest(kind="spell")),
         ):
             with pytest.raises(grpc.aio.AioRpcError) as caught:
                 await call
