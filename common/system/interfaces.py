@@ -2,8 +2,9 @@
 
 import json
 import socket
-import subprocess
 from typing import Any
+
+from pyswarm.common.system.programs import RunFailed, run_blocking
 
 _TIMEOUT_S = 10
 
@@ -14,10 +15,9 @@ def links() -> list[dict[str, Any]]:
     """Returns this host's network interfaces that are up, with their addresses, as ``ip -j addr`` shows them.
     Blocks. Raises OSError.
     """
-    command = ["ip", "-j", "addr", "show", "up"]
     try:
-        output = subprocess.run(command, capture_output=True, check=True, timeout=_TIMEOUT_S, text=True).stdout
-    except subprocess.SubprocessError as exc:
+        output = run_blocking("ip", "-j", "addr", "show", "up", timeout_s=_TIMEOUT_S, check=True).stdout
+    except RunFailed as exc:
         raise OSError(f"cannot list this host's addresses: {exc}") from exc
     return list(json.loads(output or "[]"))
 
@@ -52,10 +52,9 @@ def policy_route_device(addr: str) -> str:
 def _route_to(addr: str) -> dict[str, Any]:
     """Returns the kernel's route to ``addr``, as ``ip -j route get`` shows it. Returns an empty dict if there is
     no route, or if ``ip`` fails."""
-    command = ["ip", "-j", "route", "get", addr]
     try:
-        output = subprocess.run(command, capture_output=True, check=True, timeout=_TIMEOUT_S, text=True).stdout
+        output = run_blocking("ip", "-j", "route", "get", addr, timeout_s=_TIMEOUT_S, check=True).stdout
         (route,) = json.loads(output)
-    except (subprocess.SubprocessError, OSError, ValueError):
+    except (OSError, ValueError):
         return {}
     return dict(route)

@@ -1,14 +1,14 @@
-"""Runs external programs, mostly those that volumes and backups need. A missing program fails only the work that
-needs it.
+"""Runs external programs. A missing program fails only the work that needs it.
 
-A program is killed when its caller is cancelled or the daemon ends, so that it does not work beside the program
-that the next daemon starts.
+A program that is started from the event loop is killed when its caller is cancelled or the daemon ends, so that it
+does not work beside the program that the next daemon starts. Code in a thread uses ``run_blocking``.
 """
 
 import asyncio
 import os
 import shutil
 import signal
+import subprocess
 from asyncio.subprocess import DEVNULL, PIPE, Process
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
@@ -68,6 +68,10 @@ class ProgramFailed(FailedPrecondition):
         super().__init__(message)
         self.exit_code = exit_code
         self.stderr = stderr
+
+
+class RunFailed(OSError):
+    """Raised by ``run_blocking`` if a program has timed out, or has failed the check of its exit code."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -249,6 +253,30 @@ async def run_program(program: str, *args: str | Path, confinement: Confinement 
     except ProgramFailed as exc:
         message = _first_error_line(program, exc.stderr) or f"{program} ended with exit code {exc.exit_code}"
         raise ProgramFailed(message, exc.exit_code, exc.stderr) from None
+
+
+def run_blocking(
+    *argv: str, timeout_s: float | None, stdin: str = "", check: bool = False, keeps_bytes: bool = False
+) -> subprocess.CompletedProcess[str]:
+    """Runs a program to its end, with English messages, and returns its exit code and output. Raises OSError if
+    the program cannot be started, times out, or with ``check`` has an exit code other than 0.
+
+    Bytes that are not UTF-8 are replaced. With ``keeps_bytes``, they are decoded so that they are the same bytes
+    again when the text is given to a program as ``stdin``.
+    """
+    try:
+        return subprocess.run(
+            list(argv),
+            input=stdin,
+            capture_output=True,
+            encoding="utf-8",
+            errors="surrogateescape" if keeps_bytes else "replace",
+            env=UNCONFINED.environment(),
+            timeout=timeout_s,
+            check=check,
+        )
+    except subprocess.SubprocessError as exc:
+        raise RunFailed(str(exc)) from exc
 
 
 def _first_error_line(program: str, stderr: str) -> str:

@@ -2,13 +2,11 @@
 sockets and firewall.
 """
 
-import os
 import re
 import shutil
-import subprocess
 from collections.abc import Iterator
 
-from pyswarm.common.system.programs import find_program
+from pyswarm.common.system.programs import find_program, run_blocking
 from pyswarm.daemon.doctor.facts import ListeningProcess
 from pyswarm.overlay.linux.wireguard import kernel_has_wireguard
 
@@ -33,19 +31,9 @@ def output_of(*argv: str) -> str:
     times out.
     """
     try:
-        done = subprocess.run(
-            argv,
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            errors="replace",
-            timeout=LIMIT_S,
-            env={**os.environ, "LC_ALL": "C"},
-            check=False,
-        )
-    except (OSError, subprocess.TimeoutExpired):
+        return run_blocking(*argv, timeout_s=LIMIT_S, check=True).stdout
+    except OSError:
         return ""
-    return done.stdout if done.returncode == 0 else ""
 
 
 def missing_features() -> Iterator[str]:
@@ -70,8 +58,7 @@ def can_filter_bridges() -> bool:
 
 def _works(argv: tuple[str, ...]) -> bool:
     """Returns whether a command succeeds in a temporary network namespace."""
-    command = ["unshare", "--net", "--", *argv]
-    return not subprocess.run(command, capture_output=True, stdin=subprocess.DEVNULL, check=False).returncode
+    return not run_blocking("unshare", "--net", "--", *argv, timeout_s=None).returncode
 
 
 def wireguard() -> str:

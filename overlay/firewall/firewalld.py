@@ -2,10 +2,9 @@
 ``firewall-cmd``. Blocking.
 """
 
-import subprocess
 from contextlib import suppress
 
-from pyswarm.common.system.programs import find_program
+from pyswarm.common.system.programs import find_program, run_blocking
 from pyswarm.common.text import one_line
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux.nft import Nft
@@ -26,10 +25,9 @@ def trust_device(device: str) -> None:
     program = find_program("firewall-cmd")
     if program is None or not (rules := _dispatch_rules()) or f'"{device}"' in rules:
         return
-    argv = [program, "--zone=trusted", f"--add-interface={device}"]
     try:
-        done = subprocess.run(argv, capture_output=True, text=True, timeout=_TIMEOUT_S, check=False)
-    except (OSError, subprocess.TimeoutExpired) as exc:
+        done = run_blocking(program, "--zone=trusted", f"--add-interface={device}", timeout_s=_TIMEOUT_S)
+    except OSError as exc:
         raise OverlayError(f"cannot put {device} into firewalld's zone trusted: {exc}") from exc
     if done.returncode:
         reason = one_line(done.stderr, _MAX_ERROR_CHARS)

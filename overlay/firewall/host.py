@@ -8,11 +8,11 @@ import json
 import os
 import shutil
 import socket
-import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
+from pyswarm.common.system.programs import run_blocking
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.firewall import enginetable, from_iptables, from_nftables
 from pyswarm.overlay.firewall.iptables import is_unreadable, restore_rules, saved_rules
@@ -107,8 +107,7 @@ def _read_nft_table(table: str, with_sets: bool) -> list[BaseChain]:
 
     def listed(*options: str) -> str:
         argv = ["nft", *options, "list", "table", *table.split()]
-        done = subprocess.run(argv, capture_output=True, timeout=_TIMEOUT_S, check=True)
-        return done.stdout.decode(errors="replace")
+        return run_blocking(*argv, timeout_s=_TIMEOUT_S, check=True).stdout
 
     try:
         listing = json.loads(listed("--json", *(() if with_sets else ("--terse",))))["nftables"]
@@ -116,7 +115,7 @@ def _read_nft_table(table: str, with_sets: bool) -> list[BaseChain]:
             # nft 1.0.6 has garbage in the JSON of a single flag. In the text, flags are on the second line.
             flagged["flags"] = listed("--terse").split("\n")[1].replace(",", " ").split()
         return from_nftables.base_chains(listing)
-    except (OSError, subprocess.SubprocessError, ValueError, LookupError, TypeError) as exc:
+    except (OSError, ValueError, LookupError, TypeError) as exc:
         raise OverlayError(f"the nftables table {table} cannot be read: {exc}") from exc
 
 

@@ -23,6 +23,7 @@ import shutil
 import subprocess
 from collections.abc import Sequence
 
+from pyswarm.common.system.programs import run_blocking
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.types.names import DEVICE, ENCRYPTED_DEVICE, ENTRY_MARK, ORIGIN_MARK
 
@@ -188,16 +189,11 @@ def _listed(*arguments: str) -> list[str]:
 def _run(program: str, *arguments: str, stdin: str = "") -> "subprocess.CompletedProcess[str]":
     wait_for_lock = () if program.endswith("-save") else ("-w", "5")
     try:
-        return subprocess.run(
-            [program, *wait_for_lock, *arguments],
-            input=stdin,
-            capture_output=True,
-            encoding="utf-8",
-            errors="surrogateescape",  # comments in the host's own rules may have any bytes
-            timeout=_TIMEOUT_S,
-            check=False,
+        # Comments in the host's own rules may have any bytes.
+        return run_blocking(
+            program, *wait_for_lock, *arguments, timeout_s=_TIMEOUT_S, stdin=stdin, keeps_bytes=True
         )
     except FileNotFoundError as exc:
         raise OverlayError(f"the program {program} is not installed; published ports need it") from exc
-    except (OSError, subprocess.TimeoutExpired) as exc:
+    except OSError as exc:
         raise OverlayError(f"{program} failed: {exc}") from exc

@@ -14,11 +14,11 @@ import json
 import os
 import socket
 import stat
-import subprocess
 import threading
 from types import TracebackType
 from typing import Any, NamedTuple, Self
 
+from pyswarm.common.system.programs import run_blocking
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux import rtnetlink
 
@@ -127,33 +127,27 @@ class Nft:
     def _run(self, commands: str, form: _Format) -> str:
         failed, output, error = self._in_library(commands, form) if self._context else _in_program(commands, form)
         if failed:
-            reason = error.decode(errors="replace").strip() or "no reason was given"
+            reason = error.strip() or "no reason was given"
             raise OverlayError(f"nftables refused: {reason[:_MAX_SHOWN]}")
-        return output.decode(errors="replace")
+        return output
 
-    def _in_library(self, commands: str, form: _Format) -> tuple[int, bytes, bytes]:
+    def _in_library(self, commands: str, form: _Format) -> tuple[int, str, str]:
         """Runs commands through libnftables, and returns its status (0 for success), output and error output."""
         self._library.nft_ctx_output_set_flags(self._context, form.flags)
         with _LIBRARY_LOCK:
             failed = self._library.nft_run_cmd_from_buffer(self._context, commands.encode())
         error = self._library.nft_ctx_get_error_buffer(self._context) or b""
-        return failed, self._library.nft_ctx_get_output_buffer(self._context) or b"", error
+        output = self._library.nft_ctx_get_output_buffer(self._context) or b""
+        return failed, output.decode(errors="replace"), error.decode(errors="replace")
 
 
-def _in_program(commands: str, form: _Format) -> tuple[int, bytes, bytes]:
+def _in_program(commands: str, form: _Format) -> tuple[int, str, str]:
     """Runs commands through the ``nft`` program, and returns its exit code, output and error output."""
     # A batch may be too long for an argument. With --json, nft would read a file as JSON first.
     source, batch = ([commands], "") if form is _JSON else (["--file", "-"], f"{commands}\n")
     try:
-        done = subprocess.run(
-            ["nft", *form.options, *source],
-            input=batch.encode(),
-            capture_output=True,
-            env={**os.environ, "LC_ALL": "C"},
-            timeout=_PROGRAM_TIMEOUT_S,
-            check=False,
-        )
-    except (OSError, subprocess.TimeoutExpired) as exc:
+        done = run_blocking("nft", *form.options, *source, timeout_s=_PROGRAM_TIMEOUT_S, stdin=batch)
+    except OSError as exc:
         raise OverlayError(f"cannot run nft: {exc}") from exc
     return done.returncode, done.stdout, done.stderr
 

@@ -16,7 +16,6 @@ Any thread may call the methods that are not coroutines.
 import asyncio
 import os
 import shutil
-import subprocess
 import threading
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -40,6 +39,7 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system.durable import make_directory_durably, rename_durably, write_durably
 from pyswarm.common.system.mount_table import containing_mount, read_mounts
+from pyswarm.common.system.programs import run_blocking
 from pyswarm.common.text import abridged
 from pyswarm.common.types import timestamp
 from pyswarm.common.types.copies import DEFAULT_TRASH_S, TrashEntry, Undeletion
@@ -408,9 +408,9 @@ def _move(source: Path, target: Path, home: Path) -> None:
 
 def _delete_tree(directory: Path) -> None:
     # Unlike shutil.rmtree, rm copes with any depth and enters no other file system.
-    done = subprocess.run(["rm", "-rf", "--one-file-system", "--", directory], capture_output=True, check=False)
+    done = run_blocking("rm", "-rf", "--one-file-system", "--", str(directory), timeout_s=None)
     if done.returncode:
-        reason = done.stderr.decode(errors="replace").partition("\n")[0]
+        reason = done.stderr.partition("\n")[0]
         log.warning("deleted data stays on the disk", directory=str(directory), reason=reason)
 
 
