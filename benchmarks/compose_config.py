@@ -1,4 +1,4 @@
-"""Measures ``compose config`` beside Docker Compose's, on the same files. Needs no cluster; prints JSON."""
+"""Measures ``compose config`` beside Docker Compose's, on the same files. Needs no cluster."""
 
 import json
 import statistics
@@ -11,7 +11,8 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "deploy")]
 
-from support import conda_forge  # noqa: E402 - the directories above are not packages
+from figures_page import publish_table, quantity  # noqa: E402 - the directories above are not packages
+from support import conda_forge  # noqa: E402
 
 REPEAT = 9
 _SERVICE = """\
@@ -36,8 +37,8 @@ def write_project(directory: Path, services: int) -> None:
     (directory / ".env").write_text("TAG=1.0\nPASSWORD=secret\n")
 
 
-def bench_config(directory: Path) -> dict[str, float]:
-    """Times ``config`` of pyswarm and of Docker Compose in turn, and returns the medians and their ratio. Exits if
+def bench_config(directory: Path) -> dict[str, list[float]]:
+    """Times ``config`` of pyswarm and of Docker Compose in turn, and returns the seconds of each round. Exits if
     the two print different models.
     """
     programs = {
@@ -56,18 +57,20 @@ def bench_config(directory: Path) -> dict[str, float]:
             models.append(json.loads(done.stdout))
         if models[0] != models[1]:
             raise SystemExit("the programs print different models")
-    ours, theirs = (statistics.median(samples) for samples in took_s.values())
-    return {"pyswarm_ms": round(1000 * ours), "compose_ms": round(1000 * theirs), "ratio": round(ours / theirs, 2)}
+    return took_s
 
 
 def main() -> None:
     """Measures a small, a usual and a large project."""
-    results = {}
+    rows, samples = [["", "pyswarm", "Docker Compose", "Ratio"]], {}
     with tempfile.TemporaryDirectory() as directory:
         for services in (3, 20, 100):
             write_project(Path(directory), services)
-            results[f"{services} services"] = bench_config(Path(directory))
-    print(json.dumps(results, indent=2))
+            what = f"`config` of {services} services"
+            samples[what] = bench_config(Path(directory))
+            ours_s, theirs_s = map(statistics.median, samples[what].values())
+            rows.append([what, quantity(ours_s, "s"), quantity(theirs_s, "s"), f"{ours_s / theirs_s:.2f}"])
+    publish_table("compose-config", rows, rounds=REPEAT, samples=samples)
 
 
 if __name__ == "__main__":

@@ -26,7 +26,7 @@ def publish_table(name: str, rows: Sequence[Sequence[str]], *, rounds: int, samp
     """Prints a table, whose first row is its heading, and the ``samples`` from which it was made as JSON. If the
     run is meant for the page, the table also replaces the page's table of that name.
     """
-    table = f"{markdown_table(rows)}\n\n{_caption(rounds)}"
+    table = f"{_markdown_table(rows)}\n\n{_caption(rounds)}"
     log(f"\nsamples of {name}: {json.dumps(samples)}\n\n{table}\n")
     if is_for_the_page():
         PAGE.write_text(with_table(PAGE.read_text(), name, table))
@@ -39,14 +39,35 @@ def is_for_the_page() -> bool:
 
 def with_table(page: str, name: str, table: str) -> str:
     """Returns the page's text with ``table`` in the place of that name, or at the end if it has no such place."""
-    marker = f"<!-- table {name} -->"
+    marker = _marker(name)
     before, found, rest = page.partition(marker)
     if not found:
         return f"{page}\n{marker}\n\n{table}\n\n{_END}\n"
     return f"{before}{marker}\n\n{table}\n\n{rest[rest.index(_END) :]}"
 
 
-def markdown_table(rows: Sequence[Sequence[str]]) -> str:
+def rows_on_page(page: str, name: str) -> list[list[str]]:
+    """Returns the heading and the rows of the page's table of that name, or nothing if there is no such table."""
+    lines = page.partition(_marker(name))[2].partition(_END)[0].splitlines()
+    return [[cell.strip() for cell in line.split("|")[1:-1]] for line in lines if line.startswith("| ")]
+
+
+def quantity(value: float, unit: str = "") -> str:
+    """Returns a value with its unit, rounded for a table."""
+    if isinstance(value, int) or abs(value) >= 100:
+        number = f"{value:,.0f}"
+    elif abs(value) >= 1:
+        number = f"{value:.1f}"
+    else:
+        number = f"{value:.2g}"
+    return f"{number} {unit}".rstrip()
+
+
+def _marker(name: str) -> str:
+    return f"<!-- table {name} -->"
+
+
+def _markdown_table(rows: Sequence[Sequence[str]]) -> str:
     """Returns the rows as a Markdown table, with the first row as its heading."""
     heading, *body = (f"| {' | '.join(row)} |" for row in rows)
     return "\n".join([heading, "|---" * len(rows[0]) + "|", *body])

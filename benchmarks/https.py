@@ -12,12 +12,13 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "deploy"), str(ROOT / "benchmarks")]
 
-from httpsbench.domains import bench_domains, bench_first  # noqa: E402 - the folders above are not packages
+from figures_page import is_for_the_page  # noqa: E402 - the folders above are not packages
+from httpsbench.domains import bench_domains, bench_first  # noqa: E402
 from httpsbench.next_address import bench_next_address  # noqa: E402
 from httpsbench.requests import bench_requests  # noqa: E402
 from httpsbench.rig import Rig  # noqa: E402
 from lab import programs  # noqa: E402
-from netbench.report import Comparison, table  # noqa: E402
+from netbench.report import Comparison, publish_figures, table  # noqa: E402
 from storebench.figures import log  # noqa: E402
 from storebench.releases import THIS_CHECKOUT, daemons_of  # noqa: E402
 from storebench.run import parser_for, reporting  # noqa: E402
@@ -53,6 +54,8 @@ def main() -> None:
     args = parser.parse_args()
     if args.repeat < 1:
         parser.error("the rounds must be at least 1")
+    if args.release != THIS_CHECKOUT and is_for_the_page():
+        parser.error("the page of figures shows this checkout, so WRITE_FIGURES cannot be used with --release")
     require_binary("curl", "h2load", "haproxy", "nginx")
     with (
         haproxy_on_path(args.haproxy),
@@ -66,7 +69,9 @@ def main() -> None:
         results["release"] = args.release
         for name in (name for name in PARTS if name in args.only):
             log(f"measuring: {name}")
-            figures += PARTS[name](rig)
+            found = PARTS[name](rig)
+            figures += found
+            publish_figures(f"https-{name}", found)
             results[f"{name}_load_average"] = round(os.getloadavg()[0], 1)
             rig.remove_services()
 

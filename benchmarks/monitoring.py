@@ -4,9 +4,7 @@ Prints one JSON document to standard output, and progress and a table to standar
 """
 
 import argparse
-import json
 import os
-import signal
 import sys
 from pathlib import Path
 from typing import Any
@@ -18,8 +16,9 @@ sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "deploy"), str(ROOT / "benchmark
 
 from monitorbench import host, manager, pages, simulated  # noqa: E402 - the folders above are not packages
 from monitorbench.swarm import large_swarm  # noqa: E402
-from netbench.report import Comparison, table  # noqa: E402
+from netbench.report import publish_figures, table  # noqa: E402
 from storebench.figures import log, some_of  # noqa: E402
+from storebench.run import reporting  # noqa: E402
 from support.cluster import Cluster  # noqa: E402
 
 OF_A_HOST = {"failure": host.bench_failure, "usage": host.bench_usage}
@@ -43,11 +42,6 @@ def main() -> None:
     args = parser.parse_args()
     if args.repeat < 1 or args.nodes < 20:
         parser.error("it takes at least 1 round and 20 nodes")
-    # So that the lab is taken down, as after Ctrl-C.
-    for number in (signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, signal.default_int_handler)
-    results: dict[str, Any] = {}
-    figures: list[Comparison] = []
 
     def measure(parts: dict[str, Any], subject: object) -> None:
         for name in (name for name in parts if name in args.only):
@@ -55,20 +49,15 @@ def main() -> None:
             found = parts[name](subject, args.repeat)
             figures.extend(found)
             results[f"{name}_load_average"] = round(os.getloadavg()[0], 1)
-            log(f"{table(found)}\nload average {results[f'{name}_load_average']}\n")
+            publish_figures(f"monitoring-{name}", found)
 
-    try:
+    with reporting(table) as (figures, results):
         if OF_A_HOST.keys() & args.only:
             with Cluster.on_a_new_lab("bmon", hosts=1, managers=1) as cluster:
                 measure(OF_A_HOST, cluster)
         if OF_A_SWARM.keys() & args.only:
             with large_swarm(args.nodes) as swarm:
                 measure(OF_A_SWARM, swarm)
-    except KeyboardInterrupt:
-        sys.exit(128 + signal.SIGINT)
-    finally:
-        # These figures are kept when a later part fails.
-        print(json.dumps(results | {figure.what: figure.as_json() for figure in figures}, indent=2))
 
 
 if __name__ == "__main__":

@@ -1,7 +1,6 @@
 """Measures the downtime of ``compose up --move-in`` with PostgreSQL, beside Docker Compose's own ``down`` and
-``up`` of the same project. Needs root; prints JSON. ``SIZE_MIB`` and ``REPEAT`` change the defaults."""
+``up`` of the same project. Needs root. ``SIZE_MIB`` and ``REPEAT`` change the defaults."""
 
-import json
 import os
 import socket
 import statistics
@@ -18,7 +17,8 @@ from typing import Any
 ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "deploy")]
 
-from support import debian_image, postgres  # noqa: E402 - the directories above are not packages
+from figures_page import publish_table, quantity  # noqa: E402 - the directories above are not packages
+from support import debian_image, postgres  # noqa: E402
 from support.cluster import Cluster  # noqa: E402
 from support.compose_server import SERVER, ComposeServer, files_of  # noqa: E402
 from support.env import wait_until  # noqa: E402
@@ -133,9 +133,14 @@ def main() -> None:
         postgres.import_image(cluster, [SERVER])
         runs = [measure(cluster, number, Path(name)) for number in range(REPEAT)]
     compose_s, move_s = (statistics.median(each) for each in zip(*runs, strict=True))
-    results = {"compose_down_up_s": compose_s, "move_in_s": move_s, "ratio": move_s / compose_s}
-    shown = {key: round(value, 2) for key, value in results.items()}
-    print(json.dumps({"size_mib": SIZE_MIB, **shown, "runs_s": [[round(s, 2) for s in run] for run in runs]}))
+    what = f"Downtime of PostgreSQL with {SIZE_MIB:,} MiB"
+    rows = [
+        ["", "`up --move-in`", "Docker Compose's `down` and `up`", "Ratio"],
+        [what, quantity(move_s, "s"), quantity(compose_s, "s"), f"{move_s / compose_s:.2f}"],
+    ]
+    publish_table(
+        "move-in", rows, rounds=REPEAT, samples=[{"compose_s": run[0], "move_in_s": run[1]} for run in runs]
+    )
 
 
 if __name__ == "__main__":

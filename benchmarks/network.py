@@ -5,11 +5,9 @@ are noisy, so what counts are the ratios, each within a round, and with --repeat
 """
 
 import argparse
-import json
 import sys
 from collections.abc import Callable, Container, Sequence
 from pathlib import Path
-from typing import Any
 
 ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "deploy"), str(ROOT / "benchmarks")]
@@ -21,12 +19,13 @@ from netbench.plain import bench_plain  # noqa: E402
 from netbench.programming import bench_programming, bench_published  # noqa: E402
 from netbench.queries import bench_queries  # noqa: E402
 from netbench.rates import bench_rates  # noqa: E402
-from netbench.report import Comparison, Spread, table  # noqa: E402
+from netbench.report import Comparison, Spread, publish_figures, table  # noqa: E402
 from netbench.rig import TwoHosts, rig  # noqa: E402
 from netbench.transports import bench_transports  # noqa: E402
 from netbench.work import bench_work  # noqa: E402
 from servicebench.systems import Systems, both_systems  # noqa: E402
 from storebench.figures import log, some_of  # noqa: E402
+from storebench.run import reporting  # noqa: E402
 
 Figures = Sequence[Comparison | Spread]
 #: Parts that are measured on hosts made of namespaces, and parts that need two labs.
@@ -53,36 +52,35 @@ def main() -> None:
     parser.add_argument("--repeat", type=int, default=3, help="rounds of each comparison [3]")
     parser.add_argument("--only", type=some_of(PARTS), default=PARTS, help=f"some of {','.join(PARTS)}")
     args = parser.parse_args()
-    figures: list[Comparison | Spread] = []
-    try:
-        measure(args.only, args.repeat, figures)
-    finally:
-        # These figures are kept when a later part fails.
-        log(f"\n{table(figures)}\n")
-        results: dict[str, Any] = {figure.what: figure.as_json() for figure in figures}
-        print(json.dumps(results, indent=2))
+    with reporting(table) as (figures, _results):
+
+        def record(part: str, found: Figures) -> None:
+            figures.extend(found)
+            publish_figures(f"network-{part}", found)
+
+        measure(args.only, args.repeat, record)
 
 
-def measure(parts: Container[str], repeat: int, figures: list[Comparison | Spread]) -> None:
-    """Measures part by part and adds the results to ``figures``."""
+def measure(parts: Container[str], repeat: int, record: Callable[[str, Figures], None]) -> None:
+    """Measures part by part, and calls ``record`` with each part's name and figures."""
     for name, on_rig in ON_RIG.items():
         if name in parts:
             log(f"measuring: {name}")
             with rig() as hosts:
-                figures += on_rig(hosts, repeat)
+                record(name, on_rig(hosts, repeat))
     if "transports" in parts:
         log("measuring: transports")
-        figures.extend(bench_transports(repeat))
+        record("transports", list(bench_transports(repeat)))
     if "ipv6" in parts:
         log("measuring: ipv6")
-        figures.extend(bench_ipv6(repeat))
+        record("ipv6", bench_ipv6(repeat))
     if not any(name in parts for name in ON_LABS):
         return
     with both_systems(HOSTS, outside=1, prefixes=("bnet", "bnsw")) as systems:
         for name, on_labs in ON_LABS.items():
             if name in parts:
                 log(f"measuring: {name}")
-                figures += on_labs(systems, repeat)
+                record(name, on_labs(systems, repeat))
 
 
 if __name__ == "__main__":

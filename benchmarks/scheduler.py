@@ -16,7 +16,8 @@ import uvloop
 ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "deploy"), str(ROOT / "benchmarks")]
 
-from schedbench import curve, full, loss, more, oneoff  # noqa: E402 - the folders above are not packages
+from figures_page import PAGE, is_for_the_page, publish_table, quantity  # noqa: E402 - the folders above are not packages
+from schedbench import curve, full, loss, more, oneoff  # noqa: E402
 from schedbench.cluster import CASES  # noqa: E402
 from storebench.figures import log  # noqa: E402
 
@@ -33,14 +34,15 @@ def main() -> None:
     """Measures everything and prints it."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--only", choices=PARTS, action="append", help="only this part")
-    parser.add_argument("--figure", type=Path, default=ROOT / "docs" / "figures" / "scheduler.svg")
     args = parser.parse_args()
     parts = args.only or PARTS
     results: dict[str, Any] = {}
     if "oneoff" in parts:
         results["oneoff"] = [_case(nodes, tasks, case) for nodes, tasks in SIZES for case in CASES]
+        _publish("oneoff", results["oneoff"])
     if "full" in parts:
         results["full"] = _in_process("full", 1_000, 100_000, "plain")
+        _publish("full", [results["full"]])
     if "more" in parts:
         results["more"] = [_in_process("more", 1_000, tasks, "plain") for tasks in MORE_TASKS]
     if "loss" in parts:
@@ -48,9 +50,18 @@ def main() -> None:
     if "curve" in parts:
         cases = [_in_process("oneoff", nodes, CURVE_TASKS, case) for case in CASES for nodes in CURVE_NODES]
         results["curve"] = cases
-        args.figure.parent.mkdir(exist_ok=True)
-        args.figure.write_text(curve.svg(cases))
+        if is_for_the_page():
+            (PAGE.parent / "figures/scheduler.svg").write_text(curve.svg(cases))
     print(json.dumps(results, indent=2))
+
+
+def _publish(part: str, cases: list[dict[str, Any]]) -> None:
+    title = "Time of the scheduler alone" if part == "oneoff" else "Time with the orchestrator and Raft's journal"
+    rows = [["Nodes", "Tasks", "Case", title, "Resident memory"]]
+    for case in cases:
+        size = [quantity(case["nodes"]), quantity(case["tasks"]), case["case"]]
+        rows.append([*size, quantity(case["wall_s"], "s"), quantity(case["rss_mib"], "MiB")])
+    publish_table(f"scheduler-{part}", rows, rounds=1, samples=cases)
 
 
 def _case(nodes: int, tasks: int, case: str) -> dict[str, Any]:

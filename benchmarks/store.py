@@ -17,8 +17,10 @@ import uvloop
 ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "deploy"), str(ROOT / "benchmarks")]
 
-from storebench import client, commits, encryption, idle, large, managers, member  # noqa: E402 - not packages
+from figures_page import publish_table  # noqa: E402 - the folders above are not packages
+from storebench import client, commits, encryption, idle, large, managers, member  # noqa: E402
 from storebench.figures import log  # noqa: E402
+from storebench.tables import TABLES  # noqa: E402
 
 Step = Callable[[], Coroutine[Any, Any, dict[str, Any]]]
 
@@ -47,6 +49,9 @@ def main() -> None:
         if args.only is None or name in args.only:
             log(f"measuring: {name}")
             results[name] = asyncio.run(step())
+            if name in TABLES:
+                rounds = args.failovers if name == "failover" else args.repeat
+                publish_table(f"store-{name}", TABLES[name](results[name]), rounds=rounds, samples=results[name])
     print(json.dumps(results, indent=2))
 
 

@@ -1,13 +1,11 @@
-"""Turns the samples of a run into figures: ratios of what was measured side by side, and times with their spread.
-
-Pure.
-"""
+"""Turns the samples of a run into figures: ratios of what was measured side by side, and spreads of times."""
 
 import statistics
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from figures_page import publish_table, quantity
 from servicebench.table import aligned
 
 
@@ -89,6 +87,15 @@ class Comparison:
                 lines.append([f"{self.what}: {ratio.name}", f"{value:.2f}", _aim(value, ratio.aim, ratio.at_most)])
         return lines
 
+    def page_rows(self) -> list[list[str]]:
+        """Returns a row of the manual's table for each way, with the way's ratios to the other ways."""
+        rows = []
+        for way, median in self._medians().items():
+            ratios = {ratio.over: self.ratio(ratio) for ratio in self.ratios if ratio.of == way}
+            compared = "; ".join(f"{value:.2f} of {over}" for over, value in ratios.items() if value is not None)
+            rows.append([self.what, way, quantity(median, self.unit), compared])
+        return rows
+
 
 @dataclass(frozen=True)
 class Spread:
@@ -127,6 +134,23 @@ class Spread:
             for system, found in self.samples.items()
             if found
         ]
+
+    def page_rows(self) -> list[list[str]]:
+        """Returns a row of the manual's table for each system."""
+        return [
+            [self.what, system, f"{percentile(found, 50):.2f} s (p99: {percentile(found, 99):.2f} s)", ""]
+            for system, found in self.samples.items()
+            if found
+        ]
+
+
+def publish_figures(name: str, figures: Sequence[Comparison | Spread]) -> None:
+    """Publishes the figures of one part of a benchmark as the manual's table of that name."""
+    rows = [["What", "Case", "Median", "Ratio"], *(row for figure in figures for row in figure.page_rows())]
+    if not any(row[-1] for row in rows[1:]):
+        rows = [row[:-1] for row in rows]
+    rounds = max(len(samples) for figure in figures for samples in figure.samples.values())
+    publish_table(name, rows, rounds=rounds, samples={figure.what: figure.samples for figure in figures})
 
 
 def table(figures: Sequence[Comparison | Spread]) -> str:

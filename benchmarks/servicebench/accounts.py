@@ -76,6 +76,7 @@ class Accounts:
         self._before = self._now()
         self._machine_s = _machine_busy_s()
         self._client_s = time.process_time()
+        self._began_s = time.monotonic()
 
     def _now(self) -> dict[tuple[int, str], Spent]:
         found = {}
@@ -108,6 +109,17 @@ class Accounts:
             "this benchmark": round(time.process_time() - self._client_s, 2),
             "machine": round(_machine_busy_s() - self._machine_s, 2),
         }
+
+    def percent(self) -> dict[str, float]:
+        """Returns what ``read`` does, as percentages of a core."""
+        spent_s = self.read()
+        elapsed_s = time.monotonic() - self._began_s
+        return {kind: round(100 * seconds / elapsed_s, 2) for kind, seconds in spent_s.items()}
+
+
+def of_control_plane(spent: dict[str, float]) -> float:
+    """Returns the sum for pyswarm's daemons, managers, gateways and etcd, from amounts by kind of process."""
+    return sum(spent.get(kind, 0.0) for kind in ("pyswarmd", "manager", "gateway", "etcd"))
 
 
 def _machine_busy_s() -> float:

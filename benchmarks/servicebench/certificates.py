@@ -2,7 +2,6 @@
 
 import asyncio
 import time
-from typing import Any
 
 from storebench.child import BenchProcess
 from storebench.figures import cpu_s
@@ -10,11 +9,12 @@ from support.cluster import Cluster
 from support.lab import Lab
 
 from servicebench.heartbeats import until_all_are_heard
+from servicebench.table import SampleTable
 
 ROTATION_LIMIT_S = 300.0
 
 
-async def bench_certificates(count: int) -> dict[str, Any]:
+async def bench_certificates(count: int) -> SampleTable:
     """Measures how long ``count`` simulated nodes take to join one manager at once, and to follow a rotation of
     the root certificate. Makes and removes its own lab.
     """
@@ -26,15 +26,7 @@ async def bench_certificates(count: int) -> dict[str, Any]:
         return await _measure(cluster, count)
 
 
-def line(found: dict[str, Any]) -> str:
-    """Returns the result as a line for people."""
-    return (
-        f"certificates: {found['agents']} nodes join at once in {found['joined_in_s']} s, and have a new root "
-        f"{found['rotated_in_s']} s after 'swarm ca --rotate'"
-    )
-
-
-async def _measure(cluster: Cluster, count: int) -> dict[str, Any]:
+async def _measure(cluster: Cluster, count: int) -> SampleTable:
     lab, host = cluster.lab, cluster.ask
     token = lab.sh(host, "pyswarm", "swarm", "join-token", "-q", "worker").stdout.strip()
     root = next(iter(lab.datadir.glob(f"{host}/**/certs/ca.crt")))
@@ -52,10 +44,8 @@ async def _measure(cluster: Cluster, count: int) -> dict[str, Any]:
         seen = await agents.ask("look")
     finally:
         await agents.kill()
-    return {
-        "agents": seen["connected"],
-        "joined_in_s": seen["joined_in_s"],
-        "rotated_in_s": rotated_in_s,
-        "nodes_with_the_new_root": shown.count("Ready"),
-        "processor_s_of_all_agents": client_s,
-    }
+    measured = SampleTable()
+    measured.add(f"Joining {seen['connected']} nodes at once", "pyswarm", seen["joined_in_s"], "s")
+    measured.add(f"Rotating the root certificate of {shown.count('Ready')} nodes", "pyswarm", rotated_in_s, "s")
+    measured.add("Processor time of the simulated nodes for the rotation", "pyswarm", client_s, "s")
+    return measured

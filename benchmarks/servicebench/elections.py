@@ -3,34 +3,30 @@
 import base64
 import http.client
 import time
-from collections import defaultdict
-from collections.abc import Mapping
 
-from storebench.figures import log, timed
+from storebench.figures import timed
 from support.cluster import Cluster
 
 from pyswarm.common.ids import new_id
 from servicebench.operations import poll
-from servicebench.systems import in_turn
-from servicebench.table import Figure
+from servicebench.systems import Clusters, in_turn, only_pyswarm
+from servicebench.table import SampleTable
 
-#: The election timeout is random, so each repetition has several rounds.
-ROUNDS = 3
+#: The election timeout is random, so elections are measured more often than anything else.
+ELECTIONS_PER_ROUND = 3
 #: A manager that has just started takes part in elections only after this time.
 _STARTED_S = 3.0
 
 
-def bench_elections(clusters: Mapping[str, Cluster], repeat: int) -> list[Figure]:
+def bench_elections(clusters: Clusters, rounds: int) -> SampleTable:
     """Measures the time to the next change after the leader's process is killed, and after its host is lost."""
-    figures = []
-    for what, is_host_lost in (("leader killed, next change", False), ("leader's host lost, next change", True)):
-        samples: dict[str, list[float]] = defaultdict(list)
-        for number in range(ROUNDS * repeat):
-            for name, cluster in in_turn(clusters, number):
-                samples[name].append(_lose_leader(cluster, is_host_lost=is_host_lost))
-                log(f"{what}, {name}: after {samples[name][-1]:.2f} s")
-        figures.append(Figure(what, samples))
-    return figures
+    measured = SampleTable()
+    for event, is_host_lost in (("killing the leader", False), ("losing the leader's host", True)):
+        for number in range(rounds):
+            for system, cluster in in_turn(only_pyswarm(clusters), number):
+                took_s = _lose_leader(cluster, is_host_lost=is_host_lost)
+                measured.add(f"From {event} until the next change is stored", system, took_s, "s")
+    return measured
 
 
 def _lose_leader(cluster: Cluster, *, is_host_lost: bool) -> float:

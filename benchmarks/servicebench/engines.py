@@ -2,26 +2,23 @@
 directly through each engine.
 """
 
-from collections import defaultdict
-
-from storebench.figures import log
 from support.cluster import Cluster
 from support.lab import Lab
 
 from servicebench.floor import DirectContainers
 from servicebench.operations import create_service, make_network, remove_service
-from servicebench.table import Figure
+from servicebench.table import SampleTable
 
 REPLICAS = (10, 30)
 #: Long enough to download engines of other releases, which happens once.
 UP_LIMIT_S = 400.0
 
 
-def bench_engines(engines: str, repeat: int) -> list[Figure]:
+def bench_engines(engines: str, repeat: int) -> SampleTable:
     """Times ``service create`` and direct container creation on one host for each release in ``engines``, a list
     as ``lab up --engine`` takes it.
     """
-    samples: dict[str, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
+    measured = SampleTable()
     hosts = engines.count(",") + 1
     with Lab("bengine") as lab:
         lab.down()
@@ -35,8 +32,8 @@ def bench_engines(engines: str, repeat: int) -> list[Figure]:
         for _ in range(repeat):
             for count in REPLICAS:
                 for host in cluster.hosts:
-                    _measure(cluster, host, count, samples[f"create {count} on {_version(lab, host)}"])
-    return [Figure(what, found) for what, found in samples.items()]
+                    _measure(cluster, host, count, measured)
+    return measured
 
 
 def _version(lab: Lab, host: str) -> str:
@@ -44,10 +41,10 @@ def _version(lab: Lab, host: str) -> str:
     return shown.partition("+")[0].strip()
 
 
-def _measure(cluster: Cluster, host: str, count: int, found: dict[str, list[float]]) -> None:
-    found["pyswarm"].append(create_service(cluster, "many", count, host))
+def _measure(cluster: Cluster, host: str, count: int, measured: SampleTable) -> None:
+    what = f"Starting {count} tasks on engine {_version(cluster.lab, host)}"
+    measured.add(what, "pyswarm", create_service(cluster, "many", count, host), "s")
     remove_service(cluster, "many")
     directly = DirectContainers(cluster, "floor", count, hosts=[host])
-    found["engines"].append(directly.create())
+    measured.add(what, "engines", directly.create(), "s")
     directly.remove()
-    log(f"{count} on {host}: {found['pyswarm'][-1]:.2f} s, engine directly {found['engines'][-1]:.2f} s")

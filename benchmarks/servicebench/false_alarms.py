@@ -2,85 +2,61 @@
 host is lost."""
 
 import time
-from collections import defaultdict
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 
 from storebench.figures import log
-from storebench.releases import THIS_CHECKOUT, daemons_of
 from support.cluster import Cluster
 from support.docker_swarm import DockerSwarm
-from support.lab import Lab
 
-from servicebench.operations import create_service, make_network, must, poll, remove_service, spec_of
-from servicebench.systems import MANAGERS, Systems
-from servicebench.table import aligned
+from servicebench.operations import create_service, must, poll, remove_service, spec_of
+from servicebench.systems import Clusters, cluster_of, in_turn
+from servicebench.table import SampleTable
 
 NAME = "steady"
 PAUSE_S = 8.0
 CUTS = 3
-STARTED_AT_ONCE = 6
 POLL_S = 2.0
 #: Longer than either system waits for a silent node.
 WATCHED_S = 45.0
-#: The replaced tasks in each round, by system.
-Replaced = dict[str, list[int]]
 
 
-def bench_paused(systems: Systems, repeat: int) -> Replaced:
+def bench_paused(clusters: Clusters, repeat: int) -> SampleTable:
     """Pauses the process that sends a worker's heartbeats, and returns how many tasks each system replaced in each
     round.
     """
-    replaced: Replaced = defaultdict(list)
+    measured = SampleTable()
     for number in range(repeat):
-        for name, cluster in systems.in_turn(number):
-            host, process = cluster.hosts[-1], "engine" if cluster is systems.swarm else "daemon"
+        for name, cluster in in_turn(clusters, number):
+            host, process = cluster.hosts[-1], "engine" if isinstance(cluster, DockerSwarm) else "daemon"
             create_service(cluster, NAME, 3 * len(cluster.hosts))
             before = _wanted(cluster)
             cluster.lab.kill(host, process, "STOP")
             time.sleep(PAUSE_S)
             cluster.lab.kill(host, process, "CONT")
             time.sleep(PAUSE_S)
-            replaced[name].append(len(before.keys() - _wanted(cluster).keys()))
-            log(f"daemon paused, {name}: {replaced[name][-1]} of {len(before)} tasks replaced")
+            replaced = len(before.keys() - _wanted(cluster).keys())
+            measured.count(f"Tasks replaced when a worker's daemon is paused for {PAUSE_S:g} s", name, replaced)
             remove_service(cluster, NAME)
-    return replaced
+    return measured
 
 
-def bench_leader_lost(hosts: int, release: str) -> Replaced:
-    """Cuts off the leader's host several times, and returns how many tasks on other hosts each system replaced.
-    The systems run one after the other, as so many hosts keep the machine busy. ``release`` is the earlier release
-    of pyswarm that is among them.
+def bench_leader_lost(systems: Sequence[str], hosts: int) -> SampleTable:
+    """Cuts off the leader's host several times, and counts the tasks on other hosts that each system replaced. The
+    systems run one after the other, as so many hosts keep the machine busy.
     """
-    replaced: Replaced = {}
-    for name, kind in (("pyswarm", Cluster), (release, Cluster), ("swarm", DockerSwarm)):
-        with daemons_of(release if name == release else THIS_CHECKOUT), _cluster(kind, hosts) as cluster:
+    measured = SampleTable()
+    what = f"Tasks replaced on other hosts when the leader of {hosts} hosts is cut off"
+    for system in systems:
+        with cluster_of(system, hosts) as cluster:
             # Docker Swarm's routing mesh needs IPVS, which not every machine's kernel has.
-            if kind is Cluster:
+            if not isinstance(cluster, DockerSwarm):
+                cluster.wait_etcd()
                 _publish_everywhere(cluster)
             must(cluster, "POST", "/services/create", spec_of(NAME, 2 * hosts))
-            replaced[name] = [_cut_leader(cluster, name) for _ in range(CUTS)]
-    return replaced
-
-
-def replaced_table(what: str, replaced: Replaced) -> str:
-    """Returns a table with the number of needlessly replaced tasks in each round, by system."""
-    counts = (", ".join(map(str, each)) for each in replaced.values())
-    return aligned([["tasks replaced without need", *replaced, "aim"], [what, *counts, "0"]])
-
-
-@contextmanager
-def _cluster(kind: type[Cluster], hosts: int) -> Iterator[Cluster]:
-    with Lab("bmany") as lab:
-        lab.down()
-        for some in (*range(STARTED_AT_ONCE, hosts, STARTED_AT_ONCE), hosts):
-            lab.up(some, engines_only=kind is DockerSwarm)
-        cluster = kind(lab, hosts, MANAGERS)
-        cluster.form()
-        if kind is Cluster:
-            cluster.wait_etcd()
-        make_network(cluster)
-        yield cluster
+            for _ in range(CUTS):
+                measured.count(what, system, _cut_leader(cluster, system))
+    return measured
 
 
 def _publish_everywhere(cluster: Cluster) -> None:

@@ -4,13 +4,14 @@ import asyncio
 import re
 import time
 from pathlib import Path
-from typing import Any
 
 from lab import api
 from storebench.child import BenchProcess
 from storebench.figures import cpu_s, log, rss_mib
 from support.cluster import Cluster
 from support.lab import Lab
+
+from servicebench.table import SampleTable
 
 ALONE_S = 10.0
 SETTLE_S = 10.0
@@ -19,7 +20,7 @@ POLL_S = 1.0
 SECONDS = 30.0
 
 
-async def bench_heartbeats(count: int) -> dict[str, Any]:
+async def bench_heartbeats(count: int) -> SampleTable:
     """Measures the processor use of a manager that gets heartbeats from ``count`` simulated agents. Makes and
     removes its own lab.
     """
@@ -31,15 +32,7 @@ async def bench_heartbeats(count: int) -> dict[str, Any]:
         return await _measure(cluster, count)
 
 
-def line(found: dict[str, Any]) -> str:
-    """Returns the result as a line for people."""
-    return (
-        f"heartbeats: a manager with {found['agents']} agents uses {found['percent_of_a_core']['manager']} % of a "
-        f"core for {found['heartbeats_per_s']} a second, {found['percent_without_agents']['manager']} % without"
-    )
-
-
-async def _measure(cluster: Cluster, count: int) -> dict[str, Any]:
+async def _measure(cluster: Cluster, count: int) -> SampleTable:
     lab, host = cluster.lab, cluster.ask
     token = lab.sh(host, "pyswarm", "swarm", "join-token", "-q", "worker").stdout.strip()
     root = next(iter(lab.datadir.glob(f"{host}/**/certs/ca.crt")))
@@ -60,16 +53,15 @@ async def _measure(cluster: Cluster, count: int) -> dict[str, Any]:
         seen = await agents.ask("look")
     finally:
         await agents.kill()
-    return {
-        "agents": seen["connected"],
-        "sessions_lost_meanwhile": seen["lost"] - lost,
-        "seconds": SECONDS,
-        "heartbeats_per_s": round(answered / SECONDS, 1),
-        "percent_of_a_core": busy,
-        "percent_without_agents": alone,
-        "percent_of_all_agents": client,
-        "manager_rss_mib": rss_mib(cluster.processes(host)["manager"]),
-    }
+    log(f"percent of a core: {busy}, and {client} for all agents")
+    measured = SampleTable()
+    measured.add("Connected agents", "pyswarm", seen["connected"])
+    measured.add("Sessions that were lost", "pyswarm", seen["lost"] - lost)
+    measured.add("Heartbeats in a second", "pyswarm", answered / SECONDS)
+    measured.add("Share of a core that the manager uses", "pyswarm", busy["manager"], "%")
+    measured.add("The same without these agents", "pyswarm", alone["manager"], "%")
+    measured.add("Resident memory of the manager", "pyswarm", rss_mib(cluster.processes(host)["manager"]), "MiB")
+    return measured
 
 
 async def until_all_are_heard(agents: BenchProcess, count: int) -> None:

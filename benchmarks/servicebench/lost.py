@@ -1,23 +1,17 @@
-"""Measures how long after a worker's cable is pulled its tasks run elsewhere, and how long after the loss of the
-leader the next change is stored.
-"""
+"""Measures how long after a worker's cable is pulled its tasks run elsewhere."""
 
-from collections import defaultdict, deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
 from storebench.figures import log, timed
 from support.cluster import Cluster
 
-from servicebench.elections import bench_elections
 from servicebench.operations import create_service, poll, remove_service
-from servicebench.systems import Systems, cluster_of
-from servicebench.table import Figure
+from servicebench.systems import Clusters, in_turn
+from servicebench.table import SampleTable
 
 REPLICAS = 8
 NAME = "moving"
-AIM = ("pyswarm s", 5.0)
-FIREWALL_AIM = ("pyswarm/swarm", 1.0)
 
 
 def lose_worker(cluster: Cluster) -> tuple[float, int]:
@@ -42,36 +36,27 @@ def lose_worker(cluster: Cluster) -> tuple[float, int]:
     return took_s, moving
 
 
-def bench_lost(systems: Systems, repeat: int, release: str) -> list[Figure]:
-    """Measures how soon a lost worker's tasks run elsewhere, with and without a firewall on the worker, in
-    pyswarm, Docker Swarm and an earlier release of pyswarm. For the two releases of pyswarm, it also measures how
-    soon the leader is replaced.
-    """
-    with cluster_of(release, len(systems.pyswarm.hosts)) as earlier:
-        clusters = [(release, earlier), *systems.in_turn(0)]
-        plain = _rounds(clusters, repeat, "host lost")
-        with ExitStack() as firewalls:
-            for _, cluster in clusters:
-                firewalls.enter_context(_firewall(cluster))
-            firewalled = _rounds(clusters, repeat, "host behind a firewall lost")
-        elections = bench_elections({release: earlier, "pyswarm": systems.pyswarm}, repeat)
-    return [
-        Figure("host lost, tasks run elsewhere", plain, AIM),
-        Figure("the same behind a firewall", firewalled, FIREWALL_AIM),
-        *elections,
-    ]
+def bench_lost(clusters: Clusters, repeat: int) -> SampleTable:
+    """Measures how soon a lost worker's tasks run elsewhere."""
+    return _rounds(clusters, repeat, "From losing a host until its tasks run elsewhere")
 
 
-def _rounds(clusters: Sequence[tuple[str, Cluster]], repeat: int, what: str) -> dict[str, list[float]]:
-    samples: dict[str, list[float]] = defaultdict(list)
-    order = deque(clusters)
-    for _ in range(repeat):
-        for name, cluster in order:
+def bench_firewall(clusters: Clusters, repeat: int) -> SampleTable:
+    """Measures how soon a lost worker's tasks run elsewhere, if its firewall drops the leader's probes."""
+    with ExitStack() as firewalls:
+        for cluster in clusters.values():
+            firewalls.enter_context(_firewall(cluster))
+        return _rounds(clusters, repeat, "From losing a worker behind a firewall until its tasks run elsewhere")
+
+
+def _rounds(clusters: Clusters, repeat: int, what: str) -> SampleTable:
+    measured = SampleTable()
+    for number in range(repeat):
+        for system, cluster in in_turn(clusters, number):
             took_s, moving = lose_worker(cluster)
-            samples[name].append(took_s)
-            log(f"{what}, {name}: {moving} tasks run elsewhere after {took_s:.2f} s")
-        order.rotate()
-    return samples
+            log(f"{system}: {moving} tasks had to move")
+            measured.add(what, system, took_s, "s")
+    return measured
 
 
 @contextmanager

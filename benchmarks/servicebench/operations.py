@@ -61,16 +61,25 @@ def create_service(cluster: Cluster, name: str, replicas: int, host: str = "") -
     spec = spec_of(name, replicas)
     if host:
         spec["TaskTemplate"]["Placement"] = {"Constraints": [f"node.hostname=={host}"]}
+    return start_service(cluster, spec)
+
+
+def start_service(cluster: Cluster, spec: dict[str, Any]) -> float:
+    """Creates a service from its spec, and returns the seconds until the API shows all its tasks as RUNNING."""
 
     def create() -> None:
         must(cluster, "POST", "/services/create", spec)
-        _poll_running(cluster, name, replicas)
+        _poll_running(cluster, spec["Name"], spec["Mode"]["Replicated"]["Replicas"])
 
     return timed(create)
 
 
+def _poll_interval_s(tasks: int) -> float:
+    return min(max(POLL_S, tasks * _POLL_PER_TASK_S), _LONGEST_POLL_S)
+
+
 def _poll_running(cluster: Cluster, name: str, replicas: int) -> None:
-    every_s = min(max(POLL_S, replicas * _POLL_PER_TASK_S), _LONGEST_POLL_S)
+    every_s = _poll_interval_s(replicas)
     poll(lambda: _running_count(cluster, name) >= replicas, f"{replicas} tasks of {name} run", every_s)
 
 
@@ -85,6 +94,31 @@ def change_service(cluster: Cluster, spec: dict[str, Any]) -> None:
     """Updates the service that has the spec's name."""
     version = cluster.get(f"/services/{spec['Name']}")["Version"]["Index"]
     must(cluster, "POST", f"/services/{spec['Name']}/update?version={version}", spec)
+
+
+def replace_tasks(cluster: Cluster, name: str, change: Callable[[], None]) -> float:
+    """Calls ``change``, and returns the seconds until new tasks run in the place of all of a service's tasks."""
+    old = {task.id for task in cluster.running(name)}
+
+    def is_replaced() -> bool:
+        if len({task.id for task in cluster.running(name)} - old) < len(old):
+            return False
+        # The list with the ended tasks grows with each update, so it is read only at the end.
+        return not any(task.id in old and task.state == "running" for task in cluster.tasks(name))
+
+    def replace() -> None:
+        change()
+        poll(is_replaced, f"the tasks of {name} are replaced", _poll_interval_s(len(old)))
+
+    return timed(replace)
+
+
+def wait_for_update(cluster: Cluster, name: str) -> None:
+    """Waits until no update of a service is in progress. An update watches its last tasks for some seconds."""
+    poll(
+        lambda: (cluster.get(f"/services/{name}").get("UpdateStatus") or {}).get("State") != "updating",
+        f"the update of {name} has ended",
+    )
 
 
 def scale_service(cluster: Cluster, spec: dict[str, Any]) -> float:
@@ -102,11 +136,12 @@ def remove_service(cluster: Cluster, name: str) -> tuple[float, float]:
     left.
     """
     engines = [cluster.lab.engine(host) for host in cluster.hosts]
+    every_s = _poll_interval_s(_containers(engines, name)["running"])
     began_s = time.monotonic()
     must(cluster, "DELETE", f"/services/{name}")
-    poll(lambda: _containers(engines, name)["running"] == 0, f"no container of {name} runs")
+    poll(lambda: _containers(engines, name)["running"] == 0, f"no container of {name} runs", every_s)
     stopped_s = time.monotonic() - began_s
-    poll(lambda: _containers(engines, name)["all"] == 0, f"no container of {name} is left")
+    poll(lambda: _containers(engines, name)["all"] == 0, f"no container of {name} is left", every_s)
     return stopped_s, time.monotonic() - began_s
 
 

@@ -1,81 +1,133 @@
-"""Measures how long it takes until all tasks of a service have a secret's new content.
+"""Measures how long it takes until all tasks of a large service have a secret's new content.
 
 With pyswarm the secret gets a new version. Docker Swarm needs another secret, and an update of the service.
 """
 
 import base64
-from collections import defaultdict
-from collections.abc import Mapping
-from dataclasses import dataclass
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
 from typing import Any
 
-from storebench.figures import log, median, timed
+from storebench.figures import log
 from support.cluster import Cluster
 from support.docker_swarm import DockerSwarm
+from support.outside import Outside
+from support.requester import Requester
+from traffic import host_namespace
 
-from servicebench.accounts import Accounts
+from pyswarm.common.ids import new_id
+from servicebench.accounts import Accounts, of_control_plane
 from servicebench.counts import work_counts
-from servicebench.operations import change_service, must, poll, remove_service, spec_of
-from servicebench.systems import in_turn
-from servicebench.table import Figure
+from servicebench.operations import (
+    change_service,
+    must,
+    poll,
+    remove_service,
+    replace_tasks,
+    spec_of,
+    start_service,
+    wait_for_update,
+)
+from servicebench.systems import Clusters, in_turn, on_all, only_pyswarm
+from servicebench.table import SampleTable
 
-REPLICAS = 100
-PARALLELISM = 20
-AIM = ("pyswarm/swarm", 1.0)
 NAME, SECRET = "holder", "password"
-#: Each request lists all tasks, which at a faster pace would show in the measurement.
-POLL_S = 1.0
-
-#: By system and then by kind, an amount of work.
-Work = dict[str, dict[str, float]]
-
-
-@dataclass(frozen=True)
-class Rotation:
-    """The result of all rounds: the times, and the medians of the processor seconds and of pyswarm's counts."""
-
-    figure: Figure
-    processor_s: Work
-    counts_per_task: Work
+_PORT = 8080
+#: Hosts go on with work that they have put off, so processor time is counted for this much longer.
+_AFTERWARDS_S = 2.0
+#: On SIGTERM this server stops listening at once, and ends when its open requests are answered.
+_GRACEFUL_SERVER = (
+    "trap 'kill $!; wait; while kill -0 -1 2>/dev/null; do sleep 0.1; done; exit 0' TERM; "
+    "httpd -f -p 80 -h /www & wait"
+)
 
 
-def bench_rotate(clusters: Mapping[str, Cluster], repeat: int) -> Rotation:
-    """Measures, for each cluster in turn, the time from a change of a secret until all tasks are replaced, and the
-    work that this takes.
+def bench_rotate(clusters: Clusters, repeat: int, replicas: int) -> SampleTable:
+    """Starts a service and replaces its tasks, in each cluster in turn. Measures the time of both steps, and
+    pyswarm's work.
     """
-    samples: dict[str, list[float]] = defaultdict(list)
-    processor_s: dict[str, list[dict[str, float]]] = defaultdict(list)
-    counts: dict[str, list[dict[str, float]]] = defaultdict(list)
+    times, work = SampleTable(), SampleTable()
     for number in range(repeat):
-        for name, cluster in in_turn(clusters, number):
-            is_pyswarm = not isinstance(cluster, DockerSwarm)
-            _create(cluster)
-            before = work_counts(cluster) if is_pyswarm else None
-            accounts = Accounts(cluster.lab.prefix)
-            seconds = _rotate(cluster, has_versions=is_pyswarm)
-            processor_s[name].append(accounts.read())
-            if before is not None:
-                done = work_counts(cluster) - before
-                counts[name].append({what: count / REPLICAS for what, count in done.items()})
+        for system, cluster in in_turn(clusters, number):
+            spec = _spec_with_new_secret(cluster, SECRET, replicas)
+            with _processor_time(work, system, cluster, "starting"):
+                times.add(f"Starting {replicas} tasks", system, start_service(cluster, spec), "s")
+            with _counts(work, system, cluster, replicas), _processor_time(work, system, cluster, "replacing"):
+                _rotate(times, system, cluster, replicas)
             _remove(cluster)
-            samples[name].append(seconds)
-            log(f"rotate, {name}: {seconds:.2f} s")
-    figure = Figure(f"a new secret in {REPLICAS} tasks", samples, AIM)
-    return Rotation(figure, _medians(processor_s), _medians(counts))
+    times.extend(work)
+    return times
 
 
-def _medians(rounds_by_system: Mapping[str, list[dict[str, float]]]) -> Work:
-    """Returns, for each system and kind of work, the median of the rounds."""
-    medians: Work = {}
-    for system, rounds in rounds_by_system.items():
-        medians[system] = {kind: median([work.get(kind, 0.0) for work in rounds], 2) for kind in rounds[0]}
-    return medians
+def bench_traffic(clusters: Clusters, repeat: int, replicas: int) -> SampleTable:
+    """Replaces the tasks of a web server while a client sends requests to its published port. Docker Swarm is left
+    out, because its routing mesh needs IPVS, which not every machine's kernel has.
+    """
+    measured, clusters = SampleTable(), only_pyswarm(clusters)
+    for cluster in clusters.values():
+        _start_server(cluster, replicas)
+    for number in range(repeat):
+        for system, cluster in in_turn(clusters, number):
+            wait_for_update(cluster, NAME)
+            client = Requester(host_namespace(cluster, "sw"), cluster.lab.ip(cluster.hosts[-1]), _PORT)
+            with client, _processor_time(measured, system, cluster, "replacing"):
+                _rotate(measured, system, cluster, replicas)
+            log(f"requests, {system}: {client.tally}")
+            measured.count("Answered requests", system, client.tally.good)
+            measured.count("Failed requests", system, client.tally.failed)
+            measured.count("Requests that a lost packet delayed", system, len(client.tally.slow))
+    on_all(clusters, _remove)
+    return measured
 
 
-def _create(cluster: Cluster) -> None:
-    must(cluster, "POST", "/secrets/create", _secret(SECRET, "one"))
-    must(cluster, "POST", "/services/create", _spec(cluster, SECRET))
-    poll(lambda: len(_running(cluster)) == REPLICAS, f"the tasks of {NAME} run", POLL_S)
+@contextmanager
+def _processor_time(measured: SampleTable, system: str, cluster: Cluster, activity: str) -> Iterator[None]:
+    """Records the processor time that pyswarm's control plane uses for the block, and logs that of all kinds of
+    processes.
+    """
+    accounts = Accounts(cluster.lab.prefix)
+    yield
+    time.sleep(_AFTERWARDS_S)
+    spent_s = accounts.read()
+    log(f"processor seconds for {activity}, {system}: {spent_s}")
+    if not isinstance(cluster, DockerSwarm):
+        measured.add(f"Processor time of the control plane for {activity}", system, of_control_plane(spent_s), "s")
+
+
+@contextmanager
+def _counts(measured: SampleTable, system: str, cluster: Cluster, replicas: int) -> Iterator[None]:
+    """Records pyswarm's writes and passes during the block, for each of ``replicas`` tasks."""
+    if isinstance(cluster, DockerSwarm):
+        yield
+        return
+    before = work_counts(cluster)
+    yield
+    for what, count in work_counts(cluster).items():
+        measured.add(f"For each replaced task: {what}", system, (count - before[what]) / replicas)
+
+
+def _start_server(cluster: Cluster, replicas: int) -> None:
+    spec = _spec_with_new_secret(cluster, SECRET, replicas)
+    spec["TaskTemplate"]["ContainerSpec"]["Args"] = ["sh", "-c", _GRACEFUL_SERVER]
+    spec["EndpointSpec"] = {"Ports": [{"TargetPort": 80, "PublishedPort": _PORT}]}
+    start_service(cluster, spec)
+    poll(lambda: bool(Outside(cluster.lab).get(cluster.lab.ip(cluster.hosts[-1]), _PORT)), "the port answers")
+    time.sleep(_AFTERWARDS_S)
+
+
+def _rotate(measured: SampleTable, system: str, cluster: Cluster, replicas: int) -> None:
+    took_s = replace_tasks(cluster, NAME, partial(_change_secret, cluster, replicas))
+    measured.add(f"Replacing {replicas} tasks, {_parallelism(replicas)} at a time", system, took_s, "s")
+
+
+def _change_secret(cluster: Cluster, replicas: int) -> None:
+    if isinstance(cluster, DockerSwarm):
+        change_service(cluster, _spec_with_new_secret(cluster, f"{SECRET}-2", replicas))
+    else:
+        version = cluster.get(f"/secrets/{SECRET}")["Version"]["Index"]
+        must(cluster, "POST", f"/secrets/{SECRET}/update?version={version}", _random_secret(SECRET))
 
 
 def _remove(cluster: Cluster) -> None:
@@ -84,37 +136,19 @@ def _remove(cluster: Cluster) -> None:
         must(cluster, "DELETE", f"/secrets/{secret['ID']}")
 
 
-def _rotate(cluster: Cluster, *, has_versions: bool) -> float:
-    before = _running(cluster)
-
-    def replaced() -> bool:
-        running = _running(cluster)
-        return len(running) == REPLICAS and not running & before
-
-    def rotate() -> None:
-        if has_versions:
-            version = cluster.get(f"/secrets/{SECRET}")["Version"]["Index"]
-            must(cluster, "POST", f"/secrets/{SECRET}/update?version={version}", _secret(SECRET, "two"))
-        else:
-            must(cluster, "POST", "/secrets/create", _secret(f"{SECRET}-2", "two"))
-            change_service(cluster, _spec(cluster, f"{SECRET}-2"))
-        poll(replaced, f"the tasks of {NAME} are replaced", POLL_S)
-
-    return timed(rotate)
+def _parallelism(replicas: int) -> int:
+    return max(1, replicas // 5)
 
 
-def _running(cluster: Cluster) -> set[str]:
-    return {task["ID"] for task in cluster.get("/tasks") if task["Status"]["State"] == "running"}
+def _random_secret(name: str) -> dict[str, str]:
+    return {"Name": name, "Data": base64.b64encode(new_id().encode()).decode()}
 
 
-def _secret(name: str, text: str) -> dict[str, str]:
-    return {"Name": name, "Data": base64.b64encode(text.encode()).decode()}
-
-
-def _spec(cluster: Cluster, secret: str) -> dict[str, Any]:
-    """Returns the spec of the measured service, with a reference to the secret of this name."""
-    spec = spec_of(NAME, REPLICAS, UpdateConfig={"Parallelism": PARALLELISM})
+def _spec_with_new_secret(cluster: Cluster, secret: str, replicas: int) -> dict[str, Any]:
+    """Creates a secret of this name, and returns the spec of the measured service with a reference to it."""
+    secret_id = must(cluster, "POST", "/secrets/create", _random_secret(secret))["ID"]
+    spec = spec_of(NAME, replicas, UpdateConfig={"Parallelism": _parallelism(replicas)})
     target = {"Name": SECRET, "UID": "0", "GID": "0", "Mode": 0o444}
-    reference = {"File": target, "SecretID": cluster.get(f"/secrets/{secret}")["ID"], "SecretName": secret}
+    reference = {"File": target, "SecretID": secret_id, "SecretName": secret}
     spec["TaskTemplate"]["ContainerSpec"]["Secrets"] = [reference]
     return spec

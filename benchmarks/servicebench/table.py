@@ -1,75 +1,71 @@
-"""Shows the figures of the systems side by side, as JSON and as a table for people."""
+"""Collects the samples of the compared systems, and shows them side by side."""
 
+import statistics
 from collections.abc import Sequence
-from dataclasses import dataclass
-from typing import Any
+from typing import Self
 
-from storebench.figures import median
+from figures_page import RELEASE, quantity
+from storebench.figures import log
 
-SYSTEMS = ("pyswarm", "swarm", "engines", "0.4", "0.5", "0.6")
-RATIOS = (
-    ("pyswarm", "swarm"),
-    ("pyswarm", "engines"),
-    ("swarm", "engines"),
-    ("pyswarm", "0.4"),
-    ("pyswarm", "0.5"),
-    ("pyswarm", "0.6"),
-    ("0.5", "swarm"),
-)
+_TITLES = {"pyswarm": f"pyswarm {RELEASE}", "swarm": "Docker Swarm", "engines": "Engines alone"}
 
 
-@dataclass(frozen=True)
-class Figure:
-    """One thing that was measured, with the samples of each system in seconds.
+class SampleTable:
+    """The samples of one table, which has a row for each measured quantity and a column for each system."""
 
-    ``aim`` is what one of the ratios, or the seconds of pyswarm, should be at most.
-    """
+    def __init__(self) -> None:
+        #: The value of each round, by row and by system.
+        self.samples: dict[str, dict[str, list[float]]] = {}
+        #: The unit of each row that shows medians. The other rows show sums.
+        self._units: dict[str, str] = {}
 
-    what: str
-    samples: dict[str, list[float]]
-    aim: tuple[str, float] | None = None
+    def add(self, what: str, system: str, value: float, unit: str = "") -> None:
+        """Records one round's value for a row that shows the median of the rounds."""
+        self._units[what] = unit
+        self._record(what, system, value)
 
-    @property
-    def medians(self) -> dict[str, float]:
-        """Returns the median of each system."""
-        return {system: median(found, 2) for system, found in self.samples.items() if found}
+    def count(self, what: str, system: str, events: int) -> None:
+        """Records one round's events for a row that shows their sum, because a median would hide rare failures."""
+        self._record(f"{what}, in all rounds together", system, events)
+
+    def extend(self, other: Self) -> None:
+        """Appends the rows of another table."""
+        self.samples |= other.samples
+        self._units |= other._units
 
     @property
-    def ratios(self) -> dict[str, float]:
-        """Returns the ratios between systems that were both measured."""
-        found = self.medians
-        return {f"{a}/{b}": round(found[a] / found[b], 2) for a, b in RATIOS if a in found and found.get(b)}
+    def rounds(self) -> int:
+        """The number of rounds that were measured."""
+        return max(len(values) for row in self.samples.values() for values in row.values())
 
-    def as_json(self) -> dict[str, Any]:
-        aim = {} if self.aim is None else {"aim": dict([self.aim])}
-        return {
-            **{f"{s}_s": m for s, m in self.medians.items()},
-            **self.ratios,
-            **aim,
-            "all": {s: [round(x, 2) for x in found] for s, found in self.samples.items()},
-        }
+    def rows(self) -> list[list[str]]:
+        """Returns the heading and the rows, which end with the ratios of this checkout's median to the others."""
+        peers = sorted({system for row in self.samples.values() for system in row} - {"pyswarm"})
+        titles = {system: _TITLES.get(system, f"pyswarm {system}") for system in ("pyswarm", *peers)}
+        compared = peers if self._units else []
+        rows = [["", *titles.values(), *(f"Ratio to {titles[peer]}" for peer in compared)]]
+        for what in self.samples:
+            cells = [self._cell(what, system) for system in titles]
+            rows.append([what, *cells, *(self._ratio(what, peer) for peer in compared)])
+        return rows
 
+    def _record(self, what: str, system: str, value: float) -> None:
+        self.samples.setdefault(what, {}).setdefault(system, []).append(round(value, 3))
+        log(f"{what}, {system}: {value:.2f}")
 
-def table(figures: Sequence[Figure]) -> str:
-    """Returns a line for each figure."""
-    systems = [system for system in SYSTEMS if any(system in figure.medians for figure in figures)]
-    ratios = [f"{a}/{b}" for a, b in RATIOS if a in systems and b in systems]
-    lines = [["", *(f"{system} s" for system in systems), *ratios, "aim"]]
-    for figure in figures:
-        aim = "" if figure.aim is None else f"{figure.aim[0]} <= {figure.aim[1]:g}"
-        medians, found = figure.medians, figure.ratios
-        cells = [*(_cell(medians.get(s)) for s in systems), *(_cell(found.get(r)) for r in ratios)]
-        lines.append([figure.what, *cells, aim])
-    return aligned(lines)
+    def _cell(self, what: str, system: str) -> str:
+        values = self.samples[what].get(system)
+        if not values:
+            return ""
+        if what not in self._units:
+            return quantity(sum(values))
+        return quantity(statistics.median(values), self._units[what])
 
-
-def account_table(accounts: dict[str, dict[str, float]], title: str = "processor seconds") -> str:
-    """Returns amounts by kind, such as processor seconds by kind of process, with a column for each system."""
-    kinds = dict.fromkeys(kind for spent in accounts.values() for kind in spent)
-    ordered = sorted(kinds, key=lambda kind: -max(spent.get(kind, 0.0) for spent in accounts.values()))
-    lines = [[title, *accounts]]
-    lines += [[kind, *(_cell(spent.get(kind)) for spent in accounts.values())] for kind in ordered]
-    return aligned(lines)
+    def _ratio(self, what: str, peer: str) -> str:
+        medians = {system: statistics.median(values) for system, values in self.samples[what].items()}
+        if what in self._units and "pyswarm" in medians and medians.get(peer):
+            return f"{medians['pyswarm'] / medians[peer]:.2f}"
+        return ""
 
 
 def aligned(lines: Sequence[Sequence[str]]) -> str:
@@ -83,7 +79,3 @@ def aligned(lines: Sequence[Sequence[str]]) -> str:
         for line in lines
     )
     return "\n".join("  ".join(row).rstrip() for row in rows)
-
-
-def _cell(value: float | None) -> str:
-    return "" if value is None else f"{value:.2f}"

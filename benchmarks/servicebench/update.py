@@ -1,61 +1,39 @@
 """Measures a rolling update of six replicas, two at a time."""
 
-from collections import defaultdict
-from collections.abc import Mapping
+import time
+from functools import partial
 
-from storebench.figures import log, timed
-from support.cluster import Cluster
-
-from servicebench.operations import change_service, create_service, poll, remove_service, spec_of
-from servicebench.systems import in_turn
-from servicebench.table import Figure
+from servicebench.operations import (
+    change_service,
+    create_service,
+    remove_service,
+    replace_tasks,
+    spec_of,
+    wait_for_update,
+)
+from servicebench.systems import Clusters, in_turn, on_all
+from servicebench.table import SampleTable
 
 REPLICAS = 6
 PARALLELISM = 2
 ORDERS = ("stop-first", "start-first")
-AIM = ("pyswarm/swarm", 0.5)
 NAME = "changing"
+#: The system that was measured before gets this long to finish its work.
+_SETTLE_S = 1.0
 
 
-def bench_update(clusters: Mapping[str, Cluster], repeat: int) -> list[Figure]:
-    """Measures the time until only new tasks run, and until the update is reported as complete."""
-    replaced: dict[str, dict[str, list[float]]] = {order: defaultdict(list) for order in ORDERS}
-    complete: dict[str, dict[str, list[float]]] = {order: defaultdict(list) for order in ORDERS}
+def bench_update(clusters: Clusters, repeat: int) -> SampleTable:
+    """Measures the time until only new tasks run, for each order of an update."""
+    measured = SampleTable()
+    on_all(clusters, lambda cluster: create_service(cluster, NAME, REPLICAS))
     for number in range(repeat):
         for order in ORDERS:
-            for name, cluster in in_turn(clusters, number):
-                create_service(cluster, NAME, REPLICAS)
-                replaced_s, complete_s = _update(cluster, order)
-                remove_service(cluster, NAME)
-                replaced[order][name].append(replaced_s)
-                complete[order][name].append(complete_s)
-                log(f"update {order}, {name}: replaced {replaced_s:.2f} s, complete {complete_s:.2f} s")
-    return [
-        figure
-        for order in ORDERS
-        for figure in (
-            Figure(f"update {order}, replaced", replaced[order], AIM),
-            Figure(f"update {order}, said to be complete", complete[order]),
-        )
-    ]
-
-
-def _update(cluster: Cluster, order: str) -> tuple[float, float]:
-    env = ["VERSION=2"]
-    update = {"Parallelism": PARALLELISM, "Order": order}
-    spec = spec_of(NAME, REPLICAS, env, UpdateConfig=update)
-
-    def replaced() -> bool:
-        running = [t for t in cluster.get("/tasks") if t["Status"]["State"] == "running"]
-        return len(running) == REPLICAS and all(t["Spec"]["ContainerSpec"].get("Env") == env for t in running)
-
-    def complete() -> bool:
-        status = cluster.get(f"/services/{NAME}").get("UpdateStatus") or {}
-        return bool(status.get("State") == "completed")
-
-    def replace() -> None:
-        change_service(cluster, spec)
-        poll(replaced, f"the tasks of {NAME} are replaced")
-
-    replaced_s = timed(replace)
-    return replaced_s, replaced_s + timed(lambda: poll(complete, f"the update of {NAME} is complete"))
+            update = {"Parallelism": PARALLELISM, "Order": order}
+            spec = spec_of(NAME, REPLICAS, [f"VERSION={number}-{order}"], UpdateConfig=update)
+            for system, cluster in in_turn(clusters, number):
+                time.sleep(_SETTLE_S)
+                wait_for_update(cluster, NAME)
+                took_s = replace_tasks(cluster, NAME, partial(change_service, cluster, spec))
+                measured.add(f"Replacing {REPLICAS} tasks, {PARALLELISM} at a time, {order}", system, took_s, "s")
+    on_all(clusters, lambda cluster: remove_service(cluster, NAME))
+    return measured

@@ -34,18 +34,25 @@ def parser_for(description: str, parts: Iterable[str]) -> argparse.ArgumentParse
 
 
 @contextmanager
+def interruptible() -> Iterator[None]:
+    """Makes SIGTERM and SIGHUP act like Ctrl-C, so that the block takes its labs down, and then exits quietly."""
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, signal.default_int_handler)
+    try:
+        yield
+    except KeyboardInterrupt:
+        sys.exit(128 + signal.SIGINT)
+
+
+@contextmanager
 def reporting(table: Callable[[Sequence[F]], str]) -> Iterator[tuple[list[F], dict[str, Any]]]:
     """Yields a list for figures and a dictionary for other results, and prints them at the end, also when a later
     part fails."""
-    # So that the lab is taken down, as after Ctrl-C.
-    for number in (signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, signal.default_int_handler)
     figures: list[F] = []
     results: dict[str, Any] = {}
     try:
-        yield figures, results
-    except KeyboardInterrupt:
-        sys.exit(128 + signal.SIGINT)
+        with interruptible():
+            yield figures, results
     finally:
         print(json.dumps(results | {figure.what: figure.as_json() for figure in figures}, indent=2))
         log(f"\n{table(figures)}\n")
