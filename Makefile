@@ -143,10 +143,10 @@ bench: ## Measure the main job
 	@deploy/setup.sh iperf
 	@$(PY) benchmarks/main_job.py
 
-bench-services: setup ## Measure services, beside Docker Swarm and the engines alone
+bench-services: setup ## Measure services, beside the last release and Docker Swarm
 	@$(PY) benchmarks/services.py $(if $(ONLY),--only $(ONLY)) $(if $(REPEAT),--repeat $(REPEAT)) \
 		$(if $(REPLICAS),--replicas $(REPLICAS)) $(if $(HOSTS),--hosts $(HOSTS)) \
-		$(if $(SYSTEMS),--systems $(SYSTEMS)) $(if $(BESIDE),--beside $(BESIDE))
+		$(if $(SYSTEMS),--systems $(SYSTEMS))
 
 bench-growth: setup ## Measure what one more task costs a host that has many, and what an idle host with 80 tasks uses
 	@$(PY) benchmarks/services.py --only growth

@@ -153,6 +153,6 @@ def test_the_addresses_and_ports_of_the_tunnel_are_those_of_the_code() -> None:
 
 def test_each_part_of_the_benchmark_of_volumes_has_its_method() -> None:
     parts = re.findall(r'^    "(\w+)": bench_', (ROOT / "benchmarks/volumes.py").read_text(), re.MULTILINE)
-    methods = section(DESIGN / "volumes.md", "## Figures").partition("| Method |")[2]
+    methods = section(ROOT / "docs/contributing/benchmarks.md", "## Volumes").partition("| Method |")[2]
     assert parts
     assert set(re.findall(r"^\| `(\w+)` \|", methods, re.MULTILINE)) == set(parts)

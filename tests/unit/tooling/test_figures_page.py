@@ -78,7 +78,9 @@ def test_a_ratio_stands_in_the_row_of_its_way() -> None:
 
 
 def test_the_readme_repeats_the_rows_of_the_chart() -> None:
-    repeated = re.findall(r"^\| (.+) \| (\d.*) \| (\d.*) \|$", section(ROOT / "README.md", "## Figures"), re.MULTILINE)
+    repeated = re.findall(
+        r"^\| (.+) \| (\d.*) \| (\d.*) \|$", section(ROOT / "README.md", "## Figures"), re.MULTILINE
+    )
     charted = charted_cells(figures_page.PAGE.read_text())
     assert set(repeated) == {
         (title, next(iter(cells.values())), cells["Docker Swarm"]) for title, cells in charted.items()

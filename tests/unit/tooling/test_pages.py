@@ -6,7 +6,7 @@ from functools import cache
 from pathlib import Path
 
 import pytest
-from support.pages import PAGES, ROOT, blocks, commands, documented_metrics, metrics, parse_command, section
+from support.pages import PAGES, ROOT, blocks, commands, documented_metrics, metrics, parse_command
 from support.repository import git
 from support.translated import translated
 
@@ -128,11 +128,3 @@ def test_the_api_page_lists_every_endpoint_of_pyswarm_with_its_role() -> None:
     rows = re.findall(r"^\| `(\w+ /pyswarm/.+?)` \|.*\| (\w+) \|$", text, re.MULTILINE)
     routes = [route for part in ROUTES for route in part.ROUTES if route.path.startswith("/pyswarm/")]
     assert dict(rows) == {f"{route.method} {route.path}".replace(":.+", ""): route.role for route in routes}
-
-
-def test_figures_in_the_readme_are_those_of_the_measurements() -> None:
-    text = section(ROOT / "README.md", "## Figures")
-    measured = (ROOT / "docs/design/tasks.md").read_text()
-    figures = re.findall(r"\d+\.\d+ s", text)
-    assert figures
-    assert not [figure for figure in figures if figure not in measured]
