@@ -22,7 +22,7 @@ from pyswarm.cli.shared.display import Display
 from pyswarm.cli.shared.errors import CliError, Detached
 from pyswarm.cli.shared.messages import advise, conclude
 from pyswarm.cli.shared.output import fail_with, note
-from pyswarm.cli.shared.pacing import rounds
+from pyswarm.cli.shared.pacing import pause_for_many_tasks, rounds
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.tasks.log_stream import LogLines, received
 from pyswarm.cli.tasks.states import awaits_port, is_stopped, obstacle_of
@@ -96,6 +96,7 @@ def wait_until_up(
                 _conclude_failure(stack, snapshot, health, culprits, what)
                 fail_with(_report(client, health, culprits, what, listen_advice))
             notices.show(health.statuses)
+            pause_for_many_tasks(len(snapshot.up_to_date), _POLL_S)
     except KeyboardInterrupt:
         display.say(
             "The services go on starting. 'pyswarm compose ps' shows them, and 'compose down' removes them."

@@ -15,6 +15,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.polling import polls
 from pyswarm.cli.shared.display import Display
 from pyswarm.cli.shared.errors import CliError, DaemonError
+from pyswarm.cli.shared.pacing import pause_for_many_tasks
 from pyswarm.cli.specs.domains import warn_if_unavailable
 from pyswarm.cli.specs.schedule import is_scheduled, schedule_status
 from pyswarm.cli.tasks.progress.tasks import ProgressView, ServiceSnapshot, view_of
@@ -121,6 +122,7 @@ def _watch(client: Client, service_id: str, display: Display, outcome: UpdateOut
         settled_since = (settled_since or now) if failure else 0.0
         if failure and now - settled_since >= _SETTLED_S:
             raise CliError(failure)
+        pause_for_many_tasks(len(tasks), _POLL_S)
     return service
 
 

@@ -1,5 +1,6 @@
 """The client has one way to wait, which outlasts an election."""
 
+import time
 from unittest.mock import Mock
 
 import pytest
@@ -7,6 +8,7 @@ from support.pages import ROOT
 
 from pyswarm.cli.api.polling import poll_until
 from pyswarm.cli.shared.errors import DaemonError
+from pyswarm.cli.shared.pacing import pause_for_many_tasks
 
 
 @pytest.fixture(autouse=True)
@@ -27,6 +29,12 @@ def test_a_wait_outlasts_an_election(capsys: pytest.CaptureFixture[str]) -> None
 @pytest.mark.parametrize("timeout_s", [0, 3])
 def test_a_wait_asks_a_last_time_at_its_timeout(timeout_s: int) -> None:
     assert poll_until(Mock(side_effect=range(9)), lambda _answer: False, 1.0, timeout_s) == timeout_s
+
+
+@pytest.mark.parametrize(("task_count", "extra_s"), [(0, 0), (13, 0), (40, 0.5), (100, 0.8), (10_000, 0.8)])
+def test_only_many_tasks_are_listed_less_often(task_count: int, extra_s: float) -> None:
+    pause_for_many_tasks(task_count, 0.2)
+    assert time.monotonic() == pytest.approx(extra_s)
 
 
 def test_no_command_has_a_polling_loop_of_its_own() -> None:
