@@ -106,7 +106,7 @@ class Agent:
     refuses the session because another host has this node's identity. ``etcd_version`` is given on a manager, and
     returns the version of the etcd that is installed on this host, or an empty string. ``proofs`` are signed
     statements by which the host can prove under which node IDs it was in this swarm before it left and joined
-    again.
+    again. ``is_saturated`` returns whether the host has no processor time to spare.
     """
 
     def __init__(
@@ -132,6 +132,7 @@ class Agent:
         on_removed: Callable[[str], Awaitable[None]],
         on_conflict: Callable[[], None] = lambda: None,
         etcd_version: Callable[[], Awaitable[str]] | None = None,
+        is_saturated: Callable[[], bool] = lambda: False,
         engine_timeout_s: float = ENGINE_TIMEOUT_S,
         folders: MemoryDirectories | None = None,
     ) -> None:
@@ -153,7 +154,7 @@ class Agent:
         self._journal = TaskJournal(
             TaskDB(Path(data_dir) / DATABASE), clock, self._journal_tasks, self._description_changed
         )
-        self._reports = StatusReports()
+        self._reports = StatusReports(lambda ids: is_saturated() and self._worker.are_in_burst(ids))
         self._applied = AppliedFence()
         self._images = SwarmImages(
             engine.image_store,
@@ -169,7 +170,7 @@ class Agent:
         self._claimed_volumes = ClaimedVolumes(engine, self._volumes)
         self.volume_removal = LocalVolumeRemoval(self._volumes, self.task_use, self._recorded_volumes)
         self._volume_monitor = VolumeMonitor(self._volumes, clock, collectors, self._description_changed)
-        self._worker = Worker(
+        self._worker: Worker = Worker(
             node_id=identity.node_id,
             engine=engine,
             images=self._images,

@@ -3,7 +3,7 @@ acknowledges it or no longer assigns the task to this node. Reports are sent in 
 """
 
 import asyncio
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Set
 
 import msgspec
 
@@ -20,6 +20,9 @@ PASSING_WINDOW_S = 0.3
 #: How long the report that a task runs or has ended may wait. It is short, because other tasks and users wait for
 #: that news.
 URGENT_WINDOW_S = 0.01
+#: How long reports may wait in a burst (``bursts.py``), and how often it is checked that they still may.
+BURST_WINDOW_S = 2.0
+BURST_CHECK_S = 0.25
 BATCH_SIZE = 500
 #: The size limit of a batch. It is well below what a manager accepts as one message.
 BATCH_BYTES = 1024 * 1024
@@ -64,22 +67,33 @@ def status_updates(batch: Iterable[tuple[str, TaskReport]]) -> list[pb.TaskStatu
 class StatusReports:
     """The queue of the status reports that the leader has not acknowledged yet, with at most one report for each
     task. It has a single consumer.
+
+    ``may_wait`` is given the IDs of the tasks with queued reports, if all of these reports are routine. It returns
+    whether the reports may wait for others in a burst.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, may_wait: Callable[[Set[str]], bool] = lambda _task_ids: False) -> None:
+        self._may_wait = may_wait
         self._pending: dict[str, TaskReport] = {}
+        #: The tasks whose queued report is not routine, or has replaced a queued report that was not.
+        self._prompt_ids: set[str] = set()
         self._refused: dict[str, TaskReport] = {}
         self._any = asyncio.Event()
 
-    def put(self, task_id: str, report: TaskReport) -> None:
-        """Queues a task's report for sending, in place of an older report of the task that still waits."""
+    def put(self, task_id: str, report: TaskReport, *, is_routine: bool = False) -> None:
+        """Queues a task's report for sending, in place of an older report of the task that still waits.
+        ``is_routine`` says that the report is of a kind that may wait in a burst.
+        """
+        if not is_routine:
+            self._prompt_ids.add(task_id)
         self._refused.pop(task_id, None)
         self._pending[task_id] = report
         self._any.set()
 
     def forget(self, task_id: str) -> None:
-        """Drops the reports of a task that the managers do not know any more."""
+        """Drops the reports of a task, for example because the managers do not know the task any more."""
         self._pending.pop(task_id, None)
+        self._prompt_ids.discard(task_id)
         self._refused.pop(task_id, None)
 
     async def due(self, clock: Clock) -> None:
@@ -92,14 +106,16 @@ class StatusReports:
         began_s = clock.monotonic()
         while (left_s := began_s + self._window_s - clock.monotonic()) > 0:
             self._any.clear()
-            await wait_at_most(self._any, clock, left_s)
+            await wait_at_most(self._any, clock, min(left_s, BURST_CHECK_S))
 
     @property
     def _window_s(self) -> float:
         """How many seconds the queued reports of task statuses may wait for more reports to join their batch. The
-        wait is shortest if a task runs or has ended, and longest if all tasks are in short-lived states such as
-        PREPARING.
+        wait is shortest if a task runs or has ended, longer if all tasks are in short-lived states such as
+        PREPARING, and longest in a burst.
         """
+        if not self._prompt_ids and self._may_wait(self._pending.keys()):
+            return BURST_WINDOW_S
         states = {report.status.state for report in self._pending.values()}
         if any(state.rank >= TaskState.RUNNING.rank for state in states):
             return URGENT_WINDOW_S
@@ -116,7 +132,7 @@ class StatusReports:
         has replaced it.
         """
         if self._pending.get(task_id) is report:
-            del self._pending[task_id]
+            self.forget(task_id)
             self._refused[task_id] = report
 
     def again(self) -> None:
@@ -131,4 +147,4 @@ class StatusReports:
         """
         for task_id, report in batch:
             if self._pending.get(task_id) is report:
-                del self._pending[task_id]
+                self.forget(task_id)

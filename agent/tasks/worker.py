@@ -19,6 +19,7 @@ from pyswarm.agent.network.proxy_assignments import AssignedProxy
 from pyswarm.agent.secrets.files import TaskFiles
 from pyswarm.agent.tasks.attachments import AttachmentManager
 from pyswarm.agent.tasks.binds import BindSources
+from pyswarm.agent.tasks.bursts import are_in_burst, is_routine
 from pyswarm.agent.tasks.context import NodeContext
 from pyswarm.agent.tasks.db import DatabaseContents, DropNetwork, PutNetwork, PutTask, TaskJournal, TaskRecord
 from pyswarm.agent.tasks.manager import TaskManager
@@ -128,6 +129,11 @@ class Worker:
     def statuses(self) -> dict[str, TaskStatus]:
         """The last observed status of each task."""
         return {task_id: manager.record.status for task_id, manager in self._managers.items()}
+
+    def are_in_burst(self, unreported_ids: Set[str]) -> bool:
+        """Returns whether all of these tasks, whose reports are queued, are part of a burst (``bursts.py``)."""
+        tasks = [(manager.task, manager.record.status) for manager in self._managers.values()]
+        return are_in_burst(unreported_ids, tasks)
 
     def running_containers(self) -> list[SampledContainer]:
         """Returns the running containers of services' tasks, for sampling their usage."""
@@ -441,7 +447,9 @@ class Worker:
     # --- from the task managers ---
 
     def _status_changed(self, task_id: str) -> None:
-        self._reports.put(task_id, self._managers[task_id].report)
+        manager = self._managers[task_id]
+        report = manager.report
+        self._reports.put(task_id, report, is_routine=not report.macs and is_routine(manager.task, report.status))
 
     def _forgotten(self, task_id: str) -> None:
         self._managers.pop(task_id, None)

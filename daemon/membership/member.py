@@ -10,6 +10,8 @@ from prometheus_client import CollectorRegistry
 
 from pyswarm.agent.agent import Agent
 from pyswarm.agent.engine import DockerEngine
+from pyswarm.agent.host.usage.kernel import KernelCounters
+from pyswarm.agent.host.usage.saturation import CpuSaturation
 from pyswarm.agent.volumes.local.store import VolumeStore
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
@@ -91,6 +93,7 @@ class MemberServices:
             managers=membership.managers,
             engine=engine,
             engine_timeout_s=settings.engine_timeout_s,
+            is_saturated=CpuSaturation(KernelCounters(), clock).is_saturated,
             mtu=settings.mtu,
             public_addrs=settings.public_addrs,
             overlay=self.overlay,

@@ -52,8 +52,9 @@ class WorkerBench:
         self.folders = folders
         self.overlay = overlay
         self.clock = VirtualClock()
+        self.is_saturated = False
         self.collectors = CollectorRegistry()
-        self.reports = StatusReports()
+        self.reports = StatusReports(lambda ids: self.is_saturated and self.worker.are_in_burst(ids))
         self.routes: tuple[HostRoute, ...] = ()
         self._tasks = TaskGroupOwner("test")
         self._writing = TaskGroupOwner("test")
@@ -61,7 +62,7 @@ class WorkerBench:
         metrics = AgentMetrics(self.collectors)
         self.logs = LogFeed(engine, self.clock)
         self.task_use = TaskUseRecord(engine, folder / TASK_VOLUMES)
-        self.worker = Worker(
+        self.worker: Worker = Worker(
             node_id=NODE,
             engine=engine,
             images=SwarmImages(engine.image_store, self.clock, lambda: NOBODY, lambda _: [], folder),

@@ -84,6 +84,11 @@ class KernelCounters:
         busy_ticks = user + nice + system + irq + softirq
         return Counters(busy_ticks / os.sysconf("SC_CLK_TCK"), max(used_kib, 0) * 1024)
 
+    def idle_s(self) -> float:
+        """Returns the time that all of the host's processors together have been idle or have waited for a disk."""
+        idle, iowait = map(int, _read(f"{self._proc}/stat").split()[4:6])
+        return (idle + iowait) / os.sysconf("SC_CLK_TCK")
+
     def available_bytes(self) -> int:
         """Returns the memory that new programs can use without swapping."""
         return _field(_read(f"{self._proc}/meminfo"), b"MemAvailable:") * 1024
