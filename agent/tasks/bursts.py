@@ -5,7 +5,8 @@ Each message to the leader leads to writes to Raft and etcd, and to work on ever
 together share that cost, and also take their next step together. Reports wait only if all of this is true:
 
 - Each report says that a task is being prepared, is prepared, serves, or has stopped as it was told to. A failure,
-  a new MAC address and the state STARTING, from which on the task's own names resolve, do not wait.
+  a new MAC address and data in an image's volume do not wait. Neither does the state STARTING, because it makes
+  the task's own names resolve.
 - The engine is still working on another task of the same service, whose report is worth waiting for.
 - At least ``MIN_NEW_TASKS`` tasks of the service are new on this host, so a small update does not wait.
 - At least ``MIN_SERVING_TASKS`` other tasks of the service serve on this host, so no client needs the new tasks.
@@ -30,7 +31,7 @@ LocalTask = tuple[Task, TaskStatus]
 
 def is_routine(task: Task, status: TaskStatus) -> bool:
     """Returns whether the task's status is of a kind whose report may wait in a burst."""
-    if task.is_attachment:
+    if task.is_attachment or status.image_volumes:
         return False
     if not task.is_wanted:
         return status.state is TaskState.SHUTDOWN

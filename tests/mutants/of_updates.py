@@ -14,8 +14,25 @@ from safeguard import (
 )
 
 _LARGE_UPDATES = "component/manager/tasks/orchestrator/test_large_updates.py"
+_BURSTS = "unit/agent/tasks/test_bursts.py"
 
 MUTANTS: tuple[Mutant, ...] = (
+    safeguard(
+        "burst-without-serving-tasks",
+        "the report of a new task waits only while other tasks of its service serve",
+        "_has_burst",
+        " and serving_count >= MIN_SERVING_TASKS",
+        "",
+        f"{_BURSTS}::test_a_report_waits_only_while_others_serve_and_more_follow",
+    ),
+    safeguard(
+        "failure-waits-for-burst",
+        "the report of a failure does not wait for a burst",
+        "StatusReports.put",
+        "if not is_routine:",
+        "if False:",
+        f"{_BURSTS}::test_the_wait_in_a_burst_ends",
+    ),
     safeguard(
         "resting-slot-unwatched",
         "an update that plans only some slots notices the loss of a task in any slot",

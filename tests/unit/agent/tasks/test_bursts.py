@@ -29,6 +29,7 @@ def local(status: TaskStatus, task_id: str = "other", service: str = "web", desi
         (RUNS, "running", True),
         (STOPPED, "shutdown", True),
         (STARTS, "running", False),
+        (TaskStatus(state=TaskState.RUNNING, image_volumes={"/data": "v"}), "running", False),
         (STOPPED, "running", False),
         (UNHEALTHY, "running", False),
         (TaskStatus(state=TaskState.RUNNING, message=TaskStatus.PAUSED), "running", False),
