@@ -10,6 +10,7 @@ import pytest
 from support.env import require_binary
 from support.mesh_net import mesh_state
 from support.mesh_world import CLIENT, HOSTS, NODES, PLACED, PORTS, World
+from support.overlay_net import add_address
 
 from pyswarm.overlay.ipv6.plan import RelayPort
 from pyswarm.overlay.ipv6.process import RelayProcesses
@@ -35,7 +36,7 @@ async def relays(world: World, tmp_path: Path) -> AsyncIterator[RelayProcesses]:
     addrs += [(world.net.switch, f"{client[socket.AF_INET6]}/64", "br0") for client in (ALLOWED, REFUSED)]
     addrs.append((world.net.switch, f"{REFUSED[socket.AF_INET]}/24", "br0"))
     for space, addr, device in addrs:
-        space.ip("addr", "add", addr, "dev", device, *(["nodad"] if ":" in addr else []))
+        add_address(space.ip, addr, device)
     allow(world, *ALLOWED.values())
     processes = RelayProcesses(tmp_path)
     try:

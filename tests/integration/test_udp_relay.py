@@ -3,9 +3,10 @@
 import socket
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
+from functools import partial
 
 import pytest
-from support.overlay_net import run
+from support.overlay_net import add_address, run
 
 from pyswarm.overlay.ipv6.process import RELAY_TARGET
 from pyswarm.overlay.ipv6.udp_relay import IDLE_S, UdpRelay
@@ -63,7 +64,7 @@ class Bench:
 @pytest.fixture
 def bench(machine: None) -> Iterator[Bench]:
     run("ip", "link", "set", "lo", "up")
-    run("ip", "addr", "add", f"{SECOND_ADDR}/128", "dev", "lo", "nodad")
+    add_address(partial(run, "ip"), f"{SECOND_ADDR}/128", "lo")
     with ExitStack() as stack:
         yield Bench(stack)
 

@@ -8,10 +8,11 @@ import secrets
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+from support.env import wait_until
 from support.names import own
 
 VNI = 4097
@@ -32,6 +33,18 @@ def run(*argv: str, ok: bool = True, stdin: str | None = None) -> str:
     done = subprocess.run(argv, input=stdin, capture_output=True, text=True, timeout=20, check=False)
     assert not ok or done.returncode == 0, f"{' '.join(argv)}: {done.stderr or done.stdout}"
     return done.stdout
+
+
+def add_address(ip: Callable[..., str], addr: str, device: str) -> None:
+    """Adds an address with its prefix length, and waits until it receives packets. ``ip`` runs that program.
+
+    Even with ``nodad``, the kernel adds an IPv6 address's local route later, and drops its packets until then.
+    """
+    is_ipv6 = ":" in addr
+    ip("addr", "add", addr, "dev", device, *(["nodad"] if is_ipv6 else []))
+    if is_ipv6:
+        query = ("-6", "route", "show", "table", "all", "type", "local", addr.partition("/")[0])
+        wait_until(lambda: ip(*query), 60, f"{addr} has its local route")
 
 
 class Space:
