@@ -13,7 +13,7 @@ from pyswarm.agent.drills.failure import DrillFailed, failing_as
 from pyswarm.agent.volumes.backups.copies import remove_tree
 from pyswarm.agent.volumes.backups.repository import VolumeRepository
 from pyswarm.agent.volumes.stores import Repositories
-from pyswarm.common.errors import FailedPrecondition, Unavailable
+from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.asyncio_tasks import uninterrupted
 from pyswarm.common.system.mount_table import read_mounts
@@ -71,13 +71,9 @@ class CopiedData:
     ) -> None:
         scratch = self._directory / new_id()
         scratch.mkdir()
-        try:
-            async with repositories.open(order.grant) as served:
-                restic = VolumeRepository(require_program("restic"), served.env, scratch)
-                await served.guard(restic.restore(order.backup.snapshot, target, progress))
-        except Unavailable as exc:
-            # The requests were retried already, and a user's restore would have failed too.
-            raise FailedPrecondition(str(exc)) from exc
+        async with repositories.open(order.grant) as served:
+            restic = VolumeRepository(require_program("restic"), served.env, scratch)
+            await served.guard(restic.restore(order.backup.snapshot, target, progress))
 
     async def mount_for(self, wanted: DrillMount) -> Mount:
         """Returns the mount that shows a copy what it wants of the data. Call it before any copy has started."""

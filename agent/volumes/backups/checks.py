@@ -6,7 +6,6 @@ from pyswarm.agent.volumes.jobs import Job, Jobs
 from pyswarm.agent.volumes.stores import Repositories
 from pyswarm.common.backupstores.damage import DamagedFile, tells_of_damage
 from pyswarm.common.backupstores.restic import Restic
-from pyswarm.common.errors import FailedPrecondition, Unavailable
 from pyswarm.common.system.programs import NO_DEVICES, ProgramFailed, require_program
 from pyswarm.common.types.backup import CheckOrder, PruneOrder
 from pyswarm.proto import jobs as actions
@@ -52,8 +51,6 @@ class CheckJobs:
                     await served.guard(restic.run("check", "--no-lock", "--quiet", subset))
             except DamagedFile as exc:
                 return str(exc).encode()
-            except Unavailable as exc:
-                raise FailedPrecondition(str(exc)) from exc  # the requests were retried already
             except ProgramFailed as exc:
                 if not tells_of_damage(exc.stderr):
                     raise

@@ -107,16 +107,11 @@ class BackupJobs:
         wrap: Callable[[Send], Send] = lambda send: send,
     ) -> T:
         """Opens the restic repository to which ``grant`` gives access, runs ``work`` on it, and returns the
-        result. If the storage with the repository is unavailable during ``work``, raises FailedPrecondition, an
-        error after which the leader does not retry.
+        result.
         """
         program = require_program("restic")
         async with self._sources.scratch() as scratch, self._repositories.open(grant, wrap) as repository:
-            try:
-                return await repository.guard(work(VolumeRepository(program, repository.env, scratch)))
-            except Unavailable as exc:
-                # The requests were retried already, and a further attempt would pause the task again.
-                raise FailedPrecondition(str(exc)) from exc
+            return await repository.guard(work(VolumeRepository(program, repository.env, scratch)))
 
     async def _create(self, job: Job[BackupOrder]) -> bytes:
         order = job.request

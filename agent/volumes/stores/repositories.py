@@ -4,8 +4,8 @@ repository, and serves other nodes' requests for the backups on this node's disk
 
 import asyncio
 import hashlib
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import AbstractAsyncContextManager
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager
 from functools import partial
 
 import msgspec
@@ -28,7 +28,7 @@ from pyswarm.common.backupstores.requests import (
     read_file,
 )
 from pyswarm.common.backupstores.rest import ServedRepository, serve_repository
-from pyswarm.common.errors import NotFound, Unavailable
+from pyswarm.common.errors import FailedPrecondition, NotFound, Unavailable
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.tls import TLSIdentity
@@ -101,16 +101,24 @@ class Repositories:
         """Cancels the leader's running requests for the backup files on this node's disk."""
         await self._tasks.stop()
 
-    def open(
+    @asynccontextmanager
+    async def open(
         self, grant: RepositoryGrant, wrap: Callable[[Send], Send] = lambda send: send
-    ) -> AbstractAsyncContextManager[ServedRepository]:
-        """Returns a context manager that serves a repository to this node's restic over REST, with the access that
-        the grant allows. ``wrap`` may put itself between restic and the store.
+    ) -> AsyncIterator[ServedRepository]:
+        """Serves a repository to this node's restic over REST during the block, with the access that the grant
+        allows. ``wrap`` may put itself between restic and the store.
+
+        If the store stays unavailable, raises FailedPrecondition, an error after which the leader does not retry.
         """
         send = self._sender(grant)
         if grant.access is RepositoryAccess.READ:
             send = partial(_read_intact, send)
-        return serve_repository(wrap(send), grant.password, self._clock)
+        async with serve_repository(wrap(send), grant.password, self._clock) as served:
+            try:
+                yield served
+            except Unavailable as exc:
+                # The requests were retried already, and a further attempt at a backup would pause the task again.
+                raise FailedPrecondition(str(exc)) from exc
 
     async def drop(self, grant: RepositoryGrant, snapshot_ids: Sequence[str]) -> None:
         """Deletes snapshots without restic, which may be unable to open a damaged repository. The snapshots' data

@@ -18,7 +18,6 @@ from pyswarm.agent.volumes.paths.files import Files
 from pyswarm.agent.volumes.stores import Repositories
 from pyswarm.common.backupstores.rest import ServedRepository
 from pyswarm.common.backupstores.restic import Restic
-from pyswarm.common.errors import FailedPrecondition, Unavailable
 from pyswarm.common.system.priority import lowest_priority
 from pyswarm.common.system.programs import NO_DEVICES, require_program, started
 from pyswarm.common.types.backup import CompareOrder, CompareResult
@@ -48,10 +47,7 @@ class ComparisonJob:
         began_s = min(order.started_at.timestamp(), time.time() - order.age_s) - _CLOCK_MARGIN_S
         files = await self._volumes.files(order.volume, order.mount_point)
         async with self._sources.scratch() as scratch, self._repositories.open(order.grant) as served:
-            try:
-                return await served.guard(self._compare(order, files, began_s, served, scratch))
-            except Unavailable as exc:
-                raise FailedPrecondition(str(exc)) from exc  # the requests were retried already
+            return await served.guard(self._compare(order, files, began_s, served, scratch))
 
     async def _compare(
         self, order: CompareOrder, files: Files, began_s: float, served: ServedRepository, scratch: Path

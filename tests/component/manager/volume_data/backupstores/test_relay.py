@@ -17,7 +17,7 @@ from support.state_objects import add
 from pyswarm.agent.volumes.stores import Repositories
 from pyswarm.common.backupstores import rest
 from pyswarm.common.backupstores.disk import DiskStore
-from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound, PermissionDenied, Unavailable
+from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound, PermissionDenied
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import Secret, SecretSpec
@@ -167,7 +167,7 @@ async def test_a_node_that_is_full_or_away_is_named(swarm: Swarm) -> None:
     with pytest.raises(FailedPrecondition, match=r"the backup store on keeper .* is full"):
         await swarm.source.request(swarm.grant(swarm.source, APPEND), "POST")
     swarm.repository = Repository(node_id=(await swarm.cluster.add_worker("silent")).node_id, volume_id="v1")
-    with pytest.raises(Unavailable, match="cannot reach the backup store on silent"):
+    with pytest.raises(FailedPrecondition, match="cannot reach the backup store on silent"):
         await swarm.source.request(swarm.grant(swarm.source, APPEND), "GET")
 
 
