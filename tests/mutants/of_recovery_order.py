@@ -24,7 +24,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "recovery-awaits-data",
         "a service waits while the data of its dependency is restored",
-        "_is_data_on_its_way",
+        "_ids_awaiting_data",
         "takes_over or _has_running_recovery(view, volume)",
         "takes_over",
         ORDER,

@@ -48,6 +48,11 @@ ENDED: Final = "ended"
 NOT_RESTARTED: Final = stop_reasons.NOT_RESTARTED
 
 
+def is_given_up(task: Task) -> bool:
+    """Returns whether the task's stop reason says that the restart policy does not replace the task."""
+    return task.desired_state is TaskState.SHUTDOWN and task.stop_reason.startswith(NOT_RESTARTED)
+
+
 class CreateTask(msgspec.Struct, frozen=True):
     """An action that creates a task from the service's current spec.
 
@@ -67,6 +72,12 @@ class CreateTask(msgspec.Struct, frozen=True):
     waiting_for: str = ""
     restarts: int = 0
     replaces: str = ""
+
+
+def held_successor(task: Task, reason: str, held_for: str, restarts: int = 0) -> CreateTask:
+    """Returns the action that creates a held task in the slot of ``task``."""
+    node_id = "" if task.slot else task.node_id
+    return CreateTask(task.slot, TaskState.READY, reason, node_id, held_for=held_for, restarts=restarts)
 
 
 class ChangeTask(msgspec.Struct, frozen=True):

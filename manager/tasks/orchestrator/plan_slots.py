@@ -627,11 +627,7 @@ class PlannedSlot:
 
     def _is_settled(self, task: Task) -> bool:
         """Returns whether the task has ended, and its stop reason says that it is not restarted."""
-        return (
-            task.desired_state is TaskState.SHUTDOWN
-            and task.status.state.ended
-            and task.stop_reason.startswith(act.NOT_RESTARTED)
-        )
+        return task.status.state.ended and act.is_given_up(task)
 
     def _restart_refusal(self, task: Task) -> str:
         """Returns why the restart policy does not replace an ended task, or an empty string if it does."""

@@ -45,7 +45,7 @@ def restart_steps(service: Service, tasks: Sequence[Task]) -> list[Step]:
     return [
         Step(service, (act.ChangeTask(task, TaskState.SHUTDOWN, act.SERVICE_STARTED),))
         for task in newest.values()
-        if task.desired_state is TaskState.SHUTDOWN and task.stop_reason.startswith(act.NOT_RESTARTED)
+        if act.is_given_up(task)
     ]
 
 

@@ -29,11 +29,11 @@ from pyswarm.manager.resources.volume_records.dataset import Dataset, has_curren
 from pyswarm.manager.resources.volume_records.mounts import named_volumes
 from pyswarm.manager.tasks.orchestrator.actions import (
     DEPENDENCY_RECOVERED,
-    NOT_RESTARTED,
     OF_ITS_VOLUME,
     ChangeTask,
-    CreateTask,
     Step,
+    held_successor,
+    is_given_up,
 )
 from pyswarm.manager.tasks.orchestrator.commit import carry_out
 from pyswarm.manager.tasks.orchestrator.plan_dependencies import describe_unmet, waits_after_recovery
@@ -65,10 +65,7 @@ def _hold(tx: Transaction, task: Task) -> None:
     back to READY.
     """
     stop = ChangeTask(task, TaskState.SHUTDOWN, f"recovery{OF_ITS_VOLUME}")
-    node_id = "" if task.slot else task.node_id
-    start = CreateTask(
-        task.slot, TaskState.READY, task.reason, node_id, held_for="its dependencies", restarts=task.restarts
-    )
+    start = held_successor(task, task.reason, "its dependencies", task.restarts)
     carry_out(tx, Step(tx.view.services.find(task.service_id), (stop, start)))
 
 
@@ -117,7 +114,7 @@ def _tasks_to_renew(view: View, service: Service) -> list[Task]:
     if any(named_volumes(task) for task in newest):
         return []
     unfinished = (task for task in newest if task.status.state is not TaskState.COMPLETE)
-    return [task for task in unfinished if task.is_wanted or _is_given_up(task)]
+    return [task for task in unfinished if task.is_wanted or is_given_up(task)]
 
 
 def renewal_steps(view: View, service: Service, now: datetime) -> list[Step]:
@@ -135,8 +132,7 @@ def renewal_steps(view: View, service: Service, now: datetime) -> list[Step]:
         in_slot = view.tasks.by_slot(service.id, task.slot_key)
         old = (other for other in in_slot if other.is_wanted or other.id == task.id)
         stops = [ChangeTask(other, TaskState.SHUTDOWN, DEPENDENCY_RECOVERED) for other in old]
-        node_id = "" if task.slot else task.node_id
-        start = CreateTask(task.slot, TaskState.READY, DEPENDENCY_RECOVERED, node_id, held_for="its dependencies")
+        start = held_successor(task, DEPENDENCY_RECOVERED, "its dependencies")
         steps.append(Step(service, (*stops, start)))
     return steps
 
@@ -147,22 +143,20 @@ def _newest_tasks(tasks: Iterable[Task]) -> list[Task]:
     return list({task.slot_key: task for task in ordered}.values())
 
 
-def _is_given_up(task: Task) -> bool:
-    return task.desired_state is TaskState.SHUTDOWN and task.stop_reason.startswith(NOT_RESTARTED)
-
-
 def waits_for_recovery(view: View, service: Service, now: datetime) -> str:
     """Returns a text such as ``waiting for db to be healthy (0 of 1 tasks)`` for a service that a recovery has
     gated, or an empty string if its tasks may start.
     """
     # The agent holds a sidecar for its owner, whose task may not run before the sidecar listens on its port.
     owner = service.spec.task_template.pyswarm.network_service
+    dependencies = list(_all_dependencies(view, service))
+    recovering_ids = _ids_awaiting_data(view, service, {needed.id for _, needed in dependencies}, now)
     missing = {}
-    for dependency, needed in _all_dependencies(view, service):
+    for dependency, needed in dependencies:
         if dependency.service == owner or needed.stopped is not None or needed.spec.mode.is_job:
             continue
         tasks = view.tasks.by_service(needed.id)
-        if _is_data_on_its_way(view, service, needed, now):
+        if needed.id in recovering_ids:
             missing[needed.id] = f"the data of {dependency.service} to be recovered"
         elif _is_starting(needed, tasks, now) and (text := describe_unmet(dependency, needed, tasks, now)):
             missing[needed.id] = text
@@ -184,16 +178,18 @@ def _all_dependencies(view: View, service: Service) -> Iterator[tuple[Dependency
                 unvisited.append(needed)
 
 
-def _is_data_on_its_way(view: View, service: Service, needed: Service, now: datetime) -> bool:
-    """Returns whether a volume of ``needed``, on which ``service`` depends, is being recovered."""
+def _ids_awaiting_data(view: View, service: Service, needed_ids: set[str], now: datetime) -> set[str]:
+    """Returns the IDs of those dependencies of ``service`` that have a volume which is being recovered."""
+    awaiting_ids: set[str] = set()
     for volume in view.volumes.values():
-        if all(claim.service_id != needed.id for claim in volume.claims):
+        user_ids = needed_ids.intersection(claim.service_id for claim in volume.claims)
+        if not user_ids:
             continue
         # A synchronous standby takes over without an operation, at about the same time as other standbys.
         takes_over = Dataset(volume).is_lost(view) and has_current_standby(volume) and _is_recent(service, now)
         if takes_over or _has_running_recovery(view, volume):
-            return True
-    return False
+            awaiting_ids |= user_ids
+    return awaiting_ids
 
 
 def _has_running_recovery(view: View, volume: Volume) -> bool:
@@ -213,7 +209,7 @@ def _is_starting(service: Service, tasks: Sequence[Task], now: datetime) -> bool
         return False
     if not any(task.is_wanted for task in tasks):
         # A service that a restore has just started gets its tasks a moment later.
-        return not any(_is_given_up(task) for task in _newest_tasks(tasks))
+        return not any(is_given_up(task) for task in _newest_tasks(tasks))
     return any(task.is_wanted and not task.is_serving for task in tasks)
 
 

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from pyswarm.common.types import Task, TaskState
 from pyswarm.manager.consensus.state import Transaction
-from pyswarm.manager.tasks.orchestrator.actions import VOLUME_ADOPTED, ChangeTask, CreateTask, Step
+from pyswarm.manager.tasks.orchestrator.actions import VOLUME_ADOPTED, ChangeTask, Step, held_successor
 from pyswarm.manager.tasks.orchestrator.commit import carry_out
 
 
@@ -24,8 +24,8 @@ def replace_tasks(tx: Transaction, service_id: str, slot: int, node_id: str, rea
     stops = [ChangeTask(t, TaskState.SHUTDOWN, reason) for t in wanted if t.node_id == node_id and t.is_placed]
     if not stops:
         return
-    held_for = f"task {stops[0].task.id}, which stops"
-    start = CreateTask(slot, TaskState.READY, reason, "" if slot else node_id, held_for=held_for)
+    first = stops[0].task
+    start = held_successor(first, reason, f"task {first.id}, which stops")
     carry_out(tx, Step(service, (*stops, start) if len(stops) == len(wanted) else tuple(stops)))
 
 
@@ -40,6 +40,5 @@ def replace_outdated(tx: Transaction, outdated: Sequence[Task]) -> None:
     tasks = tx.view.tasks.by_slot(last.service_id, last.slot_key)
     is_empty = all(task in outdated or not task.is_wanted or task.status.state.ended for task in tasks)
     stops = [ChangeTask(task, TaskState.SHUTDOWN, VOLUME_ADOPTED) for task in outdated]
-    node_id, held_for = "" if last.slot else last.node_id, f"task {last.id}, which stops"
-    start = CreateTask(last.slot, TaskState.READY, last.reason, node_id, held_for=held_for)
+    start = held_successor(last, last.reason, f"task {last.id}, which stops")
     carry_out(tx, Step(tx.view.services.find(last.service_id), (*stops, start) if is_empty else tuple(stops)))
