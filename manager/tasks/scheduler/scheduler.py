@@ -1,6 +1,7 @@
 """The loop that assigns tasks to nodes. ``plan.py`` has the rules of placement."""
 
 from collections.abc import Iterator, Sequence
+from enum import Enum, auto
 from functools import cache
 
 from msgspec.structs import replace
@@ -38,6 +39,16 @@ MAX_DEBOUNCE_S = 1.0
 #: The error of a task whose placement is too large to store, because every volume that it claims is stored with
 #: the placement.
 TOO_LARGE = "its volumes have too many labels and options to be recorded"
+
+
+class _Outcome(Enum):
+    """What has become of the scheduler's decision about a task."""
+
+    STORED = auto()
+    #: The task, its owner or the node has changed, so the task needs a new decision.
+    OUTDATED = auto()
+    #: Only a later change of the store lets the task start, and that change requests a round itself.
+    WAITS = auto()
 
 
 class Scheduler(StoreLoop):
@@ -207,22 +218,19 @@ class Scheduler(StoreLoop):
         scheduling is requested for those that were outdated.
         """
         gate_for = cache(lambda tx: StartGate(tx.view))
+        outcomes: dict[str, _Outcome] = {}
 
         def carry_out(tx: Transaction, placement: TaskPlacement) -> bool:
-            return _carry_out(tx, placement, gate_for(tx))
+            outcome = outcomes[placement.task.id] = _carry_out(tx, placement, gate_for(tx))
+            return outcome is _Outcome.STORED
 
         unstored = await self.store.update_each(
             batch, carry_out, reason="scheduler", instead=self._replace_too_large
         )
-        gate, is_current = StartGate(self.store.view), True
+        is_current = True
         for placement in (p for p in unstored if p.node_id):
             self._snapshot.unplace(placement.task, placement.node_id)
-            owner = self.store.view.tasks.get(placement.owner.id) if placement.owner is not None else None
-            if owner is not None and is_waiting(owner):
-                # The round that places the owner also places its sidecar.
-                continue
-            # Only a change of the store opens the gate, and that change requests a round itself.
-            if not gate.refusal(placement.task, placement.node_id):
+            if outcomes[placement.task.id] is _Outcome.OUTDATED:
                 # The change that has outdated the assignment has yet to be handled, and wakes the loop.
                 self._plan_soon()
                 is_current = False
@@ -291,31 +299,33 @@ def policy_of(cluster: Cluster | None) -> Policy:
     return cluster.spec.pyswarm.policy if cluster is not None else Policy()
 
 
-def _carry_out(tx: Transaction, placement: TaskPlacement, gate: StartGate) -> bool:
-    """Writes the scheduler's decision about one task to the transaction, and returns True. The decision assigns a
-    node, stores an error, or stops the task whose network namespace a sidecar cannot join.
+def _carry_out(tx: Transaction, placement: TaskPlacement, gate: StartGate) -> _Outcome:
+    """Writes the scheduler's decision about one task to the transaction, unless the decision is outdated.
 
-    Returns False, and writes nothing, if the decision is outdated, for example because the task or the node has
-    changed. Also returns False if the gate before a start refuses the node, and stores the gate's message.
+    The decision assigns a node, stores an error, or stops the task whose network namespace a sidecar cannot join.
+    If the gate before a start refuses the node, only the gate's message is stored.
     """
     task = tx.view.tasks.get(placement.task.id)
     if task is None or task.version != placement.task.version:
-        return False
+        return _Outcome.OUTDATED
     owner = tx.view.tasks.get(placement.owner.id) if placement.owner is not None else None
+    if owner is not None and is_waiting(owner):
+        # The round that places the owner also places its sidecar.
+        return _Outcome.WAITS
     if placement.owner is not None and (owner is None or not has_network(owner)):
-        return False
+        return _Outcome.OUTDATED
     if owner is not None and not placement.node_id:
         _stop_for(tx, owner, task, SIDECAR_UNFIT)
-        return True
+        return _Outcome.STORED
     if not placement.node_id:
         _store_error(tx, task, placement.err)
-        return True
+        return _Outcome.STORED
     node = tx.view.nodes.get(placement.node_id)
     if node is not placement.node and facts_of(node) != facts_of(placement.node):
-        return False
+        return _Outcome.OUTDATED
     if refusal := gate.refusal(task, placement.node_id):
         _store_error(tx, task, refusal)
-        return False
+        return _Outcome.WAITS
     confirmed = "scheduler confirmed task can run on preassigned node"
     message = confirmed if task.node_id else "scheduler assigned task to node"
     status = replace(task.status, timestamp=tx.now, state=TaskState.ASSIGNED, message=message, err="")
@@ -335,7 +345,7 @@ def _carry_out(tx: Transaction, placement: TaskPlacement, gate: StartGate) -> bo
     for follower in placement.followers:
         if (other := tx.view.tasks.get(follower.id)) is not None and other.is_wanted:
             _stop_for(tx, other, task, GROUP_ELSEWHERE)
-    return True
+    return _Outcome.STORED
 
 
 def _store_error(tx: Transaction, task: Task, err: str) -> None:
