@@ -20,17 +20,22 @@ from pyswarm.manager.volume_data.operations import steps
 
 def stopped_operations(view: View) -> Iterator[Operation]:
     """Yields each operation that must not go on, marked as cancelled and with a warning that says why."""
-    for op in steps.unfinished(view):
+    large_operations = [op for op in steps.unfinished(view) if op.spec.is_large]
+    if not large_operations:
+        return
+    backups: dict[str, create.RunningBackup] = {}
+    for backup in create.running_backups(view):
+        backups.setdefault(backup.operation_id, backup)
+    for op in large_operations:
         is_writing = op.state is OperationState.RUNNING and not op.is_committed
-        if op.spec.is_large and is_writing and (reason := _why_stopped(view, op)):
+        if is_writing and (reason := _why_stopped(view, op, backups.get(op.id))):
             yield steps.aborted(replace(op, warnings=(f"it was stopped, as {reason}",)), "")
 
 
-def _why_stopped(view: View, op: Operation) -> str:
+def _why_stopped(view: View, op: Operation, running: create.RunningBackup | None) -> str:
     if op.spec.kind == records.COPY:
         node_id = large.copy_target_of(op).node_id
         return "" if op.spec.parent else _drain_of(view, node_id) or _lack_of_room(view, node_id)
-    running = next((backup for backup in create.running_backups(view) if backup.operation_id == op.id), None)
     if running is None or not op.spec.is_preemptible:
         return ""
     if large.setting(view) is LargeBackups.OFF:
