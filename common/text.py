@@ -18,6 +18,11 @@ def one_line(text: str, max_chars: int) -> str:
     return _REST.sub("", _SPACES.sub(" ", text[: max_chars * 2])).strip()[:max_chars]
 
 
+def capitalized(text: str) -> str:
+    """Returns ``text`` with a capital first letter. Unlike with ``str.capitalize``, the other letters stay."""
+    return text[:1].upper() + text[1:]
+
+
 def excerpt(text: str) -> str:
     """Returns the first 200 characters of untrusted text in a form that a message can quote: on one line, and with
     control characters escaped.

@@ -20,6 +20,7 @@ from pyswarm.cli.specs.release import is_before
 from pyswarm.common.command_lines import command_line
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.system.text_files import text_of
+from pyswarm.common.text import capitalized
 from pyswarm.common.types.notify import HEARTBEAT, check_name, check_url
 
 T = TypeVar("T")
@@ -99,7 +100,7 @@ def print_receivers(client: Client) -> None:
     if names := [name for name in _names(client) if name != HEARTBEAT]:
         emit(f"Problems are sent to: {', '.join(names)}. 'pyswarm notify test' tries that.")
     else:
-        emit(f"{_NOBODY[0].upper()}{_NOBODY[1:]}.")
+        emit(f"{capitalized(_NOBODY)}.")
 
 
 def _names(client: Client) -> list[str]:

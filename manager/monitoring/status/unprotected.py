@@ -12,7 +12,7 @@ from pyswarm.common.types.status import Unprotected
 from pyswarm.common.volumes.names import on_host
 from pyswarm.common.volumes.settings import has_snapshots
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.monitoring.status.wording import sentence
+from pyswarm.manager.monitoring.status.wording import instruction
 from pyswarm.manager.resources.volume_records.dataset import Dataset, only_project
 from pyswarm.manager.resources.volume_records.mounts import unrecorded_binds
 from pyswarm.manager.resources.volume_records.naming import (
@@ -85,7 +85,7 @@ def _paths(view: View) -> Iterator[Unprotected]:
             if not mount.read_only and may_hold_data(mount.source)
         ):
             if advice := inclusion(service, path):
-                remedies[path] = sentence(advice)
+                remedies[path] = instruction(advice)
             tasks = (task for task in view.tasks.by_service(service.id) if task.is_wanted)
             for node in filter(None, (view.nodes.get(task.node_id) for task in tasks)):
                 hostnames, services = users.setdefault(path, (set(), set()))

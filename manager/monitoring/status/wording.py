@@ -2,14 +2,15 @@
 
 import re
 
+from pyswarm.common.text import capitalized
+
 #: The most nodes, services or other objects that a sentence names.
 MAX_NAMED = 5
-#: The ordinary words with which the swarm's own phrases begin. Any other first word may be the name of a host, a
+#: The ordinary words with which the swarm's own causes begin. Any other first word may be the name of a host, a
 #: service or a program.
 _FIRST_WORD = re.compile(
-    r"(a|add|all|an|another|any|ask|bring|cannot|change|check|continue|each|every|free|give|have|heartbeat|if|it"
-    r"|its|make|most|no|none|not|nothing|only|open|port|remove|renewal|restore|rollback|run|see|set|some|task"
-    r"|the|there|these|this|try|undo|update|upgrade|use|volume|wait) "
+    r"(a|all|an|another|any|cannot|each|every|heartbeat|if|it|its|most|no|none|not|nothing|only|port|renewal"
+    r"|restore|rollback|some|task|the|there|these|this|update|volume) "
 )
 
 
@@ -18,10 +19,10 @@ def sentence(text: str) -> str:
     capital only in an ordinary word, so that names keep their spelling.
     """
     if _FIRST_WORD.match(text):
-        text = text[0].upper() + text[1:]
+        text = capitalized(text)
     return f"{text.rstrip('.')}." if text else ""
 
 
 def instruction(advice: str) -> str:
     """Returns advice as a sentence. Advice never begins with a name, so its first letter is always a capital."""
-    return sentence(advice[:1].upper() + advice[1:])
+    return sentence(capitalized(advice))

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from pyswarm.common.command_lines import command_line, in_quotes, quoted_command
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.services.project_texts import names_or_projects
-from pyswarm.common.text import abridged
+from pyswarm.common.text import abridged, capitalized
 from pyswarm.common.types.host_loss import (
     GroupPlan,
     HostLossPlan,
@@ -179,7 +179,7 @@ def _large_restore_phrase(volumes: Iterable[VolumePlan]) -> str:
 def _large_restore_sentence(groups: Iterable[GroupPlan]) -> str:
     """Returns ``_large_restore_phrase`` as a further sentence: after a full stop, and without its own."""
     text = _large_restore_phrase(_continuing_volumes(groups))
-    return f". {text[0].upper()}{text[1:]}" if text else ""
+    return f". {capitalized(text)}" if text else ""
 
 
 def _rounded_up(seconds: int) -> str:
@@ -227,7 +227,7 @@ def _mixed_copy_sentence(plans: Sequence[HostLossPlan]) -> str:
     standbys of different moments in these plans for the loss of hosts. Returns an empty string if there are none.
     """
     text = "; ".join(_mixed_copy_phrases(group for plan in plans for group in plan.groups))
-    return f" {text[0].upper()}{text[1:]}." if text else ""
+    return f" {capitalized(text)}." if text else ""
 
 
 def _newer_copy_phrases(groups: Iterable[GroupPlan]) -> list[str]:
