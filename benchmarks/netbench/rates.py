@@ -3,7 +3,7 @@ connections to a task.
 """
 
 from collections import defaultdict, deque
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 
 import mesh
 import names
@@ -52,9 +52,9 @@ def bench_rates(rig: TwoHosts, repeat: int) -> list[Comparison]:
             host.tell("update", what)
             host.tell("attach", NETWORK)
         rates["no table"] = [_rate(client, server, B, port := port + 1) for _ in range(repeat * TURNS)]
-        with ExitStack() as closing:
+        with closing(Namespace.of_process(rig.pid, [A])) as namespace:
             table = {_vip(n): tuple(endpoints[:n]) for n in BACKENDS}
-            Namespace.of_process(rig.pid, [A]).bring(table, None, VipMessages(), closing)
+            namespace.bring(table, None, VipMessages())
         for number in range(repeat * TURNS):
             order = deque(ways.items())
             order.rotate(number)

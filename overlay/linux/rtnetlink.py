@@ -276,6 +276,9 @@ class RouteSocket:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        self.close()
+
+    def close(self) -> None:
         self._socket.close()
 
     def fdb(self, index: int) -> list[tuple[int, int, Attrs]]:

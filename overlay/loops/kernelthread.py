@@ -32,16 +32,11 @@ class KernelThread:
             executor, self._executor = self._executor, None
             executor.shutdown(wait=False)
 
-    async def run(self, work: Callable[[], T], afterwards: Callable[[], None] | None = None) -> T:
-        """Runs ``work`` in the thread and returns its result. Raises OverlayError when the thread was not started.
-
-        ``afterwards`` runs next in the thread, even if ``work`` fails, and is not waited for.
-        """
+    async def run(self, work: Callable[[], T]) -> T:
+        """Runs ``work`` in the thread and returns its result. Raises OverlayError if it was not started."""
         if self._executor is None:
             raise OverlayError("the overlay is not running on this host")
         future = asyncio.get_running_loop().run_in_executor(self._executor, work)
-        if afterwards is not None:
-            self._executor.submit(afterwards)
         try:
             return await asyncio.shield(future)
         except asyncio.CancelledError:

@@ -4,7 +4,6 @@ worker thread.
 """
 
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack
 from typing import Generic, TypeVar
 
 import msgspec
@@ -107,18 +106,14 @@ class TableJob(msgspec.Struct):
 
 
 def apply_batch(
-    jobs: Sequence[TableJob],
-    live_addrs: frozenset[str],
-    exit_stack: ExitStack,
-    wait_for_load: Callable[[str], None],
+    jobs: Sequence[TableJob], live_addrs: frozenset[str], wait_for_load: Callable[[str], None]
 ) -> None:
     """Updates the nftables table for virtual IPs in the container of each of the ``jobs``, and then deletes the
     conntrack flows that these changes make stale. Results and errors are stored in the jobs. Runs in the worker
     thread.
 
-    ``live_addrs`` has the addresses of all tasks that run or are ending. ``exit_stack`` receives the sockets that
-    the caller has to close. ``wait_for_load`` blocks while another thread is loading the table of a container that
-    is just starting.
+    ``live_addrs`` has the addresses of all tasks that run or are ending. ``wait_for_load`` blocks while another
+    thread is loading the table of a container that is just starting.
     """
     changes = VipMessages()
     losses = PairCache(lambda have, want: (withdrawn(have, want), gone(have, want, live_addrs)))
@@ -127,7 +122,7 @@ def apply_batch(
         if job.namespace is None:
             wait_for_load(job.client_id)
         try:
-            _reconcile_table(job, changes, losses, exit_stack)
+            _reconcile_table(job, changes, losses)
         except NamespaceGone:
             job.have = job.want  # the container's end will be reported; nothing is left to do here
         except OverlayError as exc:
@@ -138,7 +133,7 @@ def apply_batch(
             job.have, job.error = None, f"unexpected: {exc!r}"[:200]
     for job in jobs:
         try:
-            _forget_flows(job, exit_stack)
+            _forget_flows(job)
         except NamespaceGone:
             continue
         except OverlayError as exc:
@@ -146,10 +141,7 @@ def apply_batch(
 
 
 def _reconcile_table(
-    job: TableJob,
-    changes: VipMessages,
-    losses: PairCache[tuple[frozenset[str], frozenset[str]]],
-    exit_stack: ExitStack,
+    job: TableJob, changes: VipMessages, losses: PairCache[tuple[frozenset[str], frozenset[str]]]
 ) -> None:
     """Brings one container's nftables table for virtual IPs to ``job.want``, reading the table first if its
     content is not known. Records in ``job`` which virtual IPs have lost tasks, and whether another program had
@@ -166,13 +158,13 @@ def _reconcile_table(
     if (job.have or {}) != job.want or job.namespace.is_misshapen:
         withdrawn_vips, lost = losses(job.have or {}, job.want)
         job.withdrawn, job.lost = job.withdrawn | withdrawn_vips, job.lost | lost
-        job.recreated = job.namespace.bring(job.want, job.have, changes, exit_stack)
+        job.recreated = job.namespace.bring(job.want, job.have, changes)
         # If an existing table had to be recreated, another program has changed it.
         job.repaired |= job.recreated and job.have is not None and not client.complaint
         job.have = job.want
 
 
-def _forget_flows(job: TableJob, exit_stack: ExitStack) -> None:
+def _forget_flows(job: TableJob) -> None:
     """Deletes the conntrack flows in the container of ``job`` that are stale after the update of its nftables
     table for virtual IPs: those flows to removed tasks that `plan.is_stale` selects and, if the table was loaded
     whole, flows that began without the table. Does nothing if the update has failed.
@@ -181,8 +173,8 @@ def _forget_flows(job: TableJob, exit_stack: ExitStack) -> None:
         return
     if job.recreated:
         job.quiet_at = None
-        job.namespace.forget_early(job.want, exit_stack)
+        job.namespace.forget_early(job.want)
     if job.withdrawn:
         # Stays None, which means unknown, if this fails.
         before, job.quiet_at = job.quiet_at, None
-        job.quiet_at = job.namespace.forget_stale(job.withdrawn, job.lost, job.want, before, exit_stack)
+        job.quiet_at = job.namespace.forget_stale(job.withdrawn, job.lost, job.want, before)

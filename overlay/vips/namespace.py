@@ -6,11 +6,12 @@ import errno
 import os
 import socket
 from collections.abc import Collection, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from typing import Self
 
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux.conntrack import Conntrack, keep_half_closed
+from pyswarm.overlay.linux.dnsredirect import with_high_descriptor
 from pyswarm.overlay.linux.netns import entered
 from pyswarm.overlay.linux.nft import Nft
 from pyswarm.overlay.linux.nftmessages import TableSocket, next_nft_generation, was_overtaken
@@ -27,16 +28,25 @@ class NamespaceGone(OverlayError):
     """Raised when the container, and its network namespace with it, is gone."""
 
 
+class _LastingSocket(TableSocket, Conntrack):
+    """A netlink socket for both nftables and conntrack, which leaves the low file descriptors to libnftables."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        # The limit of open files may not allow a high descriptor.
+        with suppress(OSError):
+            low, self._socket = self._socket, with_high_descriptor(self._socket.dup())
+            self._socket.settimeout(low.gettimeout())
+            low.close()
+
+
 class Namespace:
     """A container's network namespace, with methods to read and change its table of virtual IPs and its conntrack
     flows.
 
-    The namespace is opened by its path for each use, and checked to be still the same, because one open descriptor
-    for each container would be more than libnftables can work with.
-
-    Methods that change something leave their nftables and conntrack sockets open in ``exit_stack``. Closing such a
-    socket waits some 15 ms until the kernel has cleaned up after the change, and closing the sockets of many
-    namespaces together takes no longer.
+    All requests share one netlink socket, because entering the namespace and opening a socket cost more than a
+    change, and closing the socket waits some 15 ms for the kernel. The socket keeps the namespace alive, so call
+    `close` when the container has ended. A method that fails, or finds the container gone, closes the socket too.
     """
 
     def __init__(self, path: str, addrs: Collection[str]) -> None:
@@ -46,6 +56,7 @@ class Namespace:
         """
         self._path = path
         self._inode = 0
+        self._socket: _LastingSocket | None = None
         #: The namespace's nftables generation, which counts changes to any of its tables, at the time when our
         #: table held ``_last_content``.
         self._nft_generation: int | None = None
@@ -70,8 +81,17 @@ class Namespace:
 
     def has_process(self, pid: int) -> bool:
         """Returns whether process ``pid`` is in this network namespace."""
+        return self._is_at(f"/proc/{pid}/ns/net")
+
+    def close(self) -> None:
+        """Closes the netlink socket, so that the kernel can free the namespace. A later request opens another."""
+        if self._socket is not None:
+            self._socket.close()
+            self._socket = None
+
+    def _is_at(self, path: str) -> bool:
         try:
-            return os.stat(f"/proc/{pid}/ns/net").st_ino == self._inode
+            return os.stat(path).st_ino == self._inode
         except OSError:
             return False
 
@@ -91,6 +111,21 @@ class Namespace:
         finally:
             os.close(opened)
 
+    @contextmanager
+    def _netfilter(self) -> Iterator[_LastingSocket]:
+        """Yields the netlink socket, opening it if necessary. Raises NamespaceGone if the container is gone."""
+        if not self._is_at(self._path):
+            self.close()
+        if self._socket is None:
+            with self._entered():
+                self._socket = _LastingSocket()
+        try:
+            yield self._socket
+        except BaseException:
+            # Further answers to the failed request would be taken for answers to the next.
+            self.close()
+            raise
+
     def still_holds(self, have: VipTable) -> bool:
         """Returns whether the container's nftables table for virtual IPs certainly still has the content ``have``:
         this object last wrote or read that content, and the kernel's nftables generation counter shows no other
@@ -99,38 +134,37 @@ class Namespace:
         """
         if self._nft_generation is None or self._last_content != have:
             return False
-        with self._entered(), _translated_errors(), TableSocket() as tables:
+        with _translated_errors(), self._netfilter() as tables:
             return tables.nft_generation() == self._nft_generation
 
     def read(self) -> VipTable | None:
         """Reads the container's nftables table for virtual IPs from the kernel, and returns the task addresses of
         each virtual IP. Returns None if the table is missing, or lacks the structure that pyswarm gives it.
         """
+        with _translated_errors(), self._netfilter() as tables:
+            self._nft_generation = tables.nft_generation()
+        self._last_content, self.is_misshapen = None, False
         with self._entered():
-            with _translated_errors(), TableSocket() as tables:
-                self._nft_generation = tables.nft_generation()
-            self._last_content, self.is_misshapen = None, False
             with Nft() as nft, suppress(OverlayError):  # raised when there is none
                 self._last_content = plan.parse(nft.listing(f"list table ip {plan.TABLE}"))
                 self.is_misshapen = self._last_content is None
             return self._last_content
 
-    def bring(self, want: VipTable, have: VipTable | None, changes: VipMessages, exit_stack: ExitStack) -> bool:
+    def bring(self, want: VipTable, have: VipTable | None, changes: VipMessages) -> bool:
         """Changes the container's table of virtual IPs from ``have`` to ``want``. The table is loaded whole if
         ``have`` is None, or if the kernel refuses the incremental change. Returns whether it was loaded whole.
         Raises OverlayError.
         """
-        with self._entered():
-            if have is not None and self._change(changes.between(have, want), exit_stack):
-                self._last_content = want
-                return False
-            self._nft_generation = None
-            with _translated_errors():
-                self._commit(changes.between(None, want), exit_stack)
-            self.is_misshapen = False
-            return True
+        if have is not None and self._change(changes.between(have, want)):
+            self._last_content = want
+            return False
+        self._nft_generation = None
+        with _translated_errors():
+            self._commit(changes.between(None, want))
+        self.is_misshapen = False
+        return True
 
-    def _change(self, batch: bytes, exit_stack: ExitStack) -> bool:
+    def _change(self, batch: bytes) -> bool:
         """Sends ``batch``, the netlink messages of an incremental change to the container's nftables table for
         virtual IPs, and returns True. Returns False, having changed nothing, if the kernel refuses the change, for
         example because the table is not as expected.
@@ -138,32 +172,26 @@ class Namespace:
         if not batch:
             return True
         try:
-            self._commit(batch, exit_stack)
+            self._commit(batch)
         except OSError as exc:
             if self._nft_generation is None or not was_overtaken(exc):
                 return False
             # Something was changed from outside, perhaps in another table: the next reading will show it.
             self._nft_generation = None
-            return self._change(batch, exit_stack)
+            return self._change(batch)
         if self._nft_generation is not None:
             self._nft_generation = next_nft_generation(self._nft_generation)
         return True
 
-    def _commit(self, batch: bytes, exit_stack: ExitStack) -> None:
+    def _commit(self, batch: bytes) -> None:
         """Sends a batch of nftables messages to the kernel as one transaction. Raises OSError if the kernel
         refuses it.
         """
-        with _translated_errors():
-            tables = exit_stack.enter_context(TableSocket())
-        tables.commit(batch, self._nft_generation)
+        with self._netfilter() as tables:
+            tables.commit(batch, self._nft_generation)
 
     def forget_stale(
-        self,
-        vips: Collection[str],
-        lost: Collection[str],
-        want: VipTable,
-        quiet_at: int | None,
-        exit_stack: ExitStack,
+        self, vips: Collection[str], lost: Collection[str], want: VipTable, quiet_at: int | None
     ) -> int | None:
         """Deletes the container's stale conntrack flows to the virtual IPs ``vips``, after tasks were removed from
         them. ``lost`` has the addresses of those tasks that have ended, and ``want`` maps each virtual IP to its
@@ -177,10 +205,9 @@ class Namespace:
         def stale(flow: Flow) -> bool:
             return plan.is_stale(flow, vips, want, lost)
 
-        with self._entered():
-            conntrack = exit_stack.enter_context(Conntrack())
+        with self._netfilter() as conntrack:
             counted = conntrack.counter(plan.TABLE, plan.COUNTER)
-            if not conntrack.count():
+            if (counted == quiet_at and not lost) or not conntrack.count():
                 return counted
             if len(lost) == 1:
                 conntrack.delete(FlowSearch(stale, routed_to=next(iter(lost))))
@@ -195,18 +222,17 @@ class Namespace:
             ]
             return None if any(flow.sent_to in want for flow in staying) else counted
 
-    def forget_early(self, want: VipTable, exit_stack: ExitStack) -> None:
+    def forget_early(self, want: VipTable) -> None:
         """Deletes the container's UDP, ICMP and unanswered conntrack flows that go to a virtual IP in ``want`` but
         do not lead to one of its tasks. Such flows usually began while the nftables table that translates these
         addresses was missing or damaged; their next packets are now translated. Also drops the packets to these
         addresses that wait for an ARP reply. Raises OverlayError.
         """
-        with self._entered():
-            conntrack = exit_stack.enter_context(Conntrack())
+        with self._netfilter() as conntrack:
             if conntrack.count():
                 conntrack.delete(FlowSearch(lambda flow: plan.is_stale(flow, want, want)))
-            with _route() as route:
-                route.drop_packets_awaiting_arp(want)
+        with self._entered(), _route() as route:
+            route.drop_packets_awaiting_arp(want)
 
 
 def _addresses() -> set[str]:

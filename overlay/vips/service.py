@@ -5,8 +5,8 @@ the desired state in etcd.
   not delay a container that has just started.
 - The content of the tables is remembered, and read again at each ``resync``. An update compares only the tables
   that a change concerns.
-- Containers are updated in batches. A change takes a third of a millisecond, but the kernel then needs 15 ms to
-  clean up. That wait happens once for a whole batch, when its changes are already applied.
+- Each container has one open netlink socket, which keeps its network namespace alive. The socket is closed when
+  the container is forgotten or restarts, and at the next ``resync`` if its end is not reported.
 - Every task that starts or ends changes the table of every container on its networks. Adding tasks to a service
   that already has some is not urgent, so the more containers there are, the less often such additions are applied.
   All other changes are applied at once.
@@ -14,8 +14,8 @@ the desired state in etcd.
 
 import asyncio
 import operator
-from collections.abc import Callable, Iterable, Sequence
-from contextlib import ExitStack
+from collections.abc import Callable, Iterable
+from functools import partial
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
@@ -51,8 +51,7 @@ _MAX_PAUSE_S = 5.0
 
 _RETRY_FIRST_S, _RETRY_LONGEST_S = 0.5, 10.0
 
-#: How many containers are updated in one batch. Each takes up to three descriptors until its batch is closed, and
-#: libnftables works only with low descriptors.
+#: How many containers are updated before the results are reported, so that a new container does not wait for all.
 BATCH = 100
 
 
@@ -82,12 +81,15 @@ class VipService:
         self._damages = PassLoop("vips-damages", self._recheck, on_failure)
         self._additions = PassLoop("vips-additions", self._add_later, on_failure)
         self._retries = PassLoop("vips-retries", self._retry_later, on_failure)
+        self._closings = PassLoop("vips-closings", self._close_between_passes, on_failure)
         self._backoff = Backoff(_RETRY_FIRST_S, _RETRY_LONGEST_S)
         self._failed_again = asyncio.Event()
         self._pace = Pace(
             debounce_s=0.0, busy_factor=_BUSY_FACTOR, credit_s=_PAUSE_CREDIT_S, max_pause_s=_MAX_PAUSE_S
         )
         self._clients: dict[str, ClientContainer] = {}
+        #: The forgotten containers, whose namespaces are still to be closed. A running pass may still use them.
+        self._forgotten: list[ClientContainer] = []
         #: The containers that the next pass looks at. A running container stays here until its table is up to
         #: date.
         self._due: set[str] = set()
@@ -128,6 +130,7 @@ class VipService:
         self._damages.start()
         self._additions.start()
         self._retries.start()
+        self._closings.start()
 
     async def stop(self) -> None:
         """Stops the threads and background loops. The tables stay in the containers and keep working."""
@@ -135,10 +138,13 @@ class VipService:
         await self._damages.stop()
         await self._additions.stop()
         await self._retries.stop()
+        await self._closings.stop()
         await self._passes.stop()
-        self._thread.stop()
-        self._clients.clear()
-        self._due.clear()
+        async with self._passes.turn:
+            for client_id in list(self._clients):
+                self.forget_client(client_id)
+            await self._close_forgotten()
+            self._thread.stop()
 
     def set_client(self, client_id: str, addrs: Iterable[str], network_ids: Iterable[str], pid: int) -> None:
         """Registers a container of this host, so that it gets the table of virtual IPs for its networks. ``pid``
@@ -165,7 +171,9 @@ class VipService:
         """Stops maintaining a container's table of virtual IPs. Call it when the container has ended, and its
         table with it.
         """
-        self._clients.pop(client_id, None)
+        if (client := self._clients.pop(client_id, None)) is not None:
+            self._forgotten.append(client)
+            self._closings.wake()
         self._due.discard(client_id)
 
     async def apply(self, state: OverlayState, away: Iterable[EndpointEntry] = ()) -> None:
@@ -254,7 +262,7 @@ class VipService:
             with self._seconds.time():
                 for first in range(0, len(jobs), BATCH):
                     batch = jobs[first : first + BATCH]
-                    await self._in_thread(batch, live_addrs)
+                    await self._thread.run(partial(apply_batch, batch, live_addrs, self._starts.cancel_and_wait))
                     for job in batch:
                         self._take(job)
             if any(job.error or job.flows_error for job in jobs):
@@ -263,6 +271,16 @@ class VipService:
                 self._backoff.reset()
                 self._last_flows_error = ""
             self._update_gauges()
+
+    async def _close_between_passes(self) -> None:
+        async with self._passes.turn:
+            await self._close_forgotten()
+
+    async def _close_forgotten(self) -> None:
+        """Closes the namespaces of the forgotten containers. The caller holds the lock ``turn``."""
+        while self._forgotten:
+            if (namespace := self._forgotten.pop().namespace) is not None:
+                await self._thread.run(namespace.close)
 
     async def _retry_later(self) -> None:
         self._failed_again.clear()
@@ -373,16 +391,8 @@ class VipService:
             client.namespace, client.have, client.known = namespace, have, True
             self._due.add(client_id)
             self._passes.wake()
-
-    async def _in_thread(self, batch: Sequence[TableJob], live_addrs: frozenset[str]) -> None:
-        """Updates the nftables tables for virtual IPs of a ``batch`` of containers in the worker thread. Returns
-        once the changes are applied, while the thread still closes the netlink sockets. ``live_addrs`` has the
-        addresses of all tasks that run or are ending.
-        """
-        exit_stack = ExitStack()
-        await self._thread.run(
-            lambda: apply_batch(batch, live_addrs, exit_stack, self._starts.cancel_and_wait), exit_stack.close
-        )
+        else:
+            namespace.close()
 
     def _take(self, job: TableJob) -> None:
         """Stores the result of an update of one container's nftables table for virtual IPs in the container's

@@ -9,7 +9,6 @@ holds back answers with virtual IPs, but only for a short time.
 
 import threading
 from collections.abc import Callable, Mapping
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
 import msgspec
@@ -33,7 +32,7 @@ class EarlyLoader:
     """Loads the table of virtual IPs into a starting container as soon as the container gets its address.
 
     ``on_loaded`` is then called in the loader's thread, with the container's ID, its namespace and the content of
-    its table.
+    its table. The receiver has to close the namespace.
     """
 
     def __init__(self, on_loaded: Callable[[str, Namespace, VipTable], None]) -> None:
@@ -43,9 +42,6 @@ class EarlyLoader:
         self._by_addr: dict[str, str] = {}
         self._loading = ""
         self._watcher = AddressWatcher("overlay-starts", self._address_added)
-        # Closing the sockets takes as long as loading a table, so another thread does it while the next table is
-        # loaded.
-        self._closer = ThreadPoolExecutor(max_workers=1, thread_name_prefix="overlay-starts-close")
 
     def start(self) -> None:
         """Starts watching for addresses that are added in containers, to load a starting container's nftables
@@ -60,7 +56,6 @@ class EarlyLoader:
         """
         self.expect({})
         self._watcher.stop()
-        self._closer.shutdown(wait=False)
 
     def expect(self, starts: Mapping[str, ExpectedStart]) -> None:
         """Replaces the set of containers that are about to start, by container ID. When one of them gets its
@@ -85,23 +80,24 @@ class EarlyLoader:
             if start is None:
                 return
             self._loading = client_id
-        exit_stack = ExitStack()
         try:
             path = namespace.find_path()
             if path is not None:
-                self._on_loaded(client_id, _load(path, start, exit_stack), start.want)
+                self._on_loaded(client_id, _load(path, start), start.want)
         except NamespaceGone:
             pass  # the namespace was removed again
         finally:
-            self._closer.submit(exit_stack.close)
             with self._turn:
                 self._loading = ""
                 self._turn.notify_all()
 
 
-def _load(path: str, start: ExpectedStart, exit_stack: ExitStack) -> Namespace:
+def _load(path: str, start: ExpectedStart) -> Namespace:
     namespace = Namespace(path, start.addrs)
-    namespace.bring(start.want, None, VipMessages(), exit_stack)
-    # If the container was faster, it may already have sent packets to virtual IPs, which were lost.
-    namespace.forget_early(start.want, exit_stack)
+    with ExitStack() as undo:
+        undo.callback(namespace.close)
+        namespace.bring(start.want, None, VipMessages())
+        # If the container was faster, it may already have sent packets to virtual IPs, which were lost.
+        namespace.forget_early(start.want)
+        undo.pop_all()
     return namespace

@@ -166,13 +166,13 @@ def test_a_connection_that_began_before_the_table_was_loaded_succeeds(sandboxes:
     with entered(sandbox.path):
         listener = socket.create_server((ADDR, 80))
         client = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
-    with listener, client, ExitStack() as closing:
+    with listener, client:
         client.setblocking(False)
         with pytest.raises(BlockingIOError):
             client.connect((VIP, 80))
         namespace = Namespace(sandbox.path, [ADDR])
-        namespace.bring(TABLE, None, VipMessages(), closing)
-        namespace.forget_early(TABLE, closing)
+        namespace.bring(TABLE, None, VipMessages())
+        namespace.forget_early(TABLE)
         # The kernel gives up on ARP after 3 s; TCP repeats the packet after 1 s.
         assert select.select([], [client], [], 10)[1]
         assert client.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) == 0, "the task answers"

@@ -1,7 +1,9 @@
 """Tables of virtual IPs that somebody else changes are repaired, in real network namespaces."""
 
 import asyncio
+import os
 import subprocess
+from pathlib import Path
 
 import pytest
 from prometheus_client import CollectorRegistry
@@ -12,6 +14,7 @@ from pyswarm.overlay.coordination.nftmonitor import NftMonitor
 from pyswarm.overlay.etcd.model import OverlayState
 from pyswarm.overlay.linux.netns import entered
 from pyswarm.overlay.linux.nft import Nft
+from pyswarm.overlay.linux.rtnetlink import NETLINK_NETFILTER
 from pyswarm.overlay.vips.namespace import Namespace
 from pyswarm.overlay.vips.plan import TABLE, VipTable
 from pyswarm.overlay.vips.service import VipService
@@ -162,4 +165,38 @@ async def test_a_table_of_an_earlier_release_is_replaced_if_no_service_is_left(c
         await service.apply(OverlayState())
         assert Namespace.of_process(container.pid, ADDRS).read() == {}
     finally:
+        await service.stop()
+
+
+def netfilter_sockets(netns: str) -> set[str]:
+    """Returns the inodes of the netfilter sockets that processes have open in a network namespace."""
+    with entered(netns):
+        rows = [line.split() for line in Path("/proc/thread-self/net/netlink").read_text().splitlines()[1:]]
+    return {
+        inode for _, protocol, port_id, *_, inode in rows if int(protocol) == NETLINK_NETFILTER and int(port_id)
+    }
+
+
+@pytest.mark.parametrize("end", ["forgotten", "restarted", "unreported"])
+async def test_a_container_has_one_socket_which_ends_with_it(container: Container, end: str) -> None:
+    service, restarted = await started(container, *ADDRS), Container()
+    held = os.open(container.netns, os.O_RDONLY)
+    netns = f"/proc/self/fd/{held}"
+    try:
+        (first,) = netfilter_sockets(netns)
+        await service.apply(state(ADDRS[0]))
+        assert netfilter_sockets(netns) == {first}
+        container.end()
+        if end == "forgotten":
+            service.forget_client("t1")
+        elif end == "restarted":
+            service.set_client("t1", ADDRS, ["app"], restarted.pid)
+            await service.apply(state(ADDRS[1]))
+            assert Namespace.of_process(restarted.pid, ADDRS).read() == {VIP: ADDRS[1:]}
+        else:
+            service.resync()
+        await eventually(lambda: not netfilter_sockets(netns), "the socket is closed")
+    finally:
+        os.close(held)
+        restarted.end()
         await service.stop()

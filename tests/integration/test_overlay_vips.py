@@ -3,7 +3,6 @@
 import asyncio
 import os
 import random
-from contextlib import ExitStack
 
 import pytest
 from support.managers import eventually
@@ -105,8 +104,7 @@ def test_a_changed_table_equals_one_loaded_whole(container: Container) -> None:
             want = {
                 f"10.9.1.{n}": tuple(draw.sample(addrs, draw.choice((0, count)))) for n in draw.sample(range(9), 4)
             }
-            with ExitStack() as closing:
-                assert not namespace.bring(want, have, VipMessages(), closing), "it is not recreated"
+            assert not namespace.bring(want, have, VipMessages()), "it is not recreated"
             bring(fresh, want, None)
             assert namespace.read() == want
             assert listing(container) == listing(other)

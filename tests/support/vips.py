@@ -5,7 +5,6 @@ import socket
 import subprocess
 import threading
 from collections.abc import Iterator
-from contextlib import ExitStack
 
 from prometheus_client import CollectorRegistry
 
@@ -88,11 +87,8 @@ class Container:
 
 
 def bring(namespace: Namespace, want: VipTable, have: VipTable | None) -> None:
-    """Loads the table of virtual IPs ``want`` into a namespace that has the table ``have``, and closes the sockets
-    used for that.
-    """
-    with ExitStack() as closing:
-        namespace.bring(want, have, VipMessages(), closing)
+    """Loads the table of virtual IPs ``want`` into a namespace that has the table ``have``."""
+    namespace.bring(want, have, VipMessages())
 
 
 async def started(container: Container, *addrs: str, collectors: CollectorRegistry | None = None) -> VipService:

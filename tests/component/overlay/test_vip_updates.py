@@ -32,6 +32,9 @@ class Table:
     def of_process(self, _pid: int, _addrs: Collection[str]) -> Self:
         return self
 
+    def close(self) -> None:
+        pass
+
     def still_holds(self, have: VipTable) -> bool:
         return self.held == have
 
