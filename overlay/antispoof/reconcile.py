@@ -54,6 +54,7 @@ class PortReconciler:
         with self._turn() as route:
             if self._is_closed:
                 return []
+            self._forget_removed(reports or ())
             if (
                 compare
                 or reports is None
@@ -112,6 +113,13 @@ class PortReconciler:
                 yield route
         except OSError as exc:
             raise OverlayError(f"netlink failed: {exc}") from exc
+
+    def _forget_removed(self, reports: Collection[LinkReport]) -> None:
+        """Forgets the reported ports whose devices are gone, which spares a reading of all devices."""
+        for report in reports:
+            if not report.master and report.name in self._ports and index_of(report.name) is None:
+                del self._ports[report.name]
+                self._pending.discard(report.name)
 
     def _read_host(self, route: RouteSocket) -> None:
         self._read_bridges(route)

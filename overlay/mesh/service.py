@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable
 
 from pyswarm.overlay.etcd.model import OverlayState
 from pyswarm.overlay.mesh.reconcile import MeshOutcome, MeshReconciler
+from pyswarm.overlay.state.readiness import same_mesh
 from pyswarm.overlay.types.mesh import Publication
 from pyswarm.overlay.types.network import Entries
 from pyswarm.overlay.types.proxy import ProxyRoute
@@ -26,6 +27,9 @@ class MeshService:
         self._egress_addrs: dict[str, str] = {}  # local task -> egress address; empty once it has ended
         self._guarded: set[int] = set()  # VNIs
         self._leaving = False
+        #: The state that the last pass applied; None if that pass failed, or the host's address has changed.
+        self._applied: OverlayState | None = None
+        self._applied_guards: frozenset[int] = frozenset()
         #: The result of the last pass that succeeded.
         self.last = MeshOutcome()
 
@@ -64,17 +68,23 @@ class MeshService:
         repairs. If ``compare`` is false and only tasks have changed, the difference is applied without comparing
         the mesh with the kernel.
 
-        Does nothing and returns None if ``state`` is None, or once the host is leaving the swarm. Raises
-        OverlayError.
+        Does nothing and returns None if ``state`` is None, once the host is leaving the swarm, or if ``compare``
+        is false and the mesh needs no change. Raises OverlayError.
         """
         if state is None or self._leaving or (reconciler := self._reconciler) is None:
             return None
         addrs, guarded = dict(self._egress_addrs), frozenset(self._guarded)
-        self.last = await self._in_thread(lambda: reconciler.run(state, addrs, guarded, compare=compare))
+        before, self._applied = self._applied, None
+        outcome = None
+        if compare or before is None or guarded != self._applied_guards or not same_mesh(state, before):
+            self.last = outcome = await self._in_thread(
+                lambda: reconciler.run(state, addrs, guarded, compare=compare)
+            )
+        self._applied, self._applied_guards = state, guarded
         endpoint_ids = {endpoint_id for _, endpoint_id in state.endpoints}
         for client_id in [c for c, addr in self._egress_addrs.items() if not addr and c not in endpoint_ids]:
             del self._egress_addrs[client_id]
-        return self.last
+        return outcome
 
     @property
     def has_stale_flows(self) -> bool:
@@ -94,6 +104,7 @@ class MeshService:
         """Records this host's new data-path address, from which tunnel packets are sent. The next `reconcile`
         applies it to the routing mesh.
         """
+        self._applied = None
         if self._reconciler is not None:
             self._reconciler.move(underlay_addr)
 

@@ -6,7 +6,7 @@ While tasks start, most new states differ only in which tasks are ready, and nee
 
 from msgspec.structs import replace
 
-from pyswarm.overlay.etcd.model import OverlayState
+from pyswarm.overlay.etcd.model import OverlayState, needs_tunnel
 
 
 def same_paths(state: OverlayState, before: OverlayState) -> bool:
@@ -31,6 +31,18 @@ def same_paths(state: OverlayState, before: OverlayState) -> bool:
         if endpoint.service_id in published or as_before != known:
             return False
     return True
+
+
+def same_mesh(state: OverlayState, before: OverlayState) -> bool:
+    """Returns whether two desired states are known to need the same routing mesh. That is so if they differ at
+    most in their tasks, and no task needs the mesh for a published port, a domain or encryption.
+    """
+    if publishes(state) or needs_tunnel(state):
+        return False
+    if (state.nodes, state.networks, state.services) != (before.nodes, before.networks, before.services):
+        return False
+    # The HTTPS proxy's rules stay until the tasks of a removed service have ended.
+    return not any(endpoint.http_port for endpoint in (*state.endpoints.values(), *before.endpoints.values()))
 
 
 def lists_task(state: OverlayState | None, task_id: str) -> bool:

@@ -142,6 +142,33 @@ async def test_names_that_are_behind_do_not_bring_back_ports_of_a_removed_servic
     assert host.reconciler.state is host.desired.state
 
 
+@pytest.mark.parametrize(
+    ("before", "needs_pass"),
+    [
+        (WITHOUT_SERVICES, False),
+        (replace(WITH_A_PORT, endpoints={}), True),
+        (replace(WITHOUT_SERVICES, nodes={"h1": NodeEntry("h1", "h1", "192.0.2.1", encrypted=True)}), True),
+        (
+            replace(
+                WITHOUT_SERVICES, endpoints={("n", "t"): replace(WITH_A_PORT.endpoints["n", "t"], http_port=80)}
+            ),
+            True,
+        ),
+    ],
+    ids=["plain", "published", "encrypted", "proxied"],
+)
+async def test_other_tasks_cause_a_pass_only_if_the_mesh_can_depend_on_them(host, before, needs_pass) -> None:
+    mesh, after = MeshService(host.reconciler, host.thread.run), replace(before, endpoints=WITH_A_PORT.endpoints)
+    assert await mesh.reconcile(before, compare=False)
+    assert bool(await mesh.reconcile(after, compare=False)) == needs_pass
+    mesh.guard(NETWORK.vni)
+    assert await mesh.reconcile(after, compare=False)
+    host.reconciler.failure = OverlayError("netlink failed")
+    for compare in (True, False):
+        with pytest.raises(OverlayError):
+            await mesh.reconcile(after, compare=compare)
+
+
 async def test_frames_of_another_program_with_the_same_vni_are_not_refused_after_a_failed_join(host) -> None:
     host.desired.take(WITHOUT_SERVICES)
     host.networks.failures = {"n": OverlayError("VNI 4097 belongs to another device")}
