@@ -109,6 +109,9 @@ def etcd_argv(config: EtcdServerConfig, release: Release | None) -> list[str]:
         # Go lets a heap grow to twice what is in use. Most of that is the buffers for the other members, and
         # etcd makes little garbage here, so more frequent collections cost little.
         "GOGC=25",
+        # With more processors, Go wakes further threads for each message. One is enough for any size of swarm:
+        # only the leader writes, from one Python thread, and each manager shares one watch among its workers.
+        "GOMAXPROCS=1",
         ALLOW_ARM,
         *("setpriv", "--pdeathsig", "KILL", "--", config.program),
         f"--name={config.node_id}",
@@ -137,6 +140,9 @@ def etcd_argv(config: EtcdServerConfig, release: Release | None) -> list[str]:
         "--heartbeat-interval=200",
         "--election-timeout=1000",
         "--pre-vote=true",
+        # By default, etcd wakes ten times a second to flush its database. No write waits for that or depends on
+        # it: etcd acknowledges a write once it is in the write-ahead log, which it replays after a crash.
+        "--backend-batch-interval=1s",
         # Only watchers that resume need the history; one that is further behind lists all keys. The default number
         # of raft entries kept in memory (100,000 transactions of up to 100 entries) would be hundreds of
         # megabytes.
