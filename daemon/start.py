@@ -8,7 +8,14 @@ import sys
 from pyswarm.common.runtime.starting import allow_many_open_files, importing, share_one_arena
 
 #: Packages whose ``__init__`` is not run on import, because the daemon uses only a few modules of each.
-_LARGE_PACKAGES = ("pyroute2", "pyswarm.manager.consensus.raft")
+_LARGE_PACKAGES = (
+    "aetcd",
+    "pyroute2",
+    "pyswarm.manager.consensus.raft",
+    "pyswarm.manager.consensus.state",
+    "pyswarm.manager.resources.allocator",
+    "unittest",  # pyroute2 imports unittest.mock.
+)
 #: What a Python lacks if it was built for a very old Linux, as conda's is.
 _LINUX_NAMES = (
     (os, "memfd_create"),
