@@ -11,9 +11,11 @@ a change of role or ``swarm advertise``, for example, does.
 """
 
 from collections.abc import Awaitable, Callable, Collection, Sequence
+from contextlib import AbstractContextManager
 
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.system.changes import network_changes
 from pyswarm.common.system.interfaces import source_towards
 from pyswarm.overlay.api import OverlayError, own_addrs
 
@@ -68,6 +70,7 @@ class OwnAddress:
         on_change: Callable[[str], Awaitable[None]],
         here: Callable[[], Collection[str]] = own_addrs,
         source: Callable[[str], str] = source_towards,
+        changes: Callable[[], AbstractContextManager[Callable[[], bool]]] = network_changes,
     ) -> None:
         self._joined = joined
         self._managers = managers
@@ -75,23 +78,31 @@ class OwnAddress:
         self._on_change = on_change
         self._here = here
         self._source = source
+        self._changes = changes
+        #: All addresses of the host, or None if they have to be read again.
+        self._host_addrs: Collection[str] | None = None
         self.addr = joined()
         self.addr = self._poll()
 
     async def run(self) -> None:
         """Watches for a change of this host's address, until it is cancelled."""
-        while True:
-            await self._clock.sleep(POLL_INTERVAL_S)
-            addr = self._poll()
-            if addr != self.addr:
-                log.warning("this host's address has changed", before=self.addr, now=addr)
-                self.addr = addr
-                await self._on_change(addr)
+        with self._changes() as has_changed:
+            self._host_addrs = None
+            while True:
+                await self._clock.sleep(POLL_INTERVAL_S)
+                if has_changed():
+                    self._host_addrs = None
+                addr = self._poll()
+                if addr != self.addr:
+                    log.warning("this host's address has changed", before=self.addr, now=addr)
+                    self.addr = addr
+                    await self._on_change(addr)
 
     def _poll(self) -> str:
-        try:
-            host_addrs = self._here()
-        except OverlayError as exc:
-            log.warning("cannot list this host's addresses", reason=str(exc))
-            return self.addr
-        return present_addr(self._joined(), self.addr, self._managers(), host_addrs, self._source)
+        if self._host_addrs is None:
+            try:
+                self._host_addrs = self._here()
+            except OverlayError as exc:
+                log.warning("cannot list this host's addresses", reason=str(exc))
+                return self.addr
+        return present_addr(self._joined(), self.addr, self._managers(), self._host_addrs, self._source)

@@ -21,6 +21,7 @@ from pyswarm.common.nodes.reboots import with_reboot_required
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends, wait_at_most
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.system.changes import mount_changes, network_changes
 from pyswarm.common.system.interfaces import links
 from pyswarm.common.system.mount_table import read_mounts
 from pyswarm.common.text import escaped
@@ -39,6 +40,8 @@ SLOW_POLL_INTERVAL_S = 30.0
 #: The polling interval for network file systems. The kernel's table of mounts grows with the number of containers.
 _SHARES_INTERVAL_S = 10.0
 _MAX_SHARES = 64
+#: How long a fact stays unread while the kernel reports no change. It removes some routes without a notification.
+MAX_UNREAD_S = 60.0
 
 T = TypeVar("T")
 
@@ -69,9 +72,21 @@ class WatchedFact(Generic[T]):
             await self.refresh()
             await wait_at_most(self.is_due, self._clock, every_s)
 
-    async def refresh(self) -> None:
+    async def follow(self, every_s: float, has_changed: Callable[[], bool]) -> None:
+        """Asks ``has_changed`` every ``every_s`` seconds, and reads the fact if that returns true, if the last
+        reading has failed, or after `MAX_UNREAD_S`. Runs until cancelled.
+        """
+        due_s = self._clock.monotonic()
+        while True:
+            now_s = self._clock.monotonic()
+            if has_changed() or now_s >= due_s:
+                was_read = await self.refresh()
+                due_s = now_s + MAX_UNREAD_S if was_read else now_s
+            await self._clock.sleep(every_s)
+
+    async def refresh(self) -> bool:
         """Reads the watched fact about the host, such as its routes, once, and calls the callback ``on_change`` if
-        the value has changed. After a failure the last value stays.
+        the value has changed. Returns whether the fact could be read; if not, the last value stays.
         """
         try:
             seen = await self._read()
@@ -79,10 +94,11 @@ class WatchedFact(Generic[T]):
             if not self._has_warned:
                 log.warning(f"cannot determine {self._what}", reason=str(exc))
             self._has_warned = True
-            return
+            return False
         if seen != self.seen:
             self.seen = seen
             self._on_change()
+        return True
 
 
 class HostFacts:
@@ -152,16 +168,17 @@ class HostFacts:
         """Polls the facts about the host that the node reports, such as its listening ports, routes and MTU, until
         cancelled.
         """
-        await until_first_ends(
-            self._ports.run(POLL_INTERVAL_S),
-            self._routes.run(POLL_INTERVAL_S),
-            self._mtu.run(SLOW_POLL_INTERVAL_S),
-            self._public_addrs.run(SLOW_POLL_INTERVAL_S),
-            self._drbd.run(SLOW_POLL_INTERVAL_S),
-            self._cpus.run(SLOW_POLL_INTERVAL_S),
-            self._reboot.run(SLOW_POLL_INTERVAL_S),
-            self._shares.run(_SHARES_INTERVAL_S),
-        )
+        with network_changes() as has_network_changed, mount_changes() as have_mounts_changed:
+            await until_first_ends(
+                self._ports.run(POLL_INTERVAL_S),
+                self._routes.follow(POLL_INTERVAL_S, has_network_changed),
+                self._mtu.run(SLOW_POLL_INTERVAL_S),
+                self._public_addrs.run(SLOW_POLL_INTERVAL_S),
+                self._drbd.run(SLOW_POLL_INTERVAL_S),
+                self._cpus.run(SLOW_POLL_INTERVAL_S),
+                self._reboot.run(SLOW_POLL_INTERVAL_S),
+                self._shares.follow(_SHARES_INTERVAL_S, have_mounts_changed),
+            )
 
     async def refresh(self) -> None:
         """Reads each of the facts about the host that the node reports, such as its listening ports, routes and

@@ -69,4 +69,6 @@ def read_fstab(table: Path = FSTAB) -> list[MountEntry]:
 
 
 def _unescaped(field: bytes) -> str:
+    if b"\\" not in field:
+        return os.fsdecode(field)
     return os.fsdecode(re.sub(rb"\\([0-3][0-7]{2})", lambda escape: bytes([int(escape[1], 8)]), field))

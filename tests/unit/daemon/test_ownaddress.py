@@ -1,5 +1,8 @@
 """The address at which others reach a host: the one it joined with, or its replacement."""
 
+from contextlib import nullcontext
+from unittest.mock import AsyncMock, Mock
+
 import pytest
 from support.virtual_clock import VirtualClock
 
@@ -7,6 +10,7 @@ from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.system.interfaces import source_towards
 from pyswarm.daemon.ownaddress import POLL_INTERVAL_S, OwnAddress, present_addr
 from pyswarm.daemon.state import Membership
+from pyswarm.overlay.api import OverlayError
 
 JOINED, OTHER, THIRD = "192.0.2.2", "192.0.2.77", "198.51.100.7"
 MANAGERS = ("192.0.2.1:2377", "198.51.100.1:2377")
@@ -54,7 +58,13 @@ async def test_each_change_of_the_address_is_reported_once() -> None:
         told.append(addr)
 
     own = OwnAddress(
-        lambda: JOINED, lambda: MANAGERS, clock, changed, lambda: here, lambda addr: LAN.get(addr, "")
+        lambda: JOINED,
+        lambda: MANAGERS,
+        clock,
+        changed,
+        lambda: here,
+        lambda addr: LAN.get(addr, ""),
+        lambda: nullcontext(lambda: True),
     )
     owner = TaskGroupOwner("test")
     owner.spawn(own.run(), "look")
@@ -79,3 +89,21 @@ def test_a_manager_with_a_new_address_listens_on_it_and_advertises_it(listen: st
     assert (after.advertise_addr, after.listen_addr) == (OTHER, f"{then}:2377")
     assert after.managers == (f"{OTHER}:2377", "192.0.2.3:2377")
     assert before.at(JOINED) == before
+
+
+async def test_addresses_are_read_again_only_after_a_change_or_a_failure() -> None:
+    clock, here = VirtualClock(), Mock(side_effect=[{JOINED}, OverlayError("no"), {OTHER}])
+    own = OwnAddress(
+        lambda: JOINED,
+        lambda: MANAGERS,
+        clock,
+        AsyncMock(),
+        here,
+        lambda _: OTHER,
+        lambda: nullcontext(lambda: False),
+    )
+    owner = TaskGroupOwner("test")
+    owner.spawn(own.run(), "look")
+    await clock.advance(10 * POLL_INTERVAL_S)
+    assert (own.addr, here.call_count) == (OTHER, 3)
+    await owner.stop()

@@ -4,12 +4,13 @@ import socket
 import subprocess
 import sys
 from typing import NoReturn
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from support.virtual_clock import VirtualClock
 
 from pyswarm.agent.host import listening
-from pyswarm.agent.host.facts import WatchedFact
+from pyswarm.agent.host.facts import MAX_UNREAD_S, WatchedFact
 from pyswarm.agent.host.listening import (
     LASTING_S,
     MAX_LISTENING,
@@ -21,6 +22,7 @@ from pyswarm.agent.host.listening import (
     format_ports,
     read_sockets,
 )
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.types.domain_status import ListeningPort
 from pyswarm.overlay.linux.tcp_sockets import TcpListener
 
@@ -101,6 +103,19 @@ async def test_listening_ports_are_reported_only_when_they_change() -> None:
     there.clear()
     await watch.refresh()
     assert told[-1] == watch.seen == ("tcp/80",), "what cannot be read leaves what is known"
+
+
+async def test_a_followed_fact_is_read_after_a_change_a_failure_or_a_long_time() -> None:
+    clock, owner, has_changed = VirtualClock(), TaskGroupOwner("test"), Mock(return_value=False)
+    watch = WatchedFact[int](clock, "a number", AsyncMock(side_effect=[1, OSError(), 2, 3]), 0, lambda: None)
+    owner.spawn(watch.follow(1, has_changed), "follow")
+    seen = []
+    for is_changing, duration_s in ((False, 5.5), (True, 1), (False, 5), (False, MAX_UNREAD_S)):
+        has_changed.return_value = is_changing
+        await clock.advance(duration_s)
+        seen.append(watch.seen)
+    assert seen == [1, 1, 2, 3]
+    await owner.stop()
 
 
 def test_the_ports_of_the_proxy_are_not_the_hosts_own() -> None:
