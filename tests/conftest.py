@@ -3,18 +3,20 @@
 With ``-n`` the tests run side by side in several workers, which ``support/sharing.py`` gives their files.
 """
 
+import fcntl
 import gc
 import os
 import signal
 import sys
 import tempfile
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from itertools import groupby
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
+import structlog
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
@@ -42,6 +44,14 @@ SHARED = {
 # Engines, their helpers and etcd are written in Go. Dozens of them share the processors here, so threads that look
 # for work and frequent garbage collection only cost time: a ninth of what starting a container takes.
 os.environ.update(GOMAXPROCS="1", GOGC="400")
+
+# Logged tracebacks are plain, as in the daemons. Highlighting one with its variables takes tenths of a second.
+structlog.configure(
+    processors=[
+        *structlog.get_config()["processors"][:-1],
+        structlog.dev.ConsoleRenderer(colors=False, exception_formatter=structlog.dev.plain_traceback),
+    ]
+)
 
 # How long an example takes depends on the machine more than on the code.
 settings.register_profile(
@@ -84,6 +94,29 @@ def pytest_configure(config: pytest.Config) -> None:
         os.environ[NOTES] = tempfile.mkstemp(prefix="names-")[1]
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Has the garbage collector leave the collected tests alone, and run as seldom as in a manager. It would take
+    a fifth of the collection's processor time, and a tenth of that of the unit and component tests."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.set_threshold(50_000, 50, 100)
+        gc.enable()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, object, object]:
+    """Lets one worker at a time collect a file. The first compiles it, and the others find that in the cache."""
+    if not isinstance(collector, pytest.Module) or not hasattr(collector.config, "workerinput"):
+        return (yield)
+    with collector.path.open() as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        return (yield)
+
+
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """In a worker, sorts long files first, and marks those that share an expensive fixture."""
     if not hasattr(config, "workerinput"):
@@ -98,13 +131,6 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             for test in tests:
                 test.add_marker(pytest.mark.xdist_group(f"{thing}:{path.name}"))
     config.pluginmanager.register(FixtureTeardown(used))
-
-
-def pytest_collection_finish() -> None:
-    """Has the garbage collector leave the collected tests alone, and run as seldom as in a manager. It would take
-    a tenth of the processor time of the unit and component tests."""
-    gc.freeze()
-    gc.set_threshold(50_000, 50, 100)
 
 
 @pytest.hookimpl(optionalhook=True)

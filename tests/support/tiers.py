@@ -1,4 +1,4 @@
-"""Adds up how long each tier of the tests took, for the end of a run's report."""
+"""Adds up how long each tier and each file of the tests took, for the end of a run's report."""
 
 from collections import defaultdict
 
@@ -15,18 +15,26 @@ def tier_of(nodeid: str) -> str:
 
 
 class Times:
-    """A pytest plugin that adds up how long the tests of each tier took, with their fixtures."""
+    """A pytest plugin that adds up how long the tests of each tier took, with their fixtures. With
+    ``--durations=N`` it also lists the N slowest files.
+    """
 
     def __init__(self) -> None:
         self._tests: dict[str, set[str]] = defaultdict(set)
         self._took_s: dict[str, float] = defaultdict(float)
+        self._file_took_s: dict[str, float] = defaultdict(float)
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         tier = tier_of(report.nodeid)
         self._tests[tier].add(report.nodeid)
         self._took_s[tier] += report.duration
+        self._file_took_s[report.fspath] += report.duration
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
+        if (count := terminalreporter.config.getoption("durations")) is not None:
+            terminalreporter.section("slowest files")
+            for file, took_s in sorted(self._file_took_s.items(), key=lambda each: -each[1])[: count or None]:
+                terminalreporter.write_line(f"{took_s:7.1f} s {file}")
         terminalreporter.section("what each tier took, one test after the other")
         for tier in TIERS:
             if tier in self._tests:
