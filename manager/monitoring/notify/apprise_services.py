@@ -16,6 +16,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import cache
 from http import HTTPStatus
 from typing import Any
 
@@ -99,9 +100,15 @@ def notify_service(order: DeliveryOrder) -> DeliveryOutcome:
     return outcome if traffic.statuses or traffic.has_connected else DeliveryOutcome(Result.FAILED, _NO_REQUEST)
 
 
+@cache
+def _schemas() -> Any:
+    """Returns Apprise's descriptions of all its services, which are slow to put together."""
+    return apprise.Apprise().details(show_requirements=True, show_disabled=True)["schemas"]
+
+
 def _missing_requirement(scheme: str) -> str:
     """Returns what this host lacks for a scheme that Apprise knows but has disabled, or else an empty text."""
-    for schema in apprise.Apprise().details(show_requirements=True, show_disabled=True)["schemas"]:
+    for schema in _schemas():
         if schema["enabled"] or scheme not in (*(schema["protocols"] or ()), *(schema["secure_protocols"] or ())):
             continue
         if libraries := schema["requirements"]["packages_required"]:
