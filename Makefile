@@ -13,6 +13,8 @@ E2E_GROUPS := browser debian vagrant wg
 LONG_GROUPS := $(E2E_GROUPS) dnsmasq emulator psql
 # `make test` must not even import these files, because some of them import libraries that it does not install.
 E2E_FILES = $(shell grep -rL --include='test_*.py' mark.main_job tests/e2e)
+# The other files that run in `test-e2e`. They are chosen by name, so that neither target collects those of the other.
+SLOW_FILES = $(sort $(shell grep -rlFw --include='test_*.py' mark.slow tests))
 COMPONENTS := cli gateway manager agent overlay daemon proto common
 .PHONY: help demo demo-down box test test-e2e test-long test-long-status test-quick test-explore test-project test-systemd test-ssh test-vagrant test-arm test-failover test-names test-upgrade test-upkeep fuzz sim mutants chaos soak check bench bench-compose bench-growth bench-https bench-monitoring bench-move-in bench-network bench-scheduler bench-services bench-store bench-volumes proto docs setup venv constraints format
 
@@ -67,11 +69,11 @@ constraints: ## Update the versions of the libraries that hosts and tests instal
 test-quick: venv ## Run the unit and component tests, which need neither root nor an engine
 	@$(PY) -m pytest tests/unit tests/component -m "not long" -n $(WORKERS) --dist loadgroup
 
-test: ## Run the unit, component and integration tests, 50 simulated clusters, and the main job on real hosts
-	@deploy/setup.sh tests -- $(PY) -m pytest tests $(addprefix --ignore=,$(E2E_FILES)) -m "not long" -n $(WORKERS) --dist loadgroup
+test: ## Run the unit, component and integration tests that are not slow, and the main job on real hosts
+	@deploy/setup.sh tests -- $(PY) -m pytest tests $(addprefix --ignore=,$(E2E_FILES) $(SLOW_FILES)) -m "not long" -n $(WORKERS) --dist loadgroup
 
-test-e2e: ## Test the most important use of every other feature on real hosts
-	@deploy/setup.sh $(E2E_GROUPS) -- $(PY) -m pytest tests/e2e -m "not long and not main_job" -n $(WORKERS) --dist loadgroup
+test-e2e: ## Test the most important use of every other feature on real hosts, and run the slow tests
+	@deploy/setup.sh $(E2E_GROUPS) -- $(PY) -m pytest tests/e2e $(SLOW_FILES) -m "not long and not main_job" -n $(WORKERS) --dist loadgroup
 
 test-explore: venv ## Run the property tests with new random examples
 	@$(PY) -m pytest tests/unit tests/component -m hypothesis --hypothesis-profile explore -n auto --dist loadgroup

@@ -13,7 +13,7 @@ from pyswarm.agent.engine import DockerEngine
 from pyswarm.common.types import SECOND_NS, Task, TaskState
 from pyswarm.common.types.container import BindOptions, HealthConfig, Mount
 
-pytestmark = pytest.mark.integration_docker
+pytestmark = [pytest.mark.integration_docker, pytest.mark.slow]
 
 S = TaskState
 

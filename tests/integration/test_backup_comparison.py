@@ -38,6 +38,8 @@ from pyswarm.common.types.backup import (
 )
 from pyswarm.proto import jobs as actions
 
+pytestmark = pytest.mark.slow
+
 _LONG = pytest.mark.long
 _ODD_NAME = os.fsdecode('a "\\x41\n\u00e4\u200b'.encode() + b"\xff")
 

@@ -28,7 +28,7 @@ from pyswarm.agent.volumes.paths.files import Files
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.system.programs import output_of
 
-pytestmark = pytest.mark.integration_docker
+pytestmark = [pytest.mark.integration_docker, pytest.mark.slow]
 
 _DAEMON = """
 import asyncio, pathlib, sys

@@ -15,6 +15,8 @@ from pyswarm.cli.deploy.storage.directories.baseline import outdated
 from pyswarm.common.system.programs import ProgramFailed
 from pyswarm.common.volumes.file_digests import EXPECTED_NAME, Expected, packed
 
+pytestmark = pytest.mark.slow
+
 
 def test_edits_arrive_with_the_volumes_owners_and_nothing_is_deleted(tmp_path: Path) -> None:
     one = SyncedDirectory(tmp_path, {"a": "1", "run": "1", "same": "1", "old": "1"})

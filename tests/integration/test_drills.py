@@ -28,7 +28,7 @@ from pyswarm.common.types.drill_order import (
 from pyswarm.common.types.operation import JobOrder
 from pyswarm.common.volumes.settings import MIB
 
-pytestmark = pytest.mark.integration_docker
+pytestmark = [pytest.mark.integration_docker, pytest.mark.slow]
 
 _SERVER = "exec httpd -f -h /data"
 _DATA = (DrillMount(data="db", target="/data"),)

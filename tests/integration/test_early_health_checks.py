@@ -12,7 +12,7 @@ from pyswarm.agent.engine import DockerEngine
 from pyswarm.common.types import SECOND_NS, TaskState
 from pyswarm.common.types.container import HealthConfig
 
-pytestmark = pytest.mark.integration_docker
+pytestmark = [pytest.mark.integration_docker, pytest.mark.slow]
 
 # The first run hangs, and later runs fail until the file /tmp/well exists.
 SCRIPT = "echo >>/tmp/runs; mkdir /tmp/hung && exec sleep 777; test -e /tmp/well"

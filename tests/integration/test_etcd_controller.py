@@ -23,7 +23,7 @@ from pyswarm.overlay.etcd.runner import NOT_INSTALLED, EtcdRunner
 from pyswarm.overlay.etcd.watcher import EtcdWatcher
 from pyswarm.overlay.etcd.writer import EtcdWriter
 
-pytestmark = pytest.mark.integration_etcd
+pytestmark = [pytest.mark.integration_etcd, pytest.mark.slow]
 
 
 def state_of(name: str) -> OverlayState:

@@ -10,7 +10,7 @@ from support.env import require_binary, require_root
 from support.installing import InstallHost, library, wheel
 from support.repository import ROOT
 
-pytestmark = pytest.mark.integration_netns
+pytestmark = [pytest.mark.integration_netns, pytest.mark.slow]
 
 SCRIPT = "/run/deploy/install.sh"
 NEXT = "pyswarm swarm init"

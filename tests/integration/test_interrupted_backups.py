@@ -21,6 +21,8 @@ from pyswarm.common.backupstores.damage import DamagedFile
 from pyswarm.common.backupstores.disk import DiskStore
 from pyswarm.common.backupstores.s3 import S3Store
 
+pytestmark = pytest.mark.slow
+
 #: Runs work, and returns whether it was interrupted.
 Interrupt = Callable[[Coroutine[Any, Any, object]], Awaitable[bool]]
 Scenario = Callable[[ResticHost, str, Interrupt], Awaitable[bool]]

@@ -14,7 +14,7 @@ import pytest
 from support.env import require_binary, require_root, wait_until
 from support.lab import LAB, Lab
 
-pytestmark = pytest.mark.integration_docker
+pytestmark = [pytest.mark.integration_docker, pytest.mark.slow]
 
 # Stands in for pyswarmd: writes pid files, answers /_ping, has one child, ends on SIGTERM.
 STAND_IN = """

@@ -31,6 +31,8 @@ from pyswarm.common.types.replication import ReplicaOrder
 from pyswarm.common.types.volume import TaskVolume
 from pyswarm.proto import jobs as actions
 
+pytestmark = pytest.mark.slow
+
 #: The audit events of the calls that change a directory, and the start of a program such as ``rm``.
 CHANGES = {
     "os.rename",

@@ -17,6 +17,8 @@ from pyswarm.overlay.proxy.access_log import AccessLog
 from pyswarm.overlay.proxy.metrics import RequestMetrics
 from pyswarm.overlay.proxy.request_log import RequestLog
 
+pytestmark = pytest.mark.slow
+
 
 class Observed(NamedTuple):
     bench: ProxyBench

@@ -33,7 +33,7 @@ from pyswarm.common.types.replacement import Swap
 from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.common.volumes.settings import MIB
 
-pytestmark = pytest.mark.integration_docker
+pytestmark = [pytest.mark.integration_docker, pytest.mark.slow]
 
 both_kinds = pytest.mark.parametrize("size_bytes", [0, 256 * MIB], ids=["plain", "sized"])
 UNSENT = SetAside(reason=SetAsideReason.UNSENT, operation_id="failover", uid="u", name="data")

@@ -23,7 +23,7 @@ from pyswarm.cli.provision.create import _reached_addrs
 from pyswarm.cli.provision.facts import ServerFacts
 from pyswarm.cli.provision.health import wait_while
 
-pytestmark = pytest.mark.integration_netns
+pytestmark = [pytest.mark.integration_netns, pytest.mark.slow]
 
 URL = "ssh://root@127.0.0.1"
 _NEW = "iptables -A INPUT -p tcp --dport 22 -m conntrack --ctstate NEW -m recent"

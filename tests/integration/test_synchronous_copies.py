@@ -38,6 +38,8 @@ from pyswarm.common.types.synchronous import (
     SyncOrder,
 )
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 async def host(tmp_path: Path) -> AsyncIterator[SynchronousHost]:

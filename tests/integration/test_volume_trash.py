@@ -20,7 +20,7 @@ from pyswarm.common.types import VolumeInfo, VolumePrune
 from pyswarm.common.types.copies import DEFAULT_TRASH_S, Undeletion
 from pyswarm.common.volumes.settings import MIB
 
-pytestmark = pytest.mark.integration_docker
+pytestmark = [pytest.mark.integration_docker, pytest.mark.slow]
 
 both_kinds = pytest.mark.parametrize("size_bytes", [0, 256 * MIB], ids=["plain", "sized"])
 

@@ -11,6 +11,8 @@ import pytest
 
 from sim.linearizable import Operation, is_linearizable
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).resolve().parents[2]
 
 

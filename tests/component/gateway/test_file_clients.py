@@ -10,6 +10,8 @@ from support.gateway_fakes import Rig, run, running_gateway
 
 from pyswarm.common.types import Driver
 
+pytestmark = pytest.mark.slow
+
 GOLANG = Driver(name="golang")
 PAYLOAD = bytes(range(256)) + b"hunter2"
 COLUMNS = "ID                          NAME"

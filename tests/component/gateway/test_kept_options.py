@@ -22,6 +22,8 @@ from pyswarm.common.docker.labels import IPV4_ONLY_LABEL
 from pyswarm.common.types import PERMISSIONS, NodeState, NodeStatus, ServiceSpec, TaskSpec
 from pyswarm.manager.consensus.state import Transaction
 
+pytestmark = pytest.mark.slow
+
 #: The fields that no user can give a service.
 NOT_OPTIONS = {
     # Managers fill these in.

@@ -12,6 +12,8 @@ from support.gateway_fakes import Rig, run, running_gateway
 
 from pyswarm.common.types import Service
 
+pytestmark = pytest.mark.slow
+
 STACK = """
 version: "3.9"
 x-own: &limits {limits: {cpus: "0.5", memory: 64M, pids: 50}, reservations: {memory: 8M}}

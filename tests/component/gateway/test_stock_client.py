@@ -15,7 +15,7 @@ SERVER = ("busybox:latest", "httpd", "-f", "-p", "80", "-h", "/www")
 #: Shortens the wait after convergence.
 SOON = ("--update-monitor", "200ms")
 
-pytestmark = pytest.mark.usefixtures("each_stock_client")
+pytestmark = [pytest.mark.usefixtures("each_stock_client"), pytest.mark.slow]
 
 
 @pytest.fixture

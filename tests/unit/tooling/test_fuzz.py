@@ -7,6 +7,8 @@ from fuzz.targets import TARGETS
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.manager.consensus.state.entry import schema_of
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("name", TARGETS)
 def test_good_inputs_are_taken(name: str) -> None:

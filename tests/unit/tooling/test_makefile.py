@@ -21,7 +21,9 @@ def selection_of(target: str) -> tuple[set[Path], str]:
     words = shlex.split(make("--dry-run", target))
     arguments = words[words.index("pytest") + 1 :]
     ignored = {ROOT / word.removeprefix("--ignore=") for word in arguments if word.startswith("--ignore=")}
-    return set((ROOT / arguments[0]).rglob("test_*.py")) - ignored, arguments[arguments.index("-m") + 1]
+    named = {ROOT / word for word in arguments if word.startswith("tests")}
+    files = {file for path in named for file in (path.rglob("test_*.py") if path.is_dir() else [path])}
+    return files - ignored, arguments[arguments.index("-m") + 1]
 
 
 def test_help_describes_every_target() -> None:
@@ -38,6 +40,11 @@ def test_ci_runs_every_test_that_is_not_long() -> None:
     left_to_e2e = set((ROOT / "tests").rglob("test_*.py")) - files
     assert left_to_e2e <= e2e_files
     assert not [path for path in left_to_e2e if "main_job" in path.read_text()]
+
+
+def test_ci_runs_no_test_twice() -> None:
+    in_both = selection_of("test")[0] & selection_of("test-e2e")[0]
+    assert all(path.is_relative_to(ROOT / "tests/e2e") and "main_job" in path.read_text() for path in in_both)
 
 
 def test_make_test_runs_with_only_what_it_installs() -> None:

@@ -13,6 +13,8 @@ from support.repository import git
 
 from pyswarm.cli.provision.release import own_release
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).resolve().parents[3]
 COMPONENTS = ("cli", "gateway", "manager", "agent", "overlay", "daemon", "proto", "common")
 

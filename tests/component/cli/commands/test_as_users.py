@@ -14,6 +14,8 @@ from support.programs import run
 from pyswarm.common.types import ContainerStatus
 from pyswarm.manager.consensus.state import Transaction
 
+pytestmark = pytest.mark.slow
+
 #: Separated by semicolons; those that remove something come last. Nobody listens at ``{closed}``.
 LINES = """
 version; info; info --format json; help; status; status --format json; support; events --until 0s

@@ -28,6 +28,8 @@ from pyswarm.manager.consensus.state.references import file_content
 from pyswarm.manager.control.projects import locks
 from pyswarm.manager.tasks.deployments import loop
 
+pytestmark = pytest.mark.slow
+
 LOCK = "/pyswarm/projects/app/lock"
 FILES = {"secrets": {"key": {"file": "key"}}, "configs": {"conf": {"file": "conf"}}}
 VOLUMES = {"volumes": {"old": {}, "new": {}}}

@@ -23,6 +23,8 @@ from pyswarm.manager.consensus.state.statuses import status_of
 from pyswarm.manager.monitoring.status.services import examine, service_problem
 from pyswarm.manager.tasks.orchestrator.follower import VersionFollower
 
+pytestmark = pytest.mark.slow
+
 UP_TO_DATE = "Project app is up to date"
 QUICK = {"restart_policy": {"delay": "50ms"}, "update_config": {"monitor": "50ms"}}
 AFTER_MIGRATION = {"migrate": {"condition": "service_completed_successfully"}}

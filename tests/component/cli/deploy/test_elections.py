@@ -20,6 +20,8 @@ from pyswarm.manager.tasks.orchestrator import follower
 from pyswarm.proto.control import calls
 from pyswarm.proto.control.calls import Effect
 
+pytestmark = pytest.mark.slow
+
 #: Prepares the swarm in a folder, and returns the command to test.
 Scenario = Callable[[World, Path], str]
 _VOLUME = "app_data"

@@ -26,6 +26,8 @@ from pyswarm.manager.consensus.state import entry
 from pyswarm.manager.resources.allocator.attachments import AttachmentRequest, attachment
 from pyswarm.manager.resources.allocator.fixed_addresses import refuse_host_without_fixed_addresses
 
+pytestmark = pytest.mark.slow
+
 SUBNET, FIXED = "172.29.0.0/24", "172.29.0.2"
 DNS, APP = f"{PROJECT}_dns", f"{PROJECT}_app"
 EXTERNAL = {"name": "lan", "external": True}

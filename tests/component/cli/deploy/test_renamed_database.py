@@ -14,6 +14,8 @@ from pyswarm.common.command_lines import QUOTED_COMMAND
 from pyswarm.common.types import Task
 from pyswarm.manager.resources.volume_records.start_gate import StartGate
 
+pytestmark = pytest.mark.slow
+
 DATA = "data:/var/lib/postgresql/data"
 REFUSAL = "app_postgres would share app_data with app_db, which the files no longer define"
 

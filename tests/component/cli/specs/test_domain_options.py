@@ -23,6 +23,8 @@ from pyswarm.common.types.domain_status import ListeningPort
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.nodes.queries import QueryBroker
 
+pytestmark = pytest.mark.slow
+
 CREATE = ("service", "create", "--name=app_web", "--no-resolve-image", "--update-monitor=1ms")
 UPDATE = ("service", "update", "app_web")
 

@@ -14,6 +14,8 @@ from pyswarm.common.backups.swarm_file import Head, SwarmBackupFile, encode_back
 from pyswarm.common.errors import Leaderless, Unavailable
 from pyswarm.common.types import User
 
+pytestmark = pytest.mark.slow
+
 STATE = b"s" * 3_000_000
 HEAD = Head(cluster_id="c1", release="0.1.0", made_at_s=0.0, index=1, term=1, generation=0, state_bytes=len(STATE))
 WHOLE = encode_backup(SwarmBackupFile(HEAD, STATE))

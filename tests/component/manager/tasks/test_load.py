@@ -6,6 +6,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+import pytest
 from prometheus_client import CollectorRegistry
 from support.swarm import Swarm
 
@@ -13,6 +14,8 @@ from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.types import NodeAvailability, Placement, PlacementPreference, ResourceRequirements, Resources
 from pyswarm.common.types.service import SpreadOver
 from pyswarm.manager.consensus.state.metrics import StoreMetrics
+
+pytestmark = pytest.mark.slow
 
 REPLICAS = 2_000
 #: Planning everything at once takes half a second. With pauses it takes 10 to 70 ms, depending on the machine.

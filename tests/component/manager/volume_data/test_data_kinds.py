@@ -14,6 +14,8 @@ from pyswarm.common.types import Volume
 from pyswarm.common.types.volume import OutdatedCopy
 from pyswarm.manager.consensus.state import entry
 
+pytestmark = pytest.mark.slow
+
 GOLDEN = Path(__file__).parents[3] / "golden/state/volume_inner_disks_v8.hex"
 
 

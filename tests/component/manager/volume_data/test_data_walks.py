@@ -37,6 +37,8 @@ from support.simulated.model import Model
 from support.simulated.walk import walking
 from support.simulated.world import simulated_swarm
 
+pytestmark = pytest.mark.slow
+
 STEPS, OUTAGE_STEPS = 20, 12
 
 

@@ -17,6 +17,8 @@ from pyswarm.common.errors import Unavailable
 from pyswarm.common.types import NodeDescription
 from pyswarm.common.types.volume import ForeignUse
 
+pytestmark = pytest.mark.slow
+
 NAME = f"{PROJECT}_data"
 EXTERNAL = {"name": NAME, "external": True}
 

@@ -30,6 +30,8 @@ from pyswarm.manager.volume_data.drills.loop import DrillLoop
 from pyswarm.manager.volume_data.drills.metrics import drill_metrics
 from pyswarm.manager.volume_data.operations import steps
 
+pytestmark = pytest.mark.slow
+
 CHECK = "pyswarm.drill.check"
 SKIP = "pyswarm.drill.skip"
 DB = {"image": "db:1", "volumes": ["data:/data"]}

@@ -18,6 +18,8 @@ from pyswarm.common.types.volume import Obstacle
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.control.volumes.paths import without_outdated
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def user(tmp_path: Path) -> Iterator[User]:

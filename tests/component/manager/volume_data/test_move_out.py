@@ -19,6 +19,8 @@ from pyswarm.common.types.volume import ForeignUse, ImageMount
 from pyswarm.manager.consensus.state import entry
 from pyswarm.manager.resources.volume_records.moved_out import is_used_by_compose
 
+pytestmark = pytest.mark.slow
+
 
 class Kind(NamedTuple):
     """``name`` is what the swarm calls the data, and ``source`` what the Compose file does."""

@@ -19,6 +19,8 @@ from pyswarm.common.docker.image_volumes import added_volumes
 from pyswarm.common.types.volume import ImageMount, Volume
 from pyswarm.manager.consensus.state import entry
 
+pytestmark = pytest.mark.slow
+
 GOLDEN = Path(__file__).parents[3] / "golden/state/volume_declared_at_v6.hex"
 OLD, NEW = IMAGE_PATHS["pg:17"], IMAGE_PATHS["pg:18"]
 PGDATA = {"pg:17": OLD, "pg:18": f"{NEW}/18/docker"}

@@ -17,6 +17,8 @@ from pyswarm.common.types import Volume
 from pyswarm.common.types.backup import Backup, Snapshot
 from pyswarm.manager.consensus.state import entry
 
+pytestmark = pytest.mark.slow
+
 GOLDEN = Path(__file__).parents[3] / "golden/state"
 TARGET = "/srv/disk/data"
 CANNOT = "cannot be restored in place"

@@ -20,6 +20,8 @@ from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.outdated import removed_volumes
 from pyswarm.manager.volume_data.backups.keeping import retention
 
+pytestmark = pytest.mark.slow
+
 NAMES = ("app_data", "app_files")
 HOURLY = {"pyswarm.backup-every": "1h", "pyswarm.backup-max-pause": "30s"}
 

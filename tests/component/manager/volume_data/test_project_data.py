@@ -30,6 +30,8 @@ from pyswarm.manager.volume_data.backups.keeping.retention import past_deploymen
 from pyswarm.manager.volume_data.operations.steps import unfinished
 from pyswarm.proto.jobs import CAPTURE_VOLUMES, CREATE_BACKUP_SET
 
+pytestmark = pytest.mark.slow
+
 NAMES = ("app_data", "app_wal", "app_files")
 HOURLY = {"pyswarm.backup-every": "1h", "pyswarm.backup-max-pause": "5s"}
 

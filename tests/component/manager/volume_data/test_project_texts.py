@@ -11,6 +11,8 @@ from pyswarm.common.types.notify import Notifications, NotifyTarget
 from pyswarm.manager.monitoring.notify import alerts
 from pyswarm.manager.monitoring.notify.message import message_of
 
+pytestmark = pytest.mark.slow
+
 MANY = (*VOLUMES, *(f"/srv/app/{name}" for name in "abcdez"))
 
 

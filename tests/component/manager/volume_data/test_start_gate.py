@@ -13,6 +13,8 @@ from pyswarm.manager.resources.volume_records.locations import Namesakes
 from pyswarm.manager.resources.volume_records.presence import INTERVAL_S
 from pyswarm.manager.resources.volume_records.start_gate import StartGate
 
+pytestmark = pytest.mark.slow
+
 SETTLE_S = 30
 ON_H1, ON_H2 = "--constraint node.hostname==h1", "--constraint node.hostname==h2"
 

@@ -10,6 +10,8 @@ from pyswarm.common.types.node import Resources
 from pyswarm.common.types.sync_status import Condition
 from pyswarm.common.types.synchronous import FenceRequest, FenceVerdict
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def user(tmp_path: Path) -> Iterator[User]:

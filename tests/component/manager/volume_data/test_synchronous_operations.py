@@ -11,6 +11,8 @@ from support.synchronous_user import NAME, SIZED, SYNC, User, synchronous_user
 from pyswarm.common.types.operation import OperationState
 from pyswarm.common.types.sync_status import Condition
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def user(tmp_path: Path) -> Iterator[User]:

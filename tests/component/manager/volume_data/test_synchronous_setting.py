@@ -14,6 +14,8 @@ from pyswarm.common.types import NodeDescription
 from pyswarm.common.types.node import VolumeSpace
 from pyswarm.common.types.sync_status import Condition
 
+pytestmark = pytest.mark.slow
+
 UPDATE = f"volume update {NAME} --standby"
 
 

@@ -18,6 +18,8 @@ from pyswarm.common.errors import AlreadyExists, Unavailable
 from pyswarm.common.types import NodeDescription, Volume, VolumeQuery
 from pyswarm.common.types.copies import SetAside, SetAsideReason, Undeletion
 
+pytestmark = pytest.mark.slow
+
 NAME, WAL = f"{PROJECT}_data", f"{PROJECT}_wal"
 OLD, NEW = (1, 2), (7,)
 SIZED = {"driver_opts": {"size": "1G"}}

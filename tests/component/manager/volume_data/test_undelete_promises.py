@@ -15,6 +15,8 @@ from support.simulated.world import World, simulated_swarm
 from pyswarm.common.types import VolumeInfo, VolumeQuery, timestamp
 from pyswarm.common.types.copies import SetAside, SetAsideReason
 
+pytestmark = pytest.mark.slow
+
 NAME = "app_data"
 OLD, NEW = (1,), (2,)
 CREATE = "service create -d --no-resolve-image --name db --mount src=data,dst=/data --constraint node.hostname=="

@@ -19,6 +19,8 @@ from pyswarm.cli.composefile.syntax.interpolation import with_dollars_escaped
 from pyswarm.cli.composefile.syntax.shapes import plain
 from pyswarm.cli.shared.errors import CliError
 
+pytestmark = pytest.mark.slow
+
 ENVIRONMENT = {"A": "1", "B": "x y", "E": ""}
 NAMES = ("web", "db", "default", "a-b", "x-own", "with space")
 KEYS = (

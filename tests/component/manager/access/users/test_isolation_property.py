@@ -22,6 +22,8 @@ from support.stack_world import MINE, Response, StackWorld, container_id, file_s
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.gateway.docker_json import service_views
 
+pytestmark = pytest.mark.slow
+
 STEPS = 60
 OTHERS = {"blog": 8001, "shop_eu": 8002}
 #: For each kind: the operator's own names, and those that the other stacks use.

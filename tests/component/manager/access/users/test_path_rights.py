@@ -15,6 +15,8 @@ from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.types import User
 from pyswarm.manager.consensus.state import Transaction
 
+pytestmark = pytest.mark.slow
+
 DATA = "/srv/shop/data"
 BOUND = {"driver_opts": {"type": "none", "o": "bind", "device": DATA}}
 OPERATOR = User(name="olga", role="operator")

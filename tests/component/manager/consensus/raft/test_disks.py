@@ -21,6 +21,8 @@ from pyswarm.common.nodes.ballast import fill_ballast
 from pyswarm.manager.consensus.raft import RaftStorageError
 from pyswarm.manager.consensus.raft.disk import Disk
 
+pytestmark = pytest.mark.slow
+
 cluster = raft_cluster.cluster
 
 

@@ -19,6 +19,8 @@ from pyswarm.common.types import ManagerStatus, Node, NodeDescription, NodeRole,
 from pyswarm.manager.control import notify as control
 from pyswarm.proto.v1 import control_pb2 as pb
 
+pytestmark = pytest.mark.slow
+
 MAIL, PING = "mailto://s3cret@mail.test", "https://ping.test/s3cret"
 
 

@@ -21,6 +21,8 @@ from pyswarm.manager.cluster.membership.rescue import RescueOrder, carry_out
 from pyswarm.manager.monitoring.status.zones import zone_problems
 from pyswarm.manager.resources.zones.loop import ZoneLoop
 
+pytestmark = pytest.mark.slow
+
 H1 = "192.0.2.1"
 
 

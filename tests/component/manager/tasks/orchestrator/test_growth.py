@@ -43,6 +43,8 @@ from pyswarm.manager.tasks.dispatcher.assignments import AssignmentSet
 from pyswarm.manager.tasks.orchestrator.plan import plan_service
 from pyswarm.overlay.dns.answers import ClusterNames
 
+pytestmark = pytest.mark.slow
+
 #: Far below what a square would take (100), and above what a busy machine and its caches make of ten.
 MOST = 30.0
 

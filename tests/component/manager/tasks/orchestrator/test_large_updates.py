@@ -19,6 +19,8 @@ from pyswarm.manager.tasks.orchestrator.actions import Plan
 from pyswarm.manager.tasks.orchestrator.plan import plan_service
 from pyswarm.manager.tasks.orchestrator.plan_slots import NONE_OMITTED
 
+pytestmark = pytest.mark.slow
+
 
 async def planned_tasks_per_replica(replicas: int, config: UpdateConfig, failing: bool) -> float:
     """Updates a service, and returns how many tasks all plans were given together, divided by ``replicas``."""

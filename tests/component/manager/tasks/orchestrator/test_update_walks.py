@@ -2,6 +2,7 @@
 
 import asyncio
 
+import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from support.swarm import Swarm
@@ -17,6 +18,8 @@ from pyswarm.common.types import (
     UpdateConfig,
     timestamp,
 )
+
+pytestmark = pytest.mark.slow
 
 STEPS = st.sampled_from(["update", "rollback", "leader", "lose", "heal", "fail", "time", "time", "time", "short"])
 

@@ -19,6 +19,8 @@ from pyswarm.manager.volume_data.backups import rates, records, sets
 from pyswarm.manager.volume_data.backups.keeping import first_backups, prune
 from pyswarm.manager.volume_data.recovery.node_failover import MAX_RESTORES
 
+pytestmark = pytest.mark.slow
+
 GB = 10**9
 DATABASE, LIBRARY = "app_db", "app_media"
 #: A first backup is due a minute after the tasks are healthy.

@@ -17,6 +17,8 @@ from pyswarm.common.types.large_data import LARGE_DATA_BYTES
 from pyswarm.common.types.volume import Obstacle
 from pyswarm.manager.volume_data.backups import records, sets
 
+pytestmark = pytest.mark.slow
+
 DATABASE, PATH, VOLUME = "app_db", "/srv/media", "app_media"
 LARGE_BYTES = 22 * 10**9
 HOUR_S = 3600

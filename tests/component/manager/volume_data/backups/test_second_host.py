@@ -17,6 +17,8 @@ from pyswarm.common.types.node import VolumeSpace
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.volume_data.backups import records
 
+pytestmark = pytest.mark.slow
+
 NAME = "app_data"
 DRAIN = "node update --availability drain --move-data --wait"
 

@@ -16,6 +16,8 @@ from support.simulated.world import World, simulated_swarm
 
 from pyswarm.common.types.backup import Mismatch
 
+pytestmark = pytest.mark.slow
+
 STANDBY = {"pyswarm.size": "1G", "pyswarm.standby": "1"}
 NO_BACKUPS, CACHE = {"pyswarm.backup-every": "0"}, {"pyswarm.cache": "true"}
 

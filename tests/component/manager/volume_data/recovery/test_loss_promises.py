@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 from support.simulated.loss import losing
 
+pytestmark = pytest.mark.slow
+
 _QUICK = 8
 
 

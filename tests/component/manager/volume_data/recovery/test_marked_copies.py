@@ -14,6 +14,8 @@ from pyswarm.common.types import Volume
 from pyswarm.common.types.copies import SetAsideReason
 from pyswarm.manager.consensus.state import Transaction
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def db(tmp_path: Path) -> Iterator[Database]:

@@ -14,6 +14,8 @@ from support.simulated.world import World, simulated_swarm
 from pyswarm.common.types import Task, TaskState
 from pyswarm.manager.tasks.orchestrator.recovery_order import MAX_START
 
+pytestmark = pytest.mark.slow
+
 IMAGE = {"image": "db", "pull_policy": "never"}
 DB = {**IMAGE, "volumes": ["data:/data"]}
 WEB = {**IMAGE, "volumes": ["files:/files"], "depends_on": ["db"]}

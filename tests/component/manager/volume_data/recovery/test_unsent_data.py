@@ -33,6 +33,8 @@ from pyswarm.common.types.volume import OutdatedCopy
 from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import entry
 
+pytestmark = pytest.mark.slow
+
 GOLDEN = Path(__file__).parents[4] / "golden/state/volume_unsent_path_v6.hex"
 
 

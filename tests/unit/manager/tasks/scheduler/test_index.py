@@ -2,6 +2,7 @@
 
 from collections import Counter
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
@@ -33,6 +34,8 @@ from pyswarm.manager.tasks.scheduler.filters import NodeFilters
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad, NodeLoad
 from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot
 from pyswarm.manager.tasks.scheduler.requirements import requirements_of
+
+pytestmark = pytest.mark.slow
 
 NOW_S = 1_700_000_000.0
 ZONES = ("a", "b", "c", "")

@@ -14,6 +14,8 @@ from support.failover_model.world import NODES, Outage, World, member_of, ordina
 
 from pyswarm.manager.volume_data.roles.decisions import Doubt, doubt
 
+pytestmark = pytest.mark.slow
+
 ANY: list[Fault] = [*Outage, *Event]
 POWER, DISK, NETWORK, DAEMON = Outage.POWER, Outage.DISK, Outage.NETWORK, Outage.DAEMON
 LOSSES = [POWER, DISK, NETWORK]
