@@ -1,11 +1,15 @@
 """Lets a benchmark measure an earlier release of pyswarm, instead of this checkout or beside it."""
 
+import compileall
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 
+from lab.names import REPOSITORY
 from upgrade.releases import RELEASES
 
 THIS_CHECKOUT = "this checkout"
+_PACKAGES = ("agent", "cli", "common", "daemon", "gateway", "manager", "overlay", "proto")
 
 
 @contextmanager
@@ -14,8 +18,18 @@ def daemons_of(version: str) -> Iterator[None]:
     ``THIS_CHECKOUT``. The client is always that of this checkout.
     """
     if version == THIS_CHECKOUT:
+        _compile(REPOSITORY)
         yield
         return
     RELEASES[version].install()
+    _compile(RELEASES[version].directory)
     with RELEASES[version].daemons():
         yield
+
+
+def _compile(checkout: Path) -> None:
+    """Writes a checkout's bytecode, as an installation does. A process that has to compile its modules starts more
+    slowly, and keeps several MiB more.
+    """
+    for package in _PACKAGES:
+        compileall.compile_dir(checkout / package, quiet=1)
