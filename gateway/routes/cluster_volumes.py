@@ -19,6 +19,7 @@ from pyswarm.gateway.docker_json.fields import convert, decode_json
 from pyswarm.gateway.docker_json.volumes import prune_report, volume_json
 from pyswarm.gateway.routes.operations import operation_json, operation_response
 from pyswarm.proto.control import calls
+from pyswarm.proto.control.base_client import decode
 from pyswarm.proto.control.client import ControlClient
 from pyswarm.proto.v1 import control_pb2 as pb
 
@@ -109,7 +110,7 @@ async def cluster_update(request: web.Request) -> web.Response:
     ref = on_host(request.query.get("node", ""), request.match_info["name"])
     control = await request.app[BACKEND].control()
     reply = await control.call(calls.UPDATE_VOLUME, pb.UpdateVolumeRequest(ref=ref, settings=settings))
-    begun = msgspec.msgpack.decode(reply.object, type=VolumeUpdated).operation
+    begun = decode(reply, VolumeUpdated).operation
     operation = operation_json(begun) if begun is not None else None
     return json_response({"Warnings": list(reply.warnings), "Operation": operation})
 
@@ -120,7 +121,9 @@ async def cluster_adopt(request: web.Request) -> web.Response:
     """
     control = await request.app[BACKEND].control()
     node, slot = request.query.get("node", ""), request.query.get("slot", "")
-    return json_response({"Warnings": await control.adopt_volume(request.match_info["name"], node, slot)})
+    asked = pb.AdoptVolumeRequest(name=request.match_info["name"], node=node, slot=slot)
+    reply = await control.call(calls.ADOPT_VOLUME, asked)
+    return json_response({"Warnings": list(reply.warnings)})
 
 
 async def record_paths(request: web.Request) -> web.Response:
@@ -159,7 +162,7 @@ async def plan_failover(request: web.Request) -> web.Response:
     """
     control = await request.app[BACKEND].control()
     reply = await control.call(calls.PLAN_FAILOVER, _failover_request(request))
-    return json_response(msgspec.to_builtins(msgspec.msgpack.decode(reply.object, type=FailoverPlan)))
+    return json_response(msgspec.to_builtins(decode(reply, FailoverPlan)))
 
 
 async def fail_over(request: web.Request) -> web.Response:

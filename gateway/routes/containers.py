@@ -29,6 +29,8 @@ from pyswarm.gateway.docker_json.container_networks import with_cluster_ids, wit
 from pyswarm.gateway.docker_json.fields import decode_json
 from pyswarm.gateway.engine import EngineErrorResponse
 from pyswarm.gateway.users import user_containers
+from pyswarm.proto.control import calls
+from pyswarm.proto.v1 import control_pb2 as pb
 
 #: How many exec instances on other hosts are remembered; the oldest are forgotten first.
 _MAX_EXECS = 10_000
@@ -153,7 +155,9 @@ async def signal_exec(request: web.Request) -> web.StreamResponse:
         node_id = backend.execs_elsewhere.get(exec_id, info.node_id)
     else:
         node_id = user_containers.node_of_exec(request)
-    await (await backend.control(info)).signal_exec(node_id, exec_id, signal.Signals[f"SIG{name}"])
+    control = await backend.control(info)
+    asked = pb.SignalExecRequest(node_id=node_id, exec_id=exec_id, signal=signal.Signals[f"SIG{name}"])
+    await control.call(calls.SIGNAL_EXEC, asked)
     return web.Response(status=204)
 
 

@@ -2,14 +2,15 @@
 domains, the caller's identity, and the readmission and address of nodes.
 """
 
-import msgspec
 from aiohttp import web
 
+from pyswarm.common.types import NetworkCheck, ServiceDiagnosis
 from pyswarm.common.types.domain_status import DomainStatus
 from pyswarm.common.types.paths import SwarmPaths
 from pyswarm.gateway.auth.rights import USER
 from pyswarm.gateway.backend import BACKEND, Route, flag, json_response
 from pyswarm.proto.control import calls
+from pyswarm.proto.control.base_client import decode, decode_list
 from pyswarm.proto.v1 import control_pb2 as pb
 
 
@@ -18,7 +19,8 @@ async def why(request: web.Request) -> web.Response:
     global service, by its node.
     """
     control = await request.app[BACKEND].control()
-    return json_response(await control.why(request.match_info["ref"], request.query.get("task", "")))
+    asked = pb.WhyRequest(ref=request.match_info["ref"], slot=request.query.get("task", ""))
+    return json_response(decode(await control.call(calls.WHY, asked), ServiceDiagnosis))
 
 
 async def network_check(request: web.Request) -> web.Response:
@@ -26,14 +28,15 @@ async def network_check(request: web.Request) -> web.Response:
     The query's ``network``, which may be repeated, limits the report to those networks.
     """
     control = await request.app[BACKEND].control()
-    return json_response(await control.check_networks(request.query.getall("network", [])))
+    asked = pb.CheckNetworksRequest(networks=request.query.getall("network", []))
+    return json_response(decode(await control.call(calls.CHECK_NETWORKS, asked), NetworkCheck))
 
 
 async def network_paths(request: web.Request) -> web.Response:
     """Returns the results of the hosts' last periodic probes of the network paths between them."""
     control = await request.app[BACKEND].control()
     reply = await control.call(calls.GET_NETWORK_PATHS, pb.Empty())
-    return json_response(msgspec.msgpack.decode(reply.object, type=SwarmPaths))
+    return json_response(decode(reply, SwarmPaths))
 
 
 async def network_map(request: web.Request) -> web.Response:
@@ -48,7 +51,7 @@ async def readmit(request: web.Request) -> web.Response:
     certificate within the next hour.
     """
     control = await request.app[BACKEND].control()
-    await control.readmit_node(request.match_info["ref"])
+    await control.call(calls.READMIT_NODE, pb.ReadmitRequest(ref=request.match_info["ref"]))
     return web.Response()
 
 
@@ -72,7 +75,7 @@ async def list_domains(request: web.Request) -> web.Response:
     """Lists the domains with their state."""
     control = await request.app[BACKEND].control()
     reply = await control.call(calls.LIST_DOMAINS, pb.ListDomainsRequest(stale=flag(request, "stale")))
-    return json_response([msgspec.msgpack.decode(data, type=DomainStatus) for data in reply.objects])
+    return json_response(decode_list(reply, DomainStatus))
 
 
 async def domains_ca(request: web.Request) -> web.Response:

@@ -6,17 +6,18 @@ import json
 from typing import Any
 from urllib.parse import urlencode
 
+import msgspec
 from aiohttp import web
 
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.types import ImageArrival, ImageFilter, ImageInfo
+from pyswarm.common.types import ImageArrival, ImageFilter, ImageInfo, ImagesPruned
 from pyswarm.common.types.base import Object
 from pyswarm.gateway.backend import BACKEND, Backend, Route, error_response, flag, json_response
 from pyswarm.gateway.docker_json import filters
 from pyswarm.gateway.docker_json.fields import convert, decode_json
 from pyswarm.gateway.docker_json.specs import EXTRAS
 from pyswarm.proto.control import calls
-from pyswarm.proto.control.base_client import decode_list
+from pyswarm.proto.control.base_client import decode_list, filter_values
 from pyswarm.proto.v1 import control_pb2 as pb
 
 
@@ -86,7 +87,8 @@ async def prune(request: web.Request) -> web.Response:
     control = await request.app[BACKEND].control()
     wanted = filters.parse(request.query.get("filters"), filters.IMAGES_PRUNE)
     warnings: list[str] = []
-    pruned = await control.prune_images(wanted, request.query.get("node", ""), warnings.append)
+    asked = pb.ImagesRequest(node=request.query.get("node", ""), filters=filter_values(wanted))
+    pruned = decode_list(await control.call(calls.PRUNE_IMAGES, asked), ImagesPruned, warnings.append)
     return json_response(
         {
             "ImagesDeleted": [f"{report.hostname}: {text}" for report in pruned for text in report.removed],
@@ -103,15 +105,19 @@ async def push(request: web.Request) -> web.Response:
     """
     control = await request.app[BACKEND].control()
     query = request.query
-    pushed = await control.push_image(
-        query.get("name", ""), query.get("node", ""), query.get("key", ""), query.get("push", "")
+    asked = pb.PushImageRequest(
+        name=query.get("name", ""),
+        node=query.get("node", ""),
+        key=query.get("key", ""),
+        push_id=query.get("push", ""),
     )
+    pushed = await control.call(calls.FOLLOW_IMAGE if asked.push_id else calls.PUSH_IMAGE, asked)
     return json_response(
         {
             "Key": pushed.key,
             "Push": pushed.push_id,
-            "Nodes": [_arrival(arrival) for arrival in pushed.arrivals],
-            "Warnings": pushed.warnings,
+            "Nodes": [_arrival(msgspec.msgpack.decode(data, type=ImageArrival)) for data in pushed.arrivals],
+            "Warnings": list(pushed.warnings),
         }
     )
 

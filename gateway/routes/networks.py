@@ -15,6 +15,7 @@ from urllib.parse import quote
 
 from aiohttp import web
 
+from pyswarm.common.compatibility.formats import encode_spec
 from pyswarm.common.docker.labels import NETWORK_LABEL, STACK_LABEL
 from pyswarm.common.docker.ownership import is_network_of_project
 from pyswarm.common.errors import (
@@ -34,7 +35,10 @@ from pyswarm.gateway.docker_json.fields import decode_json, not_supported
 from pyswarm.gateway.docker_json.network_inspect import address_status, network_services
 from pyswarm.gateway.docker_json.specs import network_spec
 from pyswarm.gateway.engine_networks import cluster_network_id, local_networks
+from pyswarm.proto.control import calls
+from pyswarm.proto.control.base_client import decode
 from pyswarm.proto.control.client import ControlClient
+from pyswarm.proto.v1 import control_pb2 as pb
 
 _SHORT_ID_CHARS = 12
 #: The first version of Docker's API that reports how many addresses of a network are in use.
@@ -127,7 +131,7 @@ async def create(request: web.Request) -> web.StreamResponse:
     spec = network_spec(raw)
     if await conflicts_with_engine_network(backend, spec):
         raise name_taken_error(name)
-    network = await control.create_network(spec)
+    network = decode(await control.call(calls.CREATE_NETWORK, pb.CreateRequest(spec=encode_spec(spec))), Network)
     return json_response({"Id": network.id, "Warning": ""}, 201)
 
 

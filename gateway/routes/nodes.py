@@ -2,11 +2,14 @@
 
 from aiohttp import web
 
+from pyswarm.common.compatibility.formats import encode_spec
 from pyswarm.gateway.backend import BACKEND, Route, flag, json_response, version_of
 from pyswarm.gateway.docker_json import filters, views
 from pyswarm.gateway.docker_json.certificates import ShownCertificates
 from pyswarm.gateway.docker_json.fields import decode_json
 from pyswarm.gateway.docker_json.specs import EXTRAS, has_key, node_spec
+from pyswarm.proto.control import calls
+from pyswarm.proto.v1 import control_pb2 as pb
 
 
 async def listing(request: web.Request) -> web.Response:
@@ -32,15 +35,17 @@ async def update(request: web.Request) -> web.Response:
     ref, version = request.match_info["ref"], version_of(request)
     raw = decode_json(await request.read())
     present = None if has_key(raw, EXTRAS) else (await control.get_node(ref)).spec
-    await control.update_node(ref, version, node_spec(raw, present))
+    asked = pb.UpdateRequest(ref=ref, version=version, spec=encode_spec(node_spec(raw, present)))
+    await control.call(calls.UPDATE_NODE, asked)
     return web.Response()
 
 
 async def remove(request: web.Request) -> web.Response:
     """Removes a node from the cluster; its certificate is refused from then on."""
     control = await request.app[BACKEND].control()
-    warnings = await control.remove_node(request.match_info["ref"], flag(request, "force"))
-    return json_response({"Warnings": warnings}) if warnings else web.Response()
+    asked = pb.RemoveRequest(ref=request.match_info["ref"], force=flag(request, "force"))
+    reply = await control.call(calls.REMOVE_NODE, asked)
+    return json_response({"Warnings": list(reply.warnings)}) if reply.warnings else web.Response()
 
 
 ROUTES = (

@@ -14,6 +14,8 @@ from pyswarm.gateway.backend import BACKEND, Backend, Route, json_response
 from pyswarm.gateway.docker_json.fields import convert, decode_json
 from pyswarm.gateway.docker_json.image_requests import note_lookup
 from pyswarm.gateway.engine import EngineErrorResponse
+from pyswarm.proto.control import calls
+from pyswarm.proto.v1 import control_pb2 as pb
 
 #: The timeout for a registry's check of credentials. An engine tries several ways to reach a registry, and waits
 #: 15 s for each.
@@ -59,7 +61,8 @@ async def login(request: web.Request) -> web.Response:
         identitytoken=token,
         serveraddress=address_of(registry),
     )
-    await control.login_registry(registry, given.username, auth)
+    asked = pb.LoginRegistryRequest(ref=registry, username=given.username, auth=auth)
+    await control.call(calls.LOGIN_REGISTRY, asked)
     return json_response({"Status": "Login Succeeded"})
 
 
@@ -85,7 +88,7 @@ async def _verify_credentials(backend: Backend, registry: str, given: _Credentia
 async def logout(request: web.Request) -> web.Response:
     """Removes the swarm's credentials for a registry."""
     control = await request.app[BACKEND].control()
-    await control.logout_registry(registry_named(request.match_info["registry"]))
+    await control.call(calls.LOGOUT_REGISTRY, pb.RemoveRequest(ref=registry_named(request.match_info["registry"])))
     return web.Response(status=204)
 
 

@@ -4,6 +4,7 @@ out of their replies to these endpoints.
 
 from aiohttp import web
 
+from pyswarm.common.compatibility.formats import encode_spec
 from pyswarm.common.docker.file_limits import wrong_size
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.secret_versions import split_name
@@ -14,6 +15,9 @@ from pyswarm.gateway.backend import BACKEND, Route, flag, json_response, version
 from pyswarm.gateway.docker_json import filters, views
 from pyswarm.gateway.docker_json.fields import decode_json
 from pyswarm.gateway.docker_json.specs import config_spec, secret_spec
+from pyswarm.proto.control import calls
+from pyswarm.proto.control.base_client import decode
+from pyswarm.proto.v1 import control_pb2 as pb
 
 
 async def _body(request: web.Request, kind: FileKind) -> object:
@@ -36,6 +40,11 @@ def _stack_of(request: web.Request, spec: SecretSpec | ConfigSpec) -> str:
     return "" if flag(request, "now") else spec.labels.get(STACK_LABEL, "")
 
 
+def _update_request(request: web.Request, spec: SecretSpec | ConfigSpec) -> pb.UpdateRequest:
+    ref, version = request.match_info["ref"], version_of(request)
+    return pb.UpdateRequest(ref=ref, version=version, spec=encode_spec(spec), stack=_stack_of(request, spec))
+
+
 async def _history(request: web.Request, kind: FileKind, found: Secret | Config) -> FileHistory:
     """Returns the versions of a secret's or config's content that are still kept. The history is empty if the
     content never changed, or if ``found`` is itself one particular version, such as ``tok@2``.
@@ -55,7 +64,8 @@ async def list_secrets(request: web.Request) -> web.Response:
 async def create_secret(request: web.Request) -> web.Response:
     """Creates a secret."""
     control = await request.app[BACKEND].control()
-    secret = await control.create_secret(secret_spec(await _body(request, "secret")))
+    asked = pb.CreateRequest(spec=encode_spec(secret_spec(await _body(request, "secret"))))
+    secret = decode(await control.call(calls.CREATE_SECRET, asked), Secret)
     return json_response({"ID": secret.id}, 201)
 
 
@@ -70,17 +80,14 @@ async def update_secret(request: web.Request) -> web.Response:
     """Changes a secret's labels or content."""
     control = await request.app[BACKEND].control()
     spec = secret_spec(await _body(request, "secret"))
-    warnings: list[str] = []
-    await control.update_secret(
-        request.match_info["ref"], version_of(request), spec, _stack_of(request, spec), warnings.append
-    )
-    return json_response({"Warnings": warnings}) if warnings else web.Response()
+    reply = await control.call(calls.UPDATE_SECRET, _update_request(request, spec))
+    return json_response({"Warnings": list(reply.warnings)}) if reply.warnings else web.Response()
 
 
 async def remove_secret(request: web.Request) -> web.Response:
     """Removes a secret."""
     control = await request.app[BACKEND].control()
-    await control.remove_secret(request.match_info["ref"])
+    await control.call(calls.REMOVE_SECRET, pb.RemoveRequest(ref=request.match_info["ref"]))
     return web.Response(status=204)
 
 
@@ -94,7 +101,8 @@ async def list_configs(request: web.Request) -> web.Response:
 async def create_config(request: web.Request) -> web.Response:
     """Creates a config."""
     control = await request.app[BACKEND].control()
-    config = await control.create_config(config_spec(await _body(request, "config")))
+    asked = pb.CreateRequest(spec=encode_spec(config_spec(await _body(request, "config"))))
+    config = decode(await control.call(calls.CREATE_CONFIG, asked), Config)
     return json_response({"ID": config.id}, 201)
 
 
@@ -109,14 +117,14 @@ async def update_config(request: web.Request) -> web.Response:
     """Changes a config's labels or content."""
     control = await request.app[BACKEND].control()
     spec = config_spec(await _body(request, "config"))
-    await control.update_config(request.match_info["ref"], version_of(request), spec, _stack_of(request, spec))
+    await control.call(calls.UPDATE_CONFIG, _update_request(request, spec))
     return web.Response()
 
 
 async def remove_config(request: web.Request) -> web.Response:
     """Removes a config."""
     control = await request.app[BACKEND].control()
-    await control.remove_config(request.match_info["ref"])
+    await control.call(calls.REMOVE_CONFIG, pb.RemoveRequest(ref=request.match_info["ref"]))
     return web.Response(status=204)
 
 

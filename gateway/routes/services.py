@@ -7,6 +7,7 @@ from functools import partial
 
 from aiohttp import web
 
+from pyswarm.common.compatibility.formats import encode_spec
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.security.registry_auth import AUTH_HEADER
 from pyswarm.common.text import excerpt
@@ -20,8 +21,10 @@ from pyswarm.gateway.docker_json.image_requests import names_image
 from pyswarm.gateway.docker_json.kept_options import completed_spec, known_api, with_fixed_addresses
 from pyswarm.gateway.docker_json.specs import EXTRAS, needs_present, service_spec
 from pyswarm.gateway.docker_json.views import Json
-from pyswarm.proto.control.base_client import Filters
+from pyswarm.proto.control import calls
+from pyswarm.proto.control.base_client import Filters, decode
 from pyswarm.proto.control.client import ControlClient
+from pyswarm.proto.v1 import control_pb2 as pb
 
 #: The first version of Docker's API with a service's networks in its task template.
 _TEMPLATE_API = (1, 25)
@@ -93,7 +96,10 @@ async def create(request: web.Request) -> web.Response:
     warnings: list[str] = []
 
     async def store(spec: ServiceSpec) -> Service:
-        return await control.create_service(spec, request.headers.get(AUTH_HEADER, ""), warnings.append)
+        asked = pb.CreateRequest(spec=encode_spec(spec), registry_auth=request.headers.get(AUTH_HEADER, ""))
+        reply = await control.call(calls.CREATE_SERVICE, asked)
+        warnings.extend(reply.warnings)
+        return decode(reply, Service)
 
     service = await on_engine_networks(backend, given, store)
     return json_response({"ID": service.id, "Warnings": warnings or None, **_about_image(service)}, 201)
@@ -143,17 +149,19 @@ async def update(request: web.Request) -> web.Response:
     )
 
     async def store(spec: ServiceSpec) -> Service:
-        return await control.update_service(
-            ref,
-            version,
-            spec,
+        asked = pb.UpdateRequest(
+            ref=ref,
+            version=version,
+            spec=encode_spec(spec),
             rollback=rollback,
             registry_auth=request.headers.get(AUTH_HEADER, ""),
             registry_auth_from=auth_from,
-            warn=warnings.append,
             resolve_image=resolve_image,
             restart=flag(request, "restart"),
         )
+        reply = await control.call(calls.UPDATE_SERVICE, asked)
+        warnings.extend(reply.warnings)
+        return decode(reply, Service)
 
     service = await on_engine_networks(backend, given, store)
     return json_response({"Warnings": warnings or None, **_about_image(service)})
@@ -169,8 +177,8 @@ def _about_image(service: Service) -> Json:
 async def remove(request: web.Request) -> web.Response:
     """Removes a service and its tasks."""
     control = await request.app[BACKEND].control()
-    warnings = await control.remove_service(request.match_info["ref"])
-    return json_response({"Warnings": warnings}) if warnings else web.Response()
+    reply = await control.call(calls.REMOVE_SERVICE, pb.RemoveRequest(ref=request.match_info["ref"]))
+    return json_response({"Warnings": list(reply.warnings)}) if reply.warnings else web.Response()
 
 
 async def tasks(request: web.Request) -> web.StreamResponse:

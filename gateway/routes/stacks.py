@@ -55,9 +55,13 @@ async def check(request: web.Request) -> web.Response:
         services = [await _read("service", given, service) for given in _listed(raw, "Services")]
     except _PartRefused as exc:
         return json_response(exc.answer)
-    removed = [str(name) for name in _listed(raw, "Removed")]
-    kind, name, error = await control.check_stack(removed, networks, services)
-    return json_response({"Kind": kind, "Name": name, "Message": error} if kind else {})
+    asked = pb.CheckStackRequest(
+        removed=[str(name) for name in _listed(raw, "Removed")],
+        networks=[encode_spec(spec) for spec in networks],
+        services=[encode_spec(spec) for spec in services],
+    )
+    reply = await control.call(calls.CHECK_STACK, asked)
+    return json_response({"Kind": reply.kind, "Name": reply.name, "Message": reply.error} if reply.kind else {})
 
 
 async def compare(request: web.Request) -> web.Response:

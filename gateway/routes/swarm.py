@@ -5,6 +5,7 @@ import asyncio
 from aiohttp import web
 from msgspec.structs import replace
 
+from pyswarm.common.compatibility.formats import encode_spec
 from pyswarm.common.errors import InvalidArgument, PyswarmError
 from pyswarm.common.nodes.control import InitOptions, JoinOptions
 from pyswarm.common.security.unlock_key import unlock_key_text
@@ -22,6 +23,8 @@ from pyswarm.gateway.docker_json.specs import (
     member,
     new_root,
 )
+from pyswarm.proto.control import calls
+from pyswarm.proto.v1 import control_pb2 as pb
 
 _LISTEN_ADDR = "0.0.0.0:2377"
 #: How long to wait for a manager that has just started to find its leader. After that, later calls report what is
@@ -127,15 +130,16 @@ async def update(request: web.Request) -> web.Response:
     raw = decode_json(await request.read())
     spec = cluster_spec(raw, (await control.get_cluster()).spec)
     ca_cert, ca_key = new_root(raw)
-    await control.update_cluster(
+    asked = pb.UpdateClusterRequest(
         version=version_of(request),
-        spec=spec,
+        spec=encode_spec(spec),
         rotate_worker_token=flag(request, "rotateWorkerToken"),
         rotate_manager_token=flag(request, "rotateManagerToken"),
         rotate_unlock_key=flag(request, "rotateManagerUnlockKey"),
         ca_cert=ca_cert,
         ca_key=ca_key,
     )
+    await control.call(calls.UPDATE_CLUSTER, asked)
     return web.Response()
 
 

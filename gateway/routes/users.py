@@ -6,11 +6,15 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
+from pyswarm.common.compatibility.formats import encode_spec
 from pyswarm.common.errors import NotFound
 from pyswarm.common.security.csr import new_key_and_request
 from pyswarm.common.types import User, UserCertificate
 from pyswarm.gateway.backend import BACKEND, Route, flag, json_response
 from pyswarm.gateway.docker_json.fields import convert, decode_json
+from pyswarm.proto.control import calls
+from pyswarm.proto.control.base_client import decode
+from pyswarm.proto.v1 import control_pb2 as pb
 
 
 class _Rights(msgspec.Struct, rename="pascal"):
@@ -36,7 +40,8 @@ async def create(request: web.Request) -> web.Response:
     wanted = convert(decode_json(await request.read()), User, "user")
     key_pem, csr_pem = new_key_and_request()
     control = await request.app[BACKEND].control()
-    return _bundle(request, await control.create_user(wanted, csr_pem), key_pem, 201)
+    reply = await control.call(calls.CREATE_USER, pb.UserRequest(spec=encode_spec(wanted), csr_pem=csr_pem))
+    return _bundle(request, decode(reply, UserCertificate), key_pem, 201)
 
 
 async def update(request: web.Request) -> web.Response:
@@ -52,16 +57,17 @@ async def update(request: web.Request) -> web.Response:
     given = {field: value for field, value in msgspec.structs.asdict(wanted).items() if value is not None}
     changed = replace(present, **given)
     if not flag(request, "renew"):
-        await control.update_user(changed)
+        await control.call(calls.UPDATE_USER, pb.UserRequest(spec=encode_spec(changed)))
         return web.Response(status=200)
     key_pem, csr_pem = new_key_and_request()
-    return _bundle(request, await control.update_user(changed, csr_pem), key_pem, 200)
+    reply = await control.call(calls.UPDATE_USER, pb.UserRequest(spec=encode_spec(changed), csr_pem=csr_pem))
+    return _bundle(request, decode(reply, UserCertificate), key_pem, 200)
 
 
 async def remove(request: web.Request) -> web.Response:
     """Removes a user."""
     control = await request.app[BACKEND].control()
-    await control.remove_user(request.match_info["name"])
+    await control.call(calls.REMOVE_USER, pb.RemoveRequest(ref=request.match_info["name"]))
     return web.Response(status=204)
 
 
@@ -74,7 +80,7 @@ async def ca(request: web.Request) -> web.Response:
 async def rotate_ca(request: web.Request) -> web.Response:
     """Replaces the users' CA, which revokes all their certificates."""
     control = await request.app[BACKEND].control()
-    await control.rotate_user_ca()
+    await control.call(calls.ROTATE_USER_CA, pb.Empty())
     return web.Response(status=200)
 
 

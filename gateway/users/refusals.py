@@ -5,12 +5,15 @@ records them otherwise.
 from aiohttp import web
 from msgspec.structs import replace
 
+from pyswarm.common.compatibility.formats import encode_spec
 from pyswarm.common.errors import PermissionDenied, PyswarmError
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.text import one_line
 from pyswarm.common.types import ClusterEvent
 from pyswarm.gateway import versions
 from pyswarm.gateway.backend import BACKEND, Backend
+from pyswarm.proto.control import calls
+from pyswarm.proto.v1 import control_pb2 as pb
 
 log = get_logger("gateway")
 
@@ -62,7 +65,8 @@ async def audit_refusal(request: web.Request, result: str = PermissionDenied.cod
 
 async def _report(backend: Backend, event: ClusterEvent) -> None:
     try:
-        await (await backend.control()).audit_refusal(event, _TIMEOUT_S)
+        asked = pb.AuditRefusalRequest(event=encode_spec(event))
+        await (await backend.control()).call(calls.AUDIT_REFUSAL, asked, timeout_s=_TIMEOUT_S)
     except PyswarmError as exc:
         # There is no leader, or it runs release 0.2.
         log.warning("a refusal is not in the audit trail", request=event.attributes["request"], reason=str(exc))

@@ -4,8 +4,10 @@ import asyncio
 from collections.abc import AsyncGenerator, Callable
 from typing import Any
 
+import msgspec
 from msgspec.structs import replace
 
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT, decode_spec
 from pyswarm.common.errors import FailedPrecondition, UpdateOutOfSequence
 from pyswarm.common.ids import new_id
 from pyswarm.common.security.origin import ORIGIN
@@ -13,9 +15,12 @@ from pyswarm.common.security.unlock_key import new_unlock_key
 from pyswarm.common.types import (
     Cluster,
     ClusterEvent,
+    ClusterSpec,
+    ConfigSpec,
     EngineDescription,
     JoinTokens,
     ManagerStatus,
+    NetworkSpec,
     Node,
     NodeAvailability,
     NodeDescription,
@@ -25,16 +30,24 @@ from pyswarm.common.types import (
     NodeStatus,
     Platform,
     Resources,
+    SecretSpec,
+    ServiceSpec,
     User,
 )
+from pyswarm.proto.control import calls
 from pyswarm.proto.control.base_client import Filters
-from pyswarm.proto.v1 import logs_pb2 as pb
+from pyswarm.proto.v1 import control_pb2 as pb
+from pyswarm.proto.v1 import logs_pb2
 from support.fake_files import NOW, find, matches
 from support.fake_services import FakeServices
 from support.fake_volumes import FakeVolumes
 
 WORKER_TOKEN = "SWMTKN-1-" + "w" * 50 + "-" + "1" * 25
 MANAGER_TOKEN = "SWMTKN-1-" + "w" * 50 + "-" + "2" * 25
+
+
+def _decoded(spec: bytes, kind: Any) -> Any:
+    return decode_spec(spec, kind, NEWEST_FORMAT)
 
 
 class FakeControl(FakeServices, FakeVolumes):
@@ -45,8 +58,8 @@ class FakeControl(FakeServices, FakeVolumes):
         FakeVolumes.__init__(self)
         #: The chunks of a backup. An exception among them is raised.
         self.backup: list[bytes | Exception] = []
-        self.log_script: list[list[pb.ReadLogsMessage | Exception | None]] = []
-        self.log_requests: list[pb.ReadLogsRequest] = []
+        self.log_script: list[list[logs_pb2.ReadLogsMessage | Exception | None]] = []
+        self.log_requests: list[logs_pb2.ReadLogsRequest] = []
         #: The roots, with their keys, that clients asked to change to.
         self.given_roots: list[tuple[bytes, bytes]] = []
         self.readmitted: list[str] = []
@@ -93,6 +106,67 @@ class FakeControl(FakeServices, FakeVolumes):
         self.stale_reads += stale
         return self
 
+    async def call(self, call: Any, asked: Any, *, timeout_s: float | None = None) -> Any:
+        """Answers a call with the methods of this fake, which tests also use to prepare the cluster."""
+        reply = call.reply()
+        result = await self._carry_out(call, asked, reply)
+        if isinstance(reply, pb.ObjectReply):
+            reply.object = msgspec.msgpack.encode(result)
+        return reply
+
+    async def _carry_out(self, call: Any, asked: Any, reply: Any) -> Any:
+        """Carries out a call, and returns the object for its reply. Sets the reply's other fields."""
+        result: Any = None
+        match call:
+            case calls.CREATE_SERVICE:
+                spec = _decoded(asked.spec, ServiceSpec)
+                result = await self.create_service(spec, asked.registry_auth, reply.warnings.append)
+            case calls.UPDATE_SERVICE:
+                spec = _decoded(asked.spec, ServiceSpec)
+                result = await self.update_service(
+                    asked.ref, asked.version, spec, asked.rollback, asked.registry_auth, reply.warnings.append
+                )
+            case calls.REMOVE_SERVICE:
+                await self.remove_service(asked.ref)
+            case calls.WHY:
+                result = await self.why(asked.ref, asked.slot)
+            case calls.CHECK_STACK:
+                services = [_decoded(spec, ServiceSpec) for spec in asked.services]
+                reply.kind, reply.name, reply.error = await self.check_stack(services)
+            case calls.CREATE_NETWORK:
+                result = await self.create_network(_decoded(asked.spec, NetworkSpec))
+            case calls.CHECK_NETWORKS:
+                result = await self.check_networks(asked.networks)
+            case calls.CREATE_SECRET:
+                result = await self.create_secret(_decoded(asked.spec, SecretSpec))
+            case calls.UPDATE_SECRET:
+                spec = _decoded(asked.spec, SecretSpec)
+                result = await self.update_secret(asked.ref, asked.version, spec, asked.stack)
+            case calls.REMOVE_SECRET:
+                await self.remove_secret(asked.ref)
+            case calls.CREATE_CONFIG:
+                result = await self.create_config(_decoded(asked.spec, ConfigSpec))
+            case calls.UPDATE_CONFIG:
+                spec = _decoded(asked.spec, ConfigSpec)
+                result = await self.update_config(asked.ref, asked.version, spec, asked.stack)
+            case calls.REMOVE_CONFIG:
+                await self.remove_config(asked.ref)
+            case calls.UPDATE_NODE:
+                result = await self.update_node(asked.ref, asked.version, _decoded(asked.spec, NodeSpec))
+            case calls.READMIT_NODE:
+                result = await self.get_node(asked.ref)
+                self.readmitted.append(result.id)
+            case calls.REMOVE_NODE:
+                await self.remove_node(asked.ref, asked.force)
+            case calls.SIGNAL_EXEC:
+                self.signals.append((asked.node_id, asked.exec_id, asked.signal))
+            case calls.UPDATE_CLUSTER:
+                fields = {field.name: value for field, value in asked.ListFields()}
+                result = await self.update_cluster(**fields | {"spec": _decoded(asked.spec, ClusterSpec)})
+            case _:
+                raise NotImplementedError(call.name)
+        return result
+
     async def get_node(self, ref: str) -> Node:
         return find(self.nodes, ref, "node", lambda n: n.description.hostname)
 
@@ -106,11 +180,6 @@ class FakeControl(FakeServices, FakeVolumes):
         self.nodes[node.id] = replace(node, version=self._version(), spec=spec)
         return self.nodes[node.id]
 
-    async def readmit_node(self, ref: str) -> Node:
-        node = await self.get_node(ref)
-        self.readmitted.append(node.id)
-        return node
-
     async def remove_node(self, ref: str, force: bool = False) -> list[str]:
         node = await self.get_node(ref)
         if not force and node.status.state is not NodeState.DOWN:
@@ -119,9 +188,6 @@ class FakeControl(FakeServices, FakeVolumes):
             )
         del self.nodes[node.id]
         return []
-
-    async def signal_exec(self, node_id: str, exec_id: str, number: int) -> None:
-        self.signals.append((node_id, exec_id, number))
 
     async def reach_engine(self, node_id: str) -> str:
         found = self.engines[node_id]
@@ -161,7 +227,7 @@ class FakeControl(FakeServices, FakeVolumes):
         self.cluster = self.on_updated(updated)
         return self.cluster
 
-    async def read_logs(self, request: pb.ReadLogsRequest) -> AsyncGenerator[pb.ReadLogsMessage, None]:
+    async def read_logs(self, request: logs_pb2.ReadLogsRequest) -> AsyncGenerator[logs_pb2.ReadLogsMessage, None]:
         """Records the request, and plays the next script of ``log_script``: yields its messages, raises an
         exception among them, and waits forever at a None.
         """

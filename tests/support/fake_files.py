@@ -134,7 +134,7 @@ class FakeFiles:
     async def create_secret(self, spec: Any) -> Secret:
         return self._new_file(self.secrets, Secret, "secret", spec)
 
-    async def update_secret(self, ref: str, version: int, spec: Any, stack: str = "", warn: Any = None) -> Secret:
+    async def update_secret(self, ref: str, version: int, spec: Any, stack: str = "") -> Secret:
         return self._change(self.secrets, self.secrets[(await self.get_secret(ref)).id], version, spec, stack)
 
     async def remove_secret(self, ref: str) -> None:

@@ -102,9 +102,7 @@ class FakeServices(FakeFiles):
             completed_tasks=states.count(TaskState.COMPLETE),
         )
 
-    async def check_stack(
-        self, removed: Sequence[str], networks: Sequence[Any], services: Sequence[Any]
-    ) -> tuple[str, str, str]:
+    async def check_stack(self, services: Sequence[Any]) -> tuple[str, str, str]:
         """Validates the services' specs. Returns the kind, name and error of the first invalid service, or three
         empty strings.
         """
@@ -157,10 +155,7 @@ class FakeServices(FakeFiles):
         spec: Any,
         rollback: bool = False,
         registry_auth: str = "",
-        registry_auth_from: str = "",
         warn: Warn = print,
-        resolve_image: bool = False,
-        restart: bool = False,
     ) -> Service:
         service = await self.get_service(ref)
         for text in self.warnings:

@@ -50,7 +50,6 @@ from pyswarm.manager.volume_data.backupstores.buckets import Buckets
 from pyswarm.manager.volume_data.backupstores.relay import RepositoryRelay
 from pyswarm.manager.volume_data.operations.jobs import JobRunner
 from pyswarm.proto.callbudget import CallBudgetInterceptor
-from pyswarm.proto.control.client import ControlClient
 from pyswarm.proto.roles import RoleInterceptor
 from pyswarm.proto.v1 import (
     dispatcher_pb2_grpc,
@@ -62,6 +61,7 @@ from pyswarm.proto.v1 import (
 )
 from support.deadline import Deadline, pace
 from support.pki import Pki
+from support.shorthand_client import ShorthandClient
 
 T = TypeVar("T")
 QUERY_TIMEOUT_S = 1.0
@@ -205,7 +205,7 @@ class TestCluster:
         self.raft = InstantRaft()
         self.managers: list[TestManager] = []
         self.owner = TaskGroupOwner("test-cluster")
-        self.clients: list[ControlClient] = []
+        self.clients: list[ShorthandClient] = []
         #: The ids of managers whose connections to the others count as ended.
         self.dead: set[str] = set()
 
@@ -286,7 +286,7 @@ class TestCluster:
         layer_cache = LayerCache(
             Path(tempfile.mkdtemp(prefix="pyswarm-images-")), SystemClock(), self.cache_limits
         )
-        supply = ImageSupply(layer_cache, ControlClient(identity), identity.node_id, SystemClock())
+        supply = ImageSupply(layer_cache, ShorthandClient(identity), identity.node_id, SystemClock())
         streams = StreamHub(store, SystemClock())
         needs = ImageNeeds(store, lambda: supply._leader.list_images(), SystemClock())
         images = ImagesServicer(supply, layer_cache, needs, store, raft, identity.node_id, streams)
@@ -296,7 +296,7 @@ class TestCluster:
         seat = Seat(identity.node_id, f"127.0.0.1:{port}")
         # Its address is known only now.
         RepositoryRelay(store, queries, streams, Buckets(), SystemClock(), seat.addr)
-        supply._leader = ControlClient(identity, seat.addr, retry_timeout_s=0.3)
+        supply._leader = ShorthandClient(identity, seat.addr, retry_timeout_s=0.3)
         self.clients.append(supply._leader)
         manager = TestManager(
             *(
@@ -356,9 +356,9 @@ class TestCluster:
         await self.store.update(lambda tx: tx.create(node))
         return identity
 
-    def client(self, manager: int = 0, identity: TLSIdentity | None = None) -> ControlClient:
+    def client(self, manager: int = 0, identity: TLSIdentity | None = None) -> ShorthandClient:
         target = self.managers[manager]
-        client = ControlClient(identity or target.identity, target.addr, retry_timeout_s=0.3)
+        client = ShorthandClient(identity or target.identity, target.addr, retry_timeout_s=0.3)
         self.clients.append(client)
         return client
 

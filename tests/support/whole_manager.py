@@ -18,9 +18,9 @@ from pyswarm.manager.cluster.membership.bootstrap import save_bootstrap
 from pyswarm.manager.consensus.raft import Keyring
 from pyswarm.manager.consensus.raft.disk import Disk
 from pyswarm.manager.manager import Manager, ManagerConfig
-from pyswarm.proto.control.client import ControlClient
 from support.etcd_lab import free_port
 from support.managers import eventually
+from support.shorthand_client import ShorthandClient
 
 
 class WholeManager:
@@ -77,7 +77,7 @@ async def running_manager(
     *,
     collectors: CollectorRegistry | None = None,
     serves_service_metrics: bool = False,
-) -> AsyncIterator[ControlClient]:
+) -> AsyncIterator[ShorthandClient]:
     """Runs the manager with this certificate and these files, and yields a client of it."""
     data, certs, run = (folder / name for name in ("manager", "certs", "run"))
     for made in (data, run):
@@ -99,7 +99,7 @@ async def running_manager(
         collectors=collectors or CollectorRegistry(),
         on_failure=failures.append,
     )
-    client = ControlClient(identity, addr)
+    client = ShorthandClient(identity, addr)
     try:
         await manager.start()
         yield client

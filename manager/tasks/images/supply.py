@@ -6,7 +6,6 @@ nodes have an image, and tells one of them to send it. If that fails, the next n
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
-from typing import Protocol
 
 from pyswarm.common.docker.image_content import ImageContent, configuration_for, content_from_text
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound, PyswarmError, Unavailable
@@ -17,7 +16,10 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.text import one_line
 from pyswarm.common.types import ImageCopy
 from pyswarm.manager.tasks.images.layer_cache import CachedImage, LayerCache
+from pyswarm.proto.control import calls
+from pyswarm.proto.control.base_client import BaseClient, decode_list
 from pyswarm.proto.errors import SessionInvalid
+from pyswarm.proto.v1 import control_pb2
 from pyswarm.proto.v1 import images_pb2 as pb
 
 log = get_logger("images")
@@ -25,16 +27,6 @@ log = get_logger("images")
 #: How long a node may send nothing. It says every few seconds that its engine still prepares the image.
 SILENCE_S = 30.0
 _MAX_ERROR_CHARS = 300
-
-
-class Leader(Protocol):
-    """The calls to the leading manager that ``ImageSupply`` needs: finding the nodes that have an image, and
-    telling a node to send an image. ``proto.control.client`` implements them.
-    """
-
-    async def find_image(self, name: str, key: str) -> list[ImageCopy]: ...
-
-    async def give_image(self, node_id: str, name: str, key: str, manager_id: str, order_id: str) -> None: ...
 
 
 class _Order:
@@ -53,7 +45,7 @@ class ImageSupply:
     ``node_id`` is the ID of this manager's own node.
     """
 
-    def __init__(self, layer_cache: LayerCache, leader: Leader, node_id: str, clock: Clock) -> None:
+    def __init__(self, layer_cache: LayerCache, leader: BaseClient, node_id: str, clock: Clock) -> None:
         self._layer_cache = layer_cache
         self._leader = leader
         self._node_id = node_id
@@ -92,7 +84,8 @@ class ImageSupply:
         node has the image and its content hash ``key`` is given, it is looked for in the backups.
         """
         try:
-            copies = sources(name, key, await self._leader.find_image(name, key), self._node_id)
+            found = await self._leader.call(calls.FIND_IMAGE, control_pb2.FindImageRequest(name=name, key=key))
+            copies = sources(name, key, decode_list(found, ImageCopy), self._node_id)
         except NotFound:
             if key and self.fallback is not None and (stored := await self.fallback(key)):
                 return stored
@@ -115,7 +108,10 @@ class ImageSupply:
         order_id, order = new_id(), _Order(copy)
         self._orders[order_id] = order
         try:
-            await self._leader.give_image(copy.node_id, name, copy.key, self._node_id, order_id)
+            request = control_pb2.GiveImageRequest(
+                node_id=copy.node_id, name=name, key=copy.key, manager_id=self._node_id, order_id=order_id
+            )
+            await self._leader.call(calls.GIVE_IMAGE, request)
             while not order.ended:
                 order.changed.clear()
                 await wait_at_most(order.changed, self._clock, SILENCE_S)

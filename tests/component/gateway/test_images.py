@@ -3,11 +3,14 @@
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 from support.gateway_fakes import Rig, run, running_gateway
 
-from pyswarm.common.types import ImageArrival, ImageInfo, ImagePush, ImagesPruned
+from pyswarm.common.types import ImageArrival, ImageInfo, ImagesPruned
 from pyswarm.common.types.image import RemovalCheck
+from pyswarm.proto.control import calls
+from pyswarm.proto.v1 import control_pb2 as pb
 
 NEW = 1_767_225_600
 
@@ -18,7 +21,7 @@ class Images:
     def __init__(self, rig: Rig) -> None:
         self.asked: list[Any] = []
         self.error = ""
-        for name in ("list_images", "prune_images", "push_image"):
+        for name in ("list_images", "call"):
             setattr(rig.control, name, getattr(self, name))
 
     async def list_images(self, filters: Any = None, node: str = "", warn: Any = None) -> list[ImageInfo]:
@@ -33,21 +36,28 @@ class Images:
             ImageInfo(hostname="h3", id="sha256:4", created_s=NEW - 3),
         ]
 
-    async def prune_images(self, filters: Any = None, node: str = "", warn: Any = None) -> list[ImagesPruned]:
-        self.asked.append((filters, node))
-        return [
-            ImagesPruned(hostname="h2", removed=("untagged: shop:1", "deleted: sha256:1"), reclaimed_bytes=5000)
-        ]
+    async def call(self, call: Any, asked: Any) -> Any:
+        if call is calls.PRUNE_IMAGES:
+            return self._prune(asked)
+        assert call is (calls.FOLLOW_IMAGE if asked.push_id else calls.PUSH_IMAGE)
+        return self._push(asked)
 
-    async def push_image(self, name: str, node: str = "", key: str = "", push_id: str = "") -> ImagePush:
-        self.asked.append((name, node, key, push_id))
-        state = "there" if key else "coming"
+    def _prune(self, asked: pb.ImagesRequest) -> pb.ListReply:
+        self.asked.append(({name: list(given.values) for name, given in asked.filters.items()}, asked.node))
+        pruned = ImagesPruned(
+            hostname="h2", removed=("untagged: shop:1", "deleted: sha256:1"), reclaimed_bytes=5000
+        )
+        return pb.ListReply(objects=[msgspec.msgpack.encode(pruned)])
+
+    def _push(self, asked: pb.PushImageRequest) -> pb.PushImageReply:
+        self.asked.append((asked.name, asked.node, asked.key, asked.push_id))
+        state = "there" if asked.key else "coming"
         arrivals = (
             ImageArrival(hostname="h1", state="there"),
             ImageArrival(hostname="h2", state=state, received_bytes=1_500_000, total_bytes=3_000_000),
             ImageArrival(hostname="h3", state="failed" if self.error else "there", error=self.error),
         )
-        return ImagePush(key="k1", push_id="p1", arrivals=arrivals)
+        return pb.PushImageReply(key="k1", push_id="p1", arrivals=map(msgspec.msgpack.encode, arrivals))
 
 
 async def pyswarm(rig: Rig, *argv: str) -> tuple[int, list[str], str]:

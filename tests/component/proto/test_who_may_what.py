@@ -26,6 +26,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
 from cryptography.x509 import load_pem_x509_certificate
 from support.pki import Pki
+from support.shorthand_client import ShorthandClient
 from support.user_api import UserApi, serving_users
 from support.whole_manager import WholeManager, whole_manager
 from yarl import URL
@@ -43,7 +44,6 @@ from pyswarm.manager.access.users import authority
 from pyswarm.manager.ca import sign_node_certificate
 from pyswarm.overlay.etcd.client import prefix_end
 from pyswarm.overlay.etcd.codec import KeyLayout
-from pyswarm.proto.control.client import ControlClient
 from pyswarm.proto.errors import ERROR_KEY, SessionInvalid, error_from_rpc
 from pyswarm.proto.v1 import (
     backup_pb2,
@@ -168,7 +168,7 @@ async def let_in(manager: WholeManager, identity: TLSIdentity | None, expected: 
 
 async def test_nodes_call_only_what_their_role_needs_and_all_others_nothing(manager: WholeManager) -> None:
     worker, second, removed = [await manager.join(role) for role in ("worker", "manager", "worker")]
-    client = ControlClient(manager.identity, manager.addr)
+    client = ShorthandClient(manager.identity, manager.addr)
     await client.remove_node(removed.node_id, force=True)
     await client.close()
 
@@ -193,7 +193,7 @@ async def test_hosts_without_a_valid_certificate_get_one_only_by_a_token_or_thei
 ) -> None:
     """The port for them serves everybody, so each of its paths has to look for itself."""
     member, removed = [await manager.join("worker") for _ in range(2)]
-    client = ControlClient(manager.identity, manager.addr)
+    client = ShorthandClient(manager.identity, manager.addr)
     await client.remove_node(removed.node_id, force=True)
     await client.close()
     csr_pem = new_key_and_request()[1].decode()

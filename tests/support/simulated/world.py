@@ -70,9 +70,9 @@ from pyswarm.manager.volume_data.operations.jobs import JobRunner
 from pyswarm.manager.volume_data.operations.loop import OperationLoop
 from pyswarm.manager.volume_data.standby.loop import StandbyLoop
 from pyswarm.manager.volume_data.synchronous.loop import SynchronousLoop
-from pyswarm.proto.control.client import ControlClient
 from support.gateway_fakes import running_gateway
 from support.pki import Pki
+from support.shorthand_client import ShorthandClient
 from support.simulated.agents import Application
 from support.simulated.drbd import DrbdAgents, DrbdNetwork
 from support.simulated.host import Data, Host
@@ -104,7 +104,7 @@ class _Killed(Exception):
     """Raised inside a client command that has waited too long, to end it."""
 
 
-class _DirectClient(ControlClient):
+class _DirectClient(ShorthandClient):
     """Calls the handlers of the present leader without gRPC."""
 
     #: Whom the handlers take for the caller, in place of root.

@@ -8,6 +8,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 from support.etcd_lab import free_port
 from support.managers import eventually
+from support.shorthand_client import ShorthandClient
 
 from pyswarm.agent.leader.applied import AppliedFence
 from pyswarm.agent.leader.session import LeaderSession
@@ -40,7 +41,6 @@ from pyswarm.manager.ca import sign_node_certificate
 from pyswarm.manager.cluster.membership.bootstrap import save_bootstrap
 from pyswarm.manager.consensus.raft import UnlockKeys
 from pyswarm.manager.manager import Manager, ManagerConfig
-from pyswarm.proto.control.client import ControlClient
 from pyswarm.proto.v1 import dispatcher_pb2
 
 
@@ -194,11 +194,11 @@ async def hosts(tmp_path: Path) -> AsyncIterator[list[Host]]:
 
 async def test_three_managers_take_up_a_new_root_and_go_on(hosts: list[Host]) -> None:
     (old,) = root_ids(hosts[0].identity.ca_pem)
-    reader = ControlClient(hosts[1].identity, hosts[1].endpoint)
+    reader = ShorthandClient(hosts[1].identity, hosts[1].endpoint)
 
     async def cluster() -> Cluster | None:
         try:
-            return await ControlClient(hosts[1].identity, hosts[1].endpoint).get_cluster()
+            return await ShorthandClient(hosts[1].identity, hosts[1].endpoint).get_cluster()
         except PyswarmError:
             return None
 
@@ -219,7 +219,7 @@ async def test_three_managers_take_up_a_new_root_and_go_on(hosts: list[Host]) ->
         assert trusted != old
         assert credentials_in(host.identity).issuer == trusted
         assert host.restarts == 3
-    client = ControlClient(hosts[2].identity, hosts[2].endpoint)
+    client = ShorthandClient(hosts[2].identity, hosts[2].endpoint)
     assert (await client.create_config(ConfigSpec(name="after", data=b"x"))).spec.name == "after"
     for each in (reader, client):
         await each.close()
@@ -228,7 +228,7 @@ async def test_three_managers_take_up_a_new_root_and_go_on(hosts: list[Host]) ->
 async def test_a_manager_alone_whose_certificate_has_expired_is_rescued_with_a_new_one(tmp_path: Path) -> None:
     host = Host(tmp_path, 1)
     cluster, membership = await bootstrapped(host)
-    client = ControlClient(host.identity, host.endpoint)
+    client = ShorthandClient(host.identity, host.endpoint)
     await eventually(client.list_nodes, "the manager leads", 30.0)
     await client.close()
     await host.stop()
@@ -250,7 +250,7 @@ async def test_a_manager_alone_whose_certificate_has_expired_is_rescued_with_a_n
     assert expires_s(host.identity.cert_pem) > host.clock.now()
     assert host.identity.peer == valid.peer
     await host.start_manager()
-    client = ControlClient(host.identity, host.endpoint)
+    client = ShorthandClient(host.identity, host.endpoint)
     assert len(await eventually(client.list_nodes, "it leads again", 30.0)) == 1
     await client.close()
     await host.stop()
@@ -260,7 +260,7 @@ async def test_a_manager_alone_whose_certificate_has_expired_is_rescued_with_a_n
 async def test_a_manager_replaces_a_certificate_from_the_future(tmp_path: Path, ahead_days: int) -> None:
     host = Host(tmp_path, 1)
     cluster, membership = await bootstrapped(host)
-    client = ControlClient(host.identity, host.endpoint)
+    client = ShorthandClient(host.identity, host.endpoint)
     await eventually(client.list_nodes, "the manager leads", 30.0)
     await client.close()
     await host.stop()

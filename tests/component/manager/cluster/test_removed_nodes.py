@@ -8,12 +8,12 @@ import grpc.aio
 import pytest
 from support.etcd_lab import free_port
 from support.managers import eventually
+from support.shorthand_client import ShorthandClient
 from support.whole_manager import running_manager, whole_manager
 
 from pyswarm.common.security.csr import new_key_and_request
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.daemon.membership.join_client import join_cluster
-from pyswarm.proto.control.client import ControlClient
 from pyswarm.proto.v1 import ca_pb2, ca_pb2_grpc
 
 
@@ -47,7 +47,7 @@ async def test_a_manager_without_a_leader_renews_no_certificate_of_another_node(
                 check_data_path_port=lambda _port: None,
             )
             await second.enter_async_context(running_manager(tmp_path / "2", addr, joined.identity, [first.addr]))
-            client = ControlClient(first.identity, first.addr)
+            client = ShorthandClient(first.identity, first.addr)
             second.push_async_callback(client.close)
             await client.remove_node(gone.node_id, force=True)
 

@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 from support.etcd_lab import free_port
 from support.managers import eventually
+from support.shorthand_client import ShorthandClient
 from support.whole_manager import running_manager, whole_manager
 
 from pyswarm.common.errors import PermissionDenied, Unavailable
@@ -17,7 +18,6 @@ from pyswarm.common.security.origin import ORIGIN, Origin
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import User
 from pyswarm.manager.control import servicer
-from pyswarm.proto.control.client import ControlClient
 
 
 class Stopped(NamedTuple):
@@ -27,17 +27,17 @@ class Stopped(NamedTuple):
     origins: dict[str, Origin]
 
 
-async def create_user(client: ControlClient, name: str) -> Origin:
+async def create_user(client: ShorthandClient, name: str) -> Origin:
     made = await client.create_user(User(name=name), new_key_and_request()[1])
     return Origin(f"user {name}", certificate=made.user.certificate)
 
 
-async def set_snapshot_interval(client: ControlClient, entries: int) -> None:
+async def set_snapshot_interval(client: ShorthandClient, entries: int) -> None:
     spec = (await client.get_cluster()).spec
     await client.update_cluster(spec=replace(spec, raft=replace(spec.raft, snapshot_interval=entries)))
 
 
-async def ask_as(client: ControlClient, origin: Origin) -> User:
+async def ask_as(client: ShorthandClient, origin: Origin) -> User:
     ORIGIN.set(origin)
     return await client.caller()
 

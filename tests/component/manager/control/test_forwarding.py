@@ -11,6 +11,7 @@ import pytest
 from msgspec.structs import replace
 from support.control import service_spec
 from support.managers import RaftSeat, Seat, TestCluster, eventually, running_cluster
+from support.shorthand_client import ShorthandClient
 
 from pyswarm.common.compatibility.formats import encode_spec
 from pyswarm.common.errors import (
@@ -38,7 +39,6 @@ from pyswarm.manager.consensus.leading.forward import LeaderCalls
 from pyswarm.manager.control import requests
 from pyswarm.proto.control import calls
 from pyswarm.proto.control.calls import CREATE_SERVICE, GET, LIST_OPERATIONS
-from pyswarm.proto.control.client import ControlClient
 from pyswarm.proto.errors import error_from_rpc, was_never_sent
 from pyswarm.proto.roles import UNKNOWN_CALLER, RoleInterceptor
 from pyswarm.proto.v1 import control_pb2
@@ -198,7 +198,7 @@ async def test_a_change_that_the_leader_does_not_answer_in_time_may_have_been_st
 async def test_a_client_sends_a_change_to_no_other_manager_when_its_own_dies(three: TestCluster) -> None:
     three.raft.reachable.clear()
     before, (first, second, _) = three.raft.proposed, three.managers
-    client = ControlClient(first.identity, first.addr, second.addr)
+    client = ShorthandClient(first.identity, first.addr, second.addr)
     three.clients.append(client)
     call = three.owner.spawn(client.create_service(service_spec()), "create")
     await eventually(lambda: three.raft.proposed == before + 1, "the leader has the change")
@@ -212,7 +212,7 @@ async def test_a_client_sends_a_change_to_no_other_manager_when_its_own_dies(thr
 
 async def test_a_client_looks_for_a_manager_no_longer_than_its_caller_waits(cluster: TestCluster) -> None:
     await cluster.managers[0].server.stop(grace=None)
-    client = ControlClient(cluster.managers[0].identity, cluster.managers[0].addr, retry_timeout_s=3600.0)
+    client = ShorthandClient(cluster.managers[0].identity, cluster.managers[0].addr, retry_timeout_s=3600.0)
     cluster.clients.append(client)
     async with asyncio.timeout(20.0):
         with pytest.raises(Unavailable, match=cluster.managers[0].addr):
