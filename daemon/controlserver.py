@@ -11,7 +11,7 @@ import msgspec
 
 from pyswarm.agent.engine import EngineUnavailable
 from pyswarm.common.errors import Unavailable
-from pyswarm.common.nodes.control import AttachOptions, InitOptions, JoinOptions, NodeControl
+from pyswarm.common.nodes.control import AttachOptions, HostRemovals, InitOptions, JoinOptions, NodeMembership
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.types import ClusterSpec, ImageFilter, VolumePrune
 from pyswarm.proto.errors import errors_to_caller
@@ -19,15 +19,16 @@ from pyswarm.proto.v1 import node_pb2, node_pb2_grpc
 
 
 class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
-    """Serves the gRPC calls that the gateway makes to the daemon, by passing them to ``node``. It translates
-    between the messages of ``node.proto`` and the types of ``common.nodes.control``.
+    """Serves the gRPC calls that the gateway makes to the daemon, by passing them to ``node`` or ``removals``.
+    It translates between the messages of ``node.proto`` and the types of ``common.nodes.control``.
 
     Changes of the swarm membership, such as joining, run as asyncio tasks that ``changes`` owns. gRPC cancels a
     call when its caller is gone, and a gateway that ends must not leave a node half joined.
     """
 
-    def __init__(self, node: NodeControl, changes: TaskGroupOwner) -> None:
+    def __init__(self, node: NodeMembership, removals: HostRemovals, changes: TaskGroupOwner) -> None:
         self._node = node
+        self._removals = removals
         self._changes = changes
 
     async def _guarded(self, context: Any, call: Callable[[], Coroutine[Any, Any, Any]]) -> Any:
@@ -152,7 +153,7 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
         """
 
         async def call() -> node_pb2.PruneHostImagesReply:
-            pruned = await self._node.prune_images(msgspec.msgpack.decode(request.filter, type=ImageFilter))
+            pruned = await self._removals.prune_images(msgspec.msgpack.decode(request.filter, type=ImageFilter))
             return node_pb2.PruneHostImagesReply(pruned=msgspec.msgpack.encode(pruned))
 
         return await self._guarded(context, call)
@@ -163,7 +164,7 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
         """
 
         async def call() -> node_pb2.ImageRemovalReply:
-            check = await self._node.check_image_removal(request.ref)
+            check = await self._removals.check_image_removal(request.ref)
             return node_pb2.ImageRemovalReply(needed_by=check.needed_by, keeps_parents=check.keeps_parents)
 
         return await self._guarded(context, call)
@@ -172,7 +173,7 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
         """Lists the volumes of this host that the swarm may need, whichever labels they have."""
 
         async def call() -> node_pb2.TaskVolumesReply:
-            return node_pb2.TaskVolumesReply(names=await self._node.task_volumes())
+            return node_pb2.TaskVolumesReply(names=await self._removals.task_volumes())
 
         return await self._guarded(context, call)
 
@@ -180,7 +181,7 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
         """Removes a volume of this host, unless the host is in no swarm."""
 
         async def call() -> node_pb2.RemoveHostVolumeReply:
-            is_in_swarm = await self._node.remove_volume(request.name, force=request.force)
+            is_in_swarm = await self._removals.remove_volume(request.name, force=request.force)
             return node_pb2.RemoveHostVolumeReply(is_in_swarm=is_in_swarm)
 
         return await self._guarded(context, call)
@@ -189,7 +190,7 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
         """Prunes this host's volumes, unless the host is in no swarm."""
 
         async def call() -> node_pb2.PruneHostVolumesReply:
-            pruned = await self._node.prune_volumes(msgspec.msgpack.decode(request.order, type=VolumePrune))
+            pruned = await self._removals.prune_volumes(msgspec.msgpack.decode(request.order, type=VolumePrune))
             return node_pb2.PruneHostVolumesReply(pruned=msgspec.msgpack.encode(pruned))
 
         return await self._guarded(context, call)
@@ -223,13 +224,15 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
         return await self._guarded(context, call)
 
 
-async def serve_node_control(node: NodeControl, socket_path: Path, changes: TaskGroupOwner) -> grpc.aio.Server:
+async def serve_node_control(
+    node: NodeMembership, removals: HostRemovals, socket_path: Path, changes: TaskGroupOwner
+) -> grpc.aio.Server:
     """Starts and returns the gRPC server for requests to ``node``, such as ``swarm join``, on the Unix socket
     ``socket_path``, which only root can open.
     """
     socket_path.unlink(missing_ok=True)
     server = grpc.aio.server()
-    node_pb2_grpc.add_NodeControlServicer_to_server(NodeControlServicer(node, changes), server)
+    node_pb2_grpc.add_NodeControlServicer_to_server(NodeControlServicer(node, removals, changes), server)
     server.add_insecure_port(f"unix://{socket_path}")
     await server.start()
     socket_path.chmod(0o600)

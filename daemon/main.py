@@ -109,7 +109,7 @@ async def run(options: DaemonOptions) -> None:
     ready = TaskGroupOwner("readiness")
     try:
         await metrics.start(options.metrics_addr)
-        server = await serve_node_control(node, folders.node_socket, changes)
+        server = await serve_node_control(node, node.removals, folders.node_socket, changes)
         gateway = Gateway(options, held)
         try:
             gateway.start()

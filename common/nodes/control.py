@@ -111,10 +111,9 @@ class ContainerAttachment(msgspec.Struct, frozen=True, kw_only=True):
     egress: str = ""
 
 
-class NodeControl(Protocol):
-    """The interface that reads and changes this node's membership in a swarm, prunes its images, and attaches its
-    standalone containers to overlay networks. A method that fails raises a ``PyswarmError`` whose text is for the
-    user.
+class NodeMembership(Protocol):
+    """The interface that reads and changes this node's membership in a swarm, and attaches its standalone
+    containers to overlay networks.
     """
 
     async def info(self) -> NodeInfo:
@@ -166,6 +165,25 @@ class NodeControl(Protocol):
         """Returns the names and hosts behind the addresses of a network, as this host knows them."""
         ...
 
+    async def attach(self, options: AttachOptions) -> ContainerAttachment:
+        """Reserves an address on an overlay network for a standalone container on this host, and returns the
+        settings that the container needs. The network is ready on the host when this returns.
+
+        The address is released when no such container appears soon, or when the container is removed or
+        disconnected from the network.
+        """
+        ...
+
+    async def detach(self, place_id: str) -> None:
+        """Releases the address on an overlay network that ``attach`` has reserved under ``place_id``, when no
+        container was created for it. Does nothing if the ID is unknown, or a container has used the address.
+        """
+        ...
+
+
+class HostRemovals(Protocol):
+    """The interface that removes this host's images and volumes, and says which of them the swarm needs."""
+
     async def prune_images(self, wanted: ImageFilter) -> ImagesPruned | None:
         """Prunes this host's images, except for those that services need. If services need no image of this host,
         or the node is in no swarm, it does nothing and returns None.
@@ -196,17 +214,8 @@ class NodeControl(Protocol):
         """
         ...
 
-    async def attach(self, options: AttachOptions) -> ContainerAttachment:
-        """Reserves an address on an overlay network for a standalone container on this host, and returns the
-        settings that the container needs. The network is ready on the host when this returns.
 
-        The address is released when no such container appears soon, or when the container is removed or
-        disconnected from the network.
-        """
-        ...
-
-    async def detach(self, place_id: str) -> None:
-        """Releases the address on an overlay network that ``attach`` has reserved under ``place_id``, when no
-        container was created for it. Does nothing if the ID is unknown, or a container has used the address.
-        """
-        ...
+class NodeControl(NodeMembership, HostRemovals, Protocol):
+    """All that the gateway can ask of the daemon. A method that fails raises a ``PyswarmError`` whose text is for
+    the user.
+    """

@@ -24,8 +24,6 @@ import msgspec
 from prometheus_client import CollectorRegistry
 
 from pyswarm.agent.engine import DockerEngine, EngineError
-from pyswarm.agent.images.removal import ImageRemoval
-from pyswarm.agent.leader.volume_removal import LocalVolumeRemoval
 from pyswarm.agent.secrets.files import remove_leftover_files
 from pyswarm.common.backups.swarm_file import decode_backup
 from pyswarm.common.errors import FailedPrecondition, PyswarmError, SwarmLocked, Unavailable, WrongMembership
@@ -34,8 +32,7 @@ from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.tls import TLSIdentity
-from pyswarm.common.types import NetworkMap, VolumeInfo, VolumePrune, timestamp
-from pyswarm.common.types.image import ImageFilter, ImagesPruned, RemovalCheck
+from pyswarm.common.types import NetworkMap, timestamp
 from pyswarm.common.version import VERSION
 from pyswarm.daemon.addresses import (
     choose_advertise_addr,
@@ -63,6 +60,7 @@ from pyswarm.daemon.membership.preflight import (
     check_root,
     local_data_path_addr,
 )
+from pyswarm.daemon.membership.removals import AgentRemovals
 from pyswarm.daemon.membership.role_follower import RoleFollower
 from pyswarm.daemon.membership.running import RunningMembership
 from pyswarm.daemon.state import Folders, Membership, load_membership
@@ -87,9 +85,8 @@ _ALREADY_MEMBER = (
 
 
 class NodeService:
-    """Carries out ``swarm init``, ``join``, ``leave`` and the other requests to this node that come from the
-    gateway. It implements ``common.nodes.control.NodeControl``, and makes one change of the swarm membership at a
-    time.
+    """Carries out the gateway's requests such as ``swarm init``, ``join`` and ``leave``. It implements
+    ``common.nodes.control.NodeMembership``, and makes one change of the swarm membership at a time.
     """
 
     def __init__(
@@ -122,6 +119,7 @@ class NodeService:
             on_failure=on_failure,
             on_conflict=self._on_conflict,
         )
+        self.removals = AgentRemovals(self._current)
         self._conflict = Conflict(folders, self._engine, settings, clock)
         self._owner = TaskGroupOwner("node", on_failure)
         self._roles = RoleFollower(self._current, self._changing, clock, on_failure, self._check_promotion)
@@ -238,66 +236,6 @@ class NodeService:
         knows.
         """
         return await self._current.overlay.network_map(ref)
-
-    async def prune_images(self, wanted: ImageFilter) -> ImagesPruned | None:
-        """Prunes this host's images, but spares the images that services need. Returns None and prunes nothing if
-        services need none, if no agent runs, or if the node was removed from its swarm. The caller then leaves the
-        pruning to the engine.
-        """
-        removal = self._image_removal()
-        return await removal.prune_if_any_is_needed(wanted) if removal is not None else None
-
-    async def check_image_removal(self, ref: str) -> RemovalCheck:
-        """Checks whether the image ``ref`` may be removed from this host. The result names a service that needs
-        this copy of the image. If there is no such service, the result says whether a service needs one of the
-        image's untagged parents.
-        """
-        removal = self._image_removal()
-        return await removal.check(ref) if removal is not None else RemovalCheck()
-
-    def _image_removal(self) -> ImageRemoval | None:
-        """Returns the agent's component that removes images, or None if no agent runs or the node was removed from
-        its swarm.
-        """
-        try:
-            return None if self._current.is_removed else self._current.agent.image_removal
-        except FailedPrecondition:
-            return None
-
-    async def task_volumes(self) -> frozenset[str]:
-        """Returns the names of this host's volumes that the swarm may need, whichever labels they have, or no
-        names if the host is in no swarm.
-        """
-        removal = self._volume_removal()
-        return await removal.needed_names() if removal is not None else frozenset()
-
-    async def remove_volume(self, name: str, *, force: bool) -> bool:
-        """Has the agent remove a volume of this host. Does nothing and returns False if the host is in no
-        swarm.
-        """
-        removal = self._volume_removal()
-        if removal is not None:
-            await removal.remove(name, force=force)
-        return removal is not None
-
-    async def prune_volumes(self, order: VolumePrune) -> list[VolumeInfo] | None:
-        """Has the agent prune this host's volumes, and returns the removed volumes. Does nothing and returns None
-        if the host is in no swarm.
-        """
-        removal = self._volume_removal()
-        return await removal.prune(order) if removal is not None else None
-
-    def _volume_removal(self) -> LocalVolumeRemoval | None:
-        """Returns the agent's component that removes volumes, or None if the host is in no swarm. Raises
-        Unavailable if the host is in a swarm, but its agent does not run.
-        """
-        if self._current.membership is None:
-            return None
-        if not self._current.runs:
-            raise Unavailable(
-                "cannot tell which volumes services need, because this node is not running: 'docker info' says why"
-            )
-        return self._current.agent.volume_removal
 
     async def init(self, options: InitOptions) -> str:
         """Starts a new cluster with this node as its first manager, and returns the node's ID.

@@ -31,7 +31,7 @@ class SlowNode(FakeNode):
 
 async def test_a_node_finishes_joining_even_if_the_gateway_dies_meanwhile(tmp_path: Path) -> None:
     node, changes = SlowNode(), TaskGroupOwner("changes")
-    server = await serve_node_control(node, tmp_path / "node.sock", changes)
+    server = await serve_node_control(node, node, tmp_path / "node.sock", changes)
     try:
         gateway = NodeClient(str(tmp_path / "node.sock"))
         asking = asyncio.ensure_future(gateway.join(JoinOptions(remote_addrs=("192.0.2.1:2377",), token="x")))
@@ -53,7 +53,7 @@ async def test_a_node_finishes_joining_even_if_the_gateway_dies_meanwhile(tmp_pa
 
 async def test_the_gateway_gets_the_volumes_of_tasks_or_the_reason_why_not(tmp_path: Path) -> None:
     node, changes = FakeNode("unix:///nonexistent.sock"), TaskGroupOwner("changes")
-    server = await serve_node_control(node, tmp_path / "node.sock", changes)
+    server = await serve_node_control(node, node, tmp_path / "node.sock", changes)
     gateway = NodeClient(str(tmp_path / "node.sock"))
     try:
         node.mounted_volumes = frozenset({"uploads", "shop_data"})

@@ -373,12 +373,12 @@ async def test_a_node_that_does_not_run_cannot_tell_the_volumes_of_tasks_unless_
     node.runs = False
     async with serving(node, VirtualClock(), tmp_path, monkeypatch) as service:
         with pytest.raises(Unavailable, match="cannot tell which volumes"):
-            await service.task_volumes()
+            await service.removals.task_volumes()
         with pytest.raises(Unavailable):
-            await service.remove_volume("data", force=False)
+            await service.removals.remove_volume("data", force=False)
         node.membership = None
-        assert not await service.remove_volume("data", force=False)
-        assert await service.task_volumes() == frozenset()
+        assert not await service.removals.remove_volume("data", force=False)
+        assert await service.removals.task_volumes() == frozenset()
 
 
 async def test_the_gateway_is_told_that_the_volumes_of_tasks_are_unavailable_while_the_engine_is_stopped(
@@ -389,7 +389,7 @@ async def test_the_gateway_is_told_that_the_volumes_of_tasks_are_unavailable_whi
     agent = SimpleNamespace(volume_removal=SimpleNamespace(needed_names=engine.volumes))
     monkeypatch.setattr(node, "agent", agent, raising=False)
     async with serving(node, VirtualClock(), tmp_path, monkeypatch) as service:
-        server = await serve_node_control(service, tmp_path / "node.sock", changes)
+        server = await serve_node_control(service, service.removals, tmp_path / "node.sock", changes)
         gateway = NodeClient(str(tmp_path / "node.sock"))
         try:
             with pytest.raises(Unavailable, match="is the engine running"):

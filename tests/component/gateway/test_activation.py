@@ -36,7 +36,7 @@ async def test_an_idle_gateway_ends_and_comes_back_and_a_managers_stays_longer(t
     node.state = replace(node.state, local_state="active", role="worker")
     pid_file, for_containers = tmp_path / "gateway.pid", tmp_path / "containers.sock"
     folders.api_socket.touch()  # left behind by a daemon that was killed
-    server = await serve_node_control(node, folders.node_socket, TaskGroupOwner("test"))
+    server = await serve_node_control(node, node, folders.node_socket, TaskGroupOwner("test"))
     with bind_socket(for_containers) as containers:
         gateway = Gateway(options, containers, idle_s=0.2, manager_idle_s=1.5)
         gateway.start()
