@@ -65,8 +65,11 @@ class AttachmentManager(TaskDriver):
         self._changed.set()
 
     def engine_event(self, event: EngineEvent) -> None:
-        """Has the standalone container inspected now and again shortly afterwards, if the engine's event is about
-        that container or the container is not known yet.
+        """Wakes the loop in ``run`` after an event of the engine, so that it checks the container's state now and
+        after each of the ``RECHECK_DELAYS_S``.
+
+        Events of other containers are ignored once the container's ID is known. Until then, any event may mean
+        that the container was created.
         """
         if self._container_id in ("", event.container_id):
             self._recheck_delays_s = list(RECHECK_DELAYS_S)

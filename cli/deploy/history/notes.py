@@ -51,7 +51,7 @@ def _changed_keys(change: ServiceChange) -> str:
         for difference in change.differences
         if not difference.path.endswith(".image")
     }
-    others = ["files"] if any(reason.startswith("new content") for reason in change.reasons) else []
+    others = ["files"] if change.has_new_content else []
     found = [*(["image"] if change.has_new_image else []), *sorted(keys - {"image"}), *others]
     return abridged(found, _MAX_KEYS) or "restart"
 

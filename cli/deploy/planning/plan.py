@@ -116,6 +116,8 @@ class ServiceChange(NamedTuple):
     differences: list[Difference]
     reasons: list[str]
     has_new_image: bool = True
+    #: Whether an update gives the service new content of one of its secrets or configs.
+    has_new_content: bool = False
 
 
 class ProjectPlan(NamedTuple):
@@ -473,7 +475,8 @@ class Planner:
         is_new = name in contents.rebuilt or image_of(request.spec) != image_of(dict(service["Spec"]))
         if mode_of(service["Spec"]) != mode_of(request.spec):
             return ServiceChange("replace", request, found, [], is_new)
-        reasons = [f"new content of {kind} {file}" for kind, file in contents.outdated_in(service["Spec"])]
+        outdated = list(contents.outdated_in(service["Spec"]))
+        reasons = [f"new content of {kind} {file}" for kind, file in outdated]
         if name in contents.rebuilt:
             reasons.append(f"new build of {image_of(request.spec)}")
         # Any update makes a job run again. It gets the credentials with its next change.
@@ -487,14 +490,16 @@ class Planner:
             template = request.spec["TaskTemplate"]
             forced = {**template, "ForceUpdate": template.get("ForceUpdate", 0) + 1}
             request = request._replace(spec={**request.spec, "TaskTemplate": forced})
-        return ServiceChange("update", request, found, reasons, is_new) if found or reasons else None
+        if not found and not reasons:
+            return None
+        return ServiceChange("update", request, found, reasons, is_new, has_new_content=bool(outdated))
 
     def _require_free_names(self, names: list[str], networks: list[Network]) -> None:
-        """Raises CliError if a network of the project, or one of the new services ``names``, exists outside the
-        project.
+        """Raises CliError if the project needs a name that a network or service outside the project already has.
+        ``names`` are the services that are to be created, and ``networks`` are all networks of the swarm.
 
-        The leader's check would take a service outside the stack for one that is to be updated, and has no advice
-        for a network that two projects declare.
+        This cannot be left to the leader's check of the stack. The leader would accept such a service as an update
+        of the existing service, and its error for a network does not say what to do.
         """
         wanted = {spec["Name"] for spec in self._stack.networks}
         for network in networks:
