@@ -34,7 +34,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "silent-host-ignored",
         "a written path is not created while a host that may have it does not answer",
         "choose_host",
-        "    _refuse_silent_hosts(group, deciding_paths, hosts)\n",
+        "    _refuse_silent_hosts(group, deciding_paths, bound.hosts)\n",
         "",
         f"{_PLACED}::test_nothing_starts_while_the_host_with_the_data_is_down",
     ),

@@ -1,21 +1,12 @@
 """Chooses the host for a group, so that no service starts without data that exists. Pure.
 
-These are the main steps. Each narrows the candidate hosts, and ``up`` is refused if none is left:
+A group is a set of services that share volumes or bind-mounted paths. Four questions narrow the candidate hosts,
+in this order. ``up`` is refused if no host is left, or if only the user can know which host has the data.
 
-1. Hosts whose copy of a path is from before a move or a failover drop out.
-2. The required host is taken, if the group has one and it remains. That is usually the host on which Docker
-   Compose runs the project, or on which the managers track the group's paths (``required_host.py``).
-3. The host must have the group's existing volumes. If an earlier ``up`` has constrained the group to one of the
-   remaining hosts, that host is taken.
-4. If a candidate has files at one of the group's paths, the host must have files there too. A host that steps 2
-   and 3 have settled on must only not report the path as missing. If those steps have settled nothing, and one of
-   several hosts does not answer, ``up`` is refused for a written path that the managers do not track.
-5. Hosts are preferred on which the managers track the paths, or the user has prepared empty directories.
-6. The host on which clients expect the ports of one of the services is taken, if it is among the remaining hosts.
-7. Hosts that take tasks are preferred. A new service, or a volume that is to be filled, needs such a host.
-8. Of several hosts with files at the paths, the oldest is taken, so that the choice is the same after ``compose
-   down``. Without such files, the choice depends on the hosts' releases, their room for the tasks, and lastly
-   their number of volumes (``_best_for_new_data``).
+1. Whose data is current? A host drops out if a move or a failover has left its copy behind (``_current_hosts``).
+2. Is the group bound to a host already, for example by its volumes (``_bound_hosts``)?
+3. Which hosts have files at the group's paths (``_hosts_with_files``)?
+4. Which of the remaining hosts suits best (``_preferred_host``)?
 """
 
 from collections import Counter
@@ -47,6 +38,14 @@ class HostChoice(NamedTuple):
     notices: list[str]
 
 
+class _BoundHosts(NamedTuple):
+    """The hosts that remain for a group before the files at its paths are looked at."""
+
+    hosts: list[PlacementHost]
+    #: Whether something binds the group to these hosts. If not, they are simply all hosts with current data.
+    is_settled: bool
+
+
 def choose_host(
     facts: PlacementFacts,
     group: ServiceGroup,
@@ -64,31 +63,79 @@ def choose_host(
         raise refusal(group, "no host meets all placement constraints, and the data needs one")
     if required is None:
         _refuse_parent_on_several_hosts(facts, group, candidates)
-    current = _without_outdated_copies(facts, group, candidates)
-    current = [_with_records_as_data(facts, group, host) for host in current]
+    current = _current_hosts(facts, group, candidates)
+    bound = _bound_hosts(facts, group, current, required)
 
+    # The written paths that decide the host, because nothing else has.
+    deciding_paths = [] if bound.is_settled else written_paths(group)
+    _refuse_silent_hosts(group, deciding_paths, bound.hosts)
+    hosts = _preferring_prepared(group, deciding_paths, _hosts_with_files(group, bound, current))
+
+    filled_paths = _paths_with_data(group, current)
+    chosen = _preferred_host(
+        facts, group, hosts, volume_counts, has_files=bool(filled_paths), writes_paths=bool(deciding_paths)
+    )
+    ambiguous_paths = [path for path in deciding_paths if path in filled_paths]
+    return HostChoice(chosen, _notices_of_other_data(group, ambiguous_paths, hosts, chosen))
+
+
+def _current_hosts(
+    facts: PlacementFacts, group: ServiceGroup, candidates: Sequence[PlacementHost]
+) -> list[PlacementHost]:
+    """Returns the candidates that have no outdated copy of the group's paths. In the result, a path that the
+    managers track on a host counts as having data there.
+    """
+    hosts = _without_outdated_copies(facts, group, candidates)
+    return [_with_records_as_data(facts, group, host) for host in hosts]
+
+
+def _bound_hosts(
+    facts: PlacementFacts, group: ServiceGroup, current: list[PlacementHost], required: PlacementHost | None
+) -> _BoundHosts:
+    """Narrows the ``current`` hosts by the three things that can bind a group, in this order:
+
+    - The ``required`` host, if it is among them. That is usually the host on which Docker Compose runs the
+      project, or on which the managers track the group's paths (``required_host.py``).
+    - The group's existing volumes, which the host must have.
+    - The host to which an earlier ``up`` has constrained the group, if that host remains.
+    """
     required_hosts = [host for host in current if required is not None and host.id == required.id]
     hosts = _with_volumes(facts, group, required_hosts or current)
     pinned_hosts = _pinned_among(facts, group, hosts)
     hosts = pinned_hosts or hosts
     _refuse_volume_on_several_hosts(facts, group, hosts)
+    return _BoundHosts(hosts, is_settled=bool(required_hosts or pinned_hosts or facts.existing_volumes(group)))
 
-    is_settled = bool(required_hosts or pinned_hosts or facts.existing_volumes(group))
-    # The written paths that decide the host, because nothing else has.
-    deciding_paths = [] if is_settled else written_paths(group)
-    filled_paths = _paths_with_data(group, current)
-    _refuse_silent_hosts(group, deciding_paths, hosts)
-    for path in filled_paths:
-        hosts = _with_files(group, path, hosts, current, is_settled=is_settled)
-    hosts = _preferring_prepared(group, deciding_paths, hosts)
 
+def _hosts_with_files(
+    group: ServiceGroup, bound: _BoundHosts, current: Sequence[PlacementHost]
+) -> list[PlacementHost]:
+    """Narrows the ``bound`` hosts by each path of the group at which a ``current`` host has files."""
+    hosts = bound.hosts
+    for path in _paths_with_data(group, current):
+        hosts = _with_files(group, path, hosts, current, is_settled=bound.is_settled)
+    return hosts
+
+
+def _preferred_host(
+    facts: PlacementFacts,
+    group: ServiceGroup,
+    hosts: list[PlacementHost],
+    volume_counts: Counter[str],
+    *,
+    has_files: bool,
+    writes_paths: bool,
+) -> PlacementHost:
+    """Returns the best of the ``hosts``, all of which the group's data allows. A host on which clients expect the
+    group's ports comes first, and then a host that takes tasks.
+
+    If the group ``has_files`` at its paths, the oldest such host is taken, so that the choice is the same after
+    ``compose down``. Otherwise ``_best_for_new_data`` decides.
+    """
     available = _available(facts, group, _port_host_among(facts, group, hosts) or hosts)
-    if filled_paths:
-        chosen = available[0]
-    else:
-        chosen = _best_for_new_data(facts, group, available, volume_counts, writes_paths=bool(deciding_paths))
-    ambiguous_paths = [path for path in deciding_paths if path in filled_paths]
-    return HostChoice(chosen, _notices_of_other_data(group, ambiguous_paths, hosts, chosen))
+    if has_files:
+        return available[0]
+    return _best_for_new_data(facts, group, available, volume_counts, writes_paths=writes_paths)
 
 
 def _pinned_among(
