@@ -164,12 +164,7 @@ class Agent:
             Path(data_dir) / IMAGES,
         )
         self._logs = LogFeed(engine, clock)
-        self._volumes = HostVolumes(engine, volumes, own_dirs=(str(data_dir), str(run_dir)))
-        self.task_use = TaskUseRecord(engine, Path(data_dir) / TASK_VOLUMES)
-        self._recorded_volumes = RecordedVolumes(engine, Path(data_dir) / RECORDED_VOLUMES)
-        self._claimed_volumes = ClaimedVolumes(engine, self._volumes)
-        self.volume_removal = LocalVolumeRemoval(self._volumes, self.task_use, self._recorded_volumes)
-        self._volume_monitor = VolumeMonitor(self._volumes, clock, collectors, self._description_changed)
+        self._build_volumes(volumes, data_dir, run_dir, collectors)
         self._worker: Worker = Worker(
             node_id=identity.node_id,
             engine=engine,
@@ -188,55 +183,12 @@ class Agent:
             swarm_socket=swarm_socket,
         )
         self._links = ManagerLinks(engine, lambda: self._identity)
-        self._jobs = Jobs(clock, lambda: self._identity)
-        replicator = VolumeReplicator(engine, self._volumes)
-        replicator.register(self._jobs)
-        self._backup_disk = DiskStore(
-            volumes.backups_dir,
-            os.uname().nodename,
-            volumes.free_bytes,
-            lambda needed_bytes: volumes.trash.make_room(volumes.backups_dir, needed_bytes),
-        )
-        self._repositories = Repositories(
-            self._backup_disk,
-            lambda: self._identity,
-            lambda name: self._session.managers_for(name),
-            clock,
-            manager_on=lambda node_id: self._session.manager_on(node_id),
-        )
-        Conversions(engine, self._volumes, self._jobs)
-        self._syncs = SyncJobs(self._volumes, self._jobs, clock)
-        Mover(engine, self._volumes, clock).register(self._jobs)
-        Replacements(engine, self._volumes).register(self._jobs)
+        self._build_backup_stores(volumes)
+        self._build_jobs(volumes, run_dir)
         leader = SynchronousClient(lambda: self._identity, lambda: self._session.leader_first())
         self._synchronous = SynchronousVolumes(identity.node_id, engine, self._volumes, leader, clock)
-        self._usage = UsageSampler(
-            clock,
-            KernelCounters(),
-            containers=self._worker.running_containers,
-            requests=overlay.request_totals,
-            data_dirs=lambda: (
-                *daemon_dirs(data_dir),
-                *(engine.data_dirs if isinstance(engine, DockerEngine) else ()),
-            ),
-            trash_bytes=volumes.trash.yielding_bytes,
-        )
+        self._usage = self._usage_sampler(volumes, data_dir)
         self._queries = QueryFeed(self._query_handlers(proofs, run_dir), clock)
-        self._backup_sources: BackupSources | None = None
-        self._drills: Drills | None = None
-        if isinstance(engine, DockerEngine):
-            self._drills = Drills(
-                engine, volumes, self._repositories, self._images, clock, lambda: self.description
-            )
-            self._drills.register(self._jobs)
-            pauses = engine.pauses(Path(run_dir) / PAUSES)
-            replicator.register_sets(self._jobs, pauses)
-            self._backup_sources = BackupSources(self._volumes, pauses, clock)
-            backups = BackupJobs(self._volumes, self._backup_sources, self._repositories, lambda: self._identity)
-            backups.register(self._jobs)
-            CheckJobs(self._backup_sources, self._repositories).register(self._jobs)
-            ComparisonJob(self._volumes, self._backup_sources, self._repositories).register(self._jobs)
-            CopyJob(self._backup_sources, self._repositories).register(self._jobs)
         self._engine_monitor = EngineMonitor(
             engine,
             clock,
@@ -249,7 +201,7 @@ class Agent:
             on_description=self._description_changed,
             timeout_s=engine_timeout_s,
         )
-        self._session = LeaderSession(
+        self._session: LeaderSession = LeaderSession(
             identity=identity,
             managers=managers,
             underlay_addr=underlay_addr,
@@ -278,6 +230,72 @@ class Agent:
         #: The reason why the HTTPS proxy does not work; empty if it works.
         self.proxy_error = ""
         self._wireguard_key = self._wireguard_error = ""
+
+    def _build_volumes(
+        self, volumes: VolumeStore, data_dir: str, run_dir: str, collectors: CollectorRegistry
+    ) -> None:
+        """Builds the parts that keep and watch this host's volumes, and that know which of them are needed."""
+        self._volumes = HostVolumes(self._engine, volumes, own_dirs=(str(data_dir), str(run_dir)))
+        self.task_use = TaskUseRecord(self._engine, Path(data_dir) / TASK_VOLUMES)
+        self._recorded_volumes = RecordedVolumes(self._engine, Path(data_dir) / RECORDED_VOLUMES)
+        self._claimed_volumes = ClaimedVolumes(self._engine, self._volumes)
+        self.volume_removal = LocalVolumeRemoval(self._volumes, self.task_use, self._recorded_volumes)
+        self._volume_monitor = VolumeMonitor(self._volumes, self._clock, collectors, self._description_changed)
+
+    def _build_backup_stores(self, volumes: VolumeStore) -> None:
+        """Builds the backup store on this host's disk, and the access to all backup stores."""
+        self._backup_disk = DiskStore(
+            volumes.backups_dir,
+            os.uname().nodename,
+            volumes.free_bytes,
+            lambda needed_bytes: volumes.trash.make_room(volumes.backups_dir, needed_bytes),
+        )
+        self._repositories = Repositories(
+            self._backup_disk,
+            lambda: self._identity,
+            lambda name: self._session.managers_for(name),
+            self._clock,
+            manager_on=lambda node_id: self._session.manager_on(node_id),
+        )
+
+    def _build_jobs(self, volumes: VolumeStore, run_dir: str) -> None:
+        """Builds and registers the handlers of the jobs that the leader can order, such as moves and backups."""
+        engine, clock = self._engine, self._clock
+        self._jobs = Jobs(clock, lambda: self._identity)
+        replicator = VolumeReplicator(engine, self._volumes)
+        replicator.register(self._jobs)
+        Conversions(engine, self._volumes, self._jobs)
+        self._syncs = SyncJobs(self._volumes, self._jobs, clock)
+        Mover(engine, self._volumes, clock).register(self._jobs)
+        Replacements(engine, self._volumes).register(self._jobs)
+        self._backup_sources: BackupSources | None = None
+        self._drills: Drills | None = None
+        if isinstance(engine, DockerEngine):
+            self._drills = Drills(
+                engine, volumes, self._repositories, self._images, clock, lambda: self.description
+            )
+            self._drills.register(self._jobs)
+            pauses = engine.pauses(Path(run_dir) / PAUSES)
+            replicator.register_sets(self._jobs, pauses)
+            self._backup_sources = BackupSources(self._volumes, pauses, clock)
+            backups = BackupJobs(self._volumes, self._backup_sources, self._repositories, lambda: self._identity)
+            backups.register(self._jobs)
+            CheckJobs(self._backup_sources, self._repositories).register(self._jobs)
+            ComparisonJob(self._volumes, self._backup_sources, self._repositories).register(self._jobs)
+            CopyJob(self._backup_sources, self._repositories).register(self._jobs)
+
+    def _usage_sampler(self, volumes: VolumeStore, data_dir: str) -> UsageSampler:
+        return UsageSampler(
+            self._clock,
+            KernelCounters(),
+            containers=self._worker.running_containers,
+            requests=self._overlay.request_totals,
+            data_dirs=lambda: (
+                *daemon_dirs(data_dir),
+                *(self._engine.data_dirs if isinstance(self._engine, DockerEngine) else ()),
+            ),
+            trash_bytes=volumes.trash.yielding_bytes,
+        )
 
     def _query_handlers(self, proofs: Sequence[NodeProof], run_dir: str) -> QueryHandlers:
         """Returns a registry with the handlers of all queries that the leader can send to this node."""

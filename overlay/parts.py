@@ -99,6 +99,12 @@ class OverlayParts:
         on_failure: Callable[[str, BaseException], None] | None = None,
     ) -> None:
         self.node_id = node_id
+        self.dns_addr = dns_addr
+        self._underlay_addr = underlay_addr
+        self._clock = clock
+        self._collectors = collectors
+        self._resync_s = resync_s
+        self._on_failure = on_failure
         self._userspace = uses_forwarder(transport)
         self.transports = Transports((Udp if self._userspace else Vxlan)(data_path_port, mtu))
         self._on_wireguard = on_wireguard
@@ -106,63 +112,16 @@ class OverlayParts:
         self.wireguard: WireGuard | None = None
         self.relaying: Relaying | None = None
         if tunnel_paths is not None and not self._userspace:
-            encrypted = Encrypted(data_path_port, mtu)
-            self.wireguard = WireGuard(
-                node_id=node_id,
-                underlay_addr=underlay_addr,
-                transport=encrypted,
-                paths=tunnel_paths,
-                clock=clock,
-                collectors=collectors,
-                on_change=on_wireguard,
-                on_namespace=self._tunnel_changed,
-                on_failure=on_failure,
-            )
-            probe = tunnel_probe(str(self.wireguard.device.namespace), self.wireguard.device.name)
-            self.relaying = Relaying(node_id, clock, probe, tunnel_paths.run_dir / "relays.json", self._relay)
-            encrypted = msgspec.structs.replace(encrypted, relayed=self.relaying.relayed)
-            self.transports = msgspec.structs.replace(self.transports, encrypted=encrypted)
-        self.dns_addr = dns_addr
-        self._clock = clock
-        self._resync_s = resync_s
+            self._build_tunnel(Encrypted(data_path_port, mtu), tunnel_paths)
         self._tasks = TaskGroupOwner("overlay", on_failure)
         self.thread = KernelThread("overlay-netlink")
         self.desired = DesiredState()
         self.applied_state = AppliedState(on_applied)
         self._metrics = OverlayMetrics(collectors)
         self._repairs = Repairs(clock, self._metrics)
-        self.proxy: ProxyService | None = None
-        if proxy_run_dir is not None:
-            self.proxy = ProxyService(
-                HaproxyProcess(proxy_run_dir, clock),
-                clock,
-                on_applied=self.applied_state.ports_applied,
-                on_error=on_proxy_error,
-                on_draining=on_draining,
-                on_failure=on_failure,
-            )
-        self.ipv6_relays = None if proxy_run_dir is None else Ipv6Relays(proxy_run_dir, clock, on_failure)
-        self.requests = RequestMetrics(collectors)
-        self._request_log: RequestLog | None = None
-        if proxy_run_dir is not None and access_log is not None:
-            self._request_log = RequestLog(proxy_run_dir, self.requests, AccessLog(access_log), clock)
+        self._build_proxies(proxy_run_dir, access_log, on_proxy_error, on_draining)
         order = UpdateOrder()
-        reconciler = Reconciler(node_id, underlay_addr, self._current_transports)
-        self._mesh = MeshService(MeshReconciler(node_id, underlay_addr, self._current_transports), self.thread.run)
-        #: Networks and published ports in the kernel.
-        self.forwarding = Forwarding(
-            clock=clock,
-            thread=self.thread,
-            reconciler=reconciler,
-            mesh=self._mesh,
-            desired=self.desired,
-            order=order,
-            on_routes=self._routes_applied,
-            metrics=self._metrics,
-            repairs=self._repairs,
-            longest_retry_s=resync_s,
-            on_failure=on_failure,
-        )
+        self._build_forwarding(order, mtu)
         self.name_service = NameService(
             clock=clock,
             collectors=collectors,
@@ -178,24 +137,7 @@ class OverlayParts:
         self.vips = VipService(
             collectors, self.name_service.tables_loaded, on_failure, on_repaired=self._repairs.add, clock=clock
         )
-        self.shaping = ShapingService(collectors, self._repairs.add, on_failure)
-        self.antispoof = AntiSpoofing(clock, self._repairs.add, on_failure)
-        self._engine_rules = EngineRules(
-            clock=clock,
-            thread=KernelThread("overlay-engine-rules"),
-            ask=ask_engine,
-            on_repaired=self._engine_repaired,
-            on_failure=on_failure,
-        )
-        self.firewall = HostFirewall(clock, on_failure)
-        self.replication = ReplicationService(
-            node_id=node_id,
-            underlay_addr=underlay_addr,
-            clock=clock,
-            transport=lambda: self.transports.encrypted,
-            on_change=self.firewall.resync,
-            on_failure=on_failure,
-        )
+        self._build_traffic_rules(ask_engine)
         self.name_updates = NameUpdates(
             desired=self.desired,
             order=order,
@@ -205,31 +147,125 @@ class OverlayParts:
             names=self.name_service,
             on_failure=on_failure,
         )
+        self._build_checks((dns_addr, dns_port))
+
+    def _build_tunnel(self, encrypted: Encrypted, tunnel_paths: TunnelPaths) -> None:
+        """Builds the WireGuard tunnel and its relaying, and adds the ``encrypted`` transport."""
+        self.wireguard = WireGuard(
+            node_id=self.node_id,
+            underlay_addr=self._underlay_addr,
+            transport=encrypted,
+            paths=tunnel_paths,
+            clock=self._clock,
+            collectors=self._collectors,
+            on_change=self._on_wireguard,
+            on_namespace=self._tunnel_changed,
+            on_failure=self._on_failure,
+        )
+        probe = tunnel_probe(str(self.wireguard.device.namespace), self.wireguard.device.name)
+        self.relaying = Relaying(
+            self.node_id, self._clock, probe, tunnel_paths.run_dir / "relays.json", self._relay
+        )
+        encrypted = msgspec.structs.replace(encrypted, relayed=self.relaying.relayed)
+        self.transports = msgspec.structs.replace(self.transports, encrypted=encrypted)
+
+    def _build_proxies(
+        self,
+        proxy_run_dir: Path | None,
+        access_log: Path | None,
+        on_proxy_error: Callable[[str], None],
+        on_draining: Callable[[frozenset[str]], None],
+    ) -> None:
+        """Builds the HTTPS proxy with its log and metrics, and the relays for IPv6 clients."""
+        self.proxy: ProxyService | None = None
+        if proxy_run_dir is not None:
+            self.proxy = ProxyService(
+                HaproxyProcess(proxy_run_dir, self._clock),
+                self._clock,
+                on_applied=self.applied_state.ports_applied,
+                on_error=on_proxy_error,
+                on_draining=on_draining,
+                on_failure=self._on_failure,
+            )
+        self.ipv6_relays = (
+            None if proxy_run_dir is None else Ipv6Relays(proxy_run_dir, self._clock, self._on_failure)
+        )
+        self.requests = RequestMetrics(self._collectors)
+        self._request_log: RequestLog | None = None
+        if proxy_run_dir is not None and access_log is not None:
+            self._request_log = RequestLog(proxy_run_dir, self.requests, AccessLog(access_log), self._clock)
+
+    def _build_forwarding(self, order: UpdateOrder, mtu: int) -> None:
+        """Builds the parts that carry the packets of networks and published ports between hosts."""
+        reconciler = Reconciler(self.node_id, self._underlay_addr, self._current_transports)
+        self._mesh = MeshService(
+            MeshReconciler(self.node_id, self._underlay_addr, self._current_transports), self.thread.run
+        )
+        #: Networks and published ports in the kernel.
+        self.forwarding = Forwarding(
+            clock=self._clock,
+            thread=self.thread,
+            reconciler=reconciler,
+            mesh=self._mesh,
+            desired=self.desired,
+            order=order,
+            on_routes=self._routes_applied,
+            metrics=self._metrics,
+            repairs=self._repairs,
+            longest_retry_s=self._resync_s,
+            on_failure=self._on_failure,
+        )
         self.reachability = Reachability(
-            node_id=node_id,
-            clock=clock,
+            node_id=self.node_id,
+            clock=self._clock,
             vxlan_mtu=lambda addr: overlay_mtu(addr, mtu),
             state=lambda: self.desired.state,
             attached=lambda: self.forwarding.attached,
             routes=reconciler.routed.of,
             on_change=self._route_to,
         )
+
+    def _build_traffic_rules(self, ask_engine: AskEngine) -> None:
+        """Builds the parts that limit, filter and admit traffic, including that of volumes' replication."""
+        self.shaping = ShapingService(self._collectors, self._repairs.add, self._on_failure)
+        self.antispoof = AntiSpoofing(self._clock, self._repairs.add, self._on_failure)
+        self._engine_rules = EngineRules(
+            clock=self._clock,
+            thread=KernelThread("overlay-engine-rules"),
+            ask=ask_engine,
+            on_repaired=self._engine_repaired,
+            on_failure=self._on_failure,
+        )
+        self.firewall = HostFirewall(self._clock, self._on_failure)
+        self.replication = ReplicationService(
+            node_id=self.node_id,
+            underlay_addr=self._underlay_addr,
+            clock=self._clock,
+            transport=lambda: self.transports.encrypted,
+            on_change=self.firewall.resync,
+            on_failure=self._on_failure,
+        )
+
+    def _build_checks(self, resolver: tuple[str, int]) -> None:
+        """Builds the parts that watch and probe the other parts. ``resolver`` is the DNS server's address."""
         self.paths = PathCheck(
-            node_id=node_id,
-            underlay_addr=underlay_addr,
+            node_id=self.node_id,
+            underlay_addr=self._underlay_addr,
             transports=self._current_transports,
             metrics=self._metrics,
             state=lambda: self.desired.state,
             attached=lambda: self.forwarding.attached,
         )
-        self.hosts = HostCheck(node_id, underlay_addr, self._current_transports, lambda: self.forwarding.attached)
+        self.hosts = HostCheck(
+            self.node_id, self._underlay_addr, self._current_transports, lambda: self.forwarding.attached
+        )
         self.selfcheck = SelfCheck(
-            node_id=node_id,
-            clock=clock,
+            node_id=self.node_id,
+            clock=self._clock,
             metrics=self._metrics,
             repairs=self._repairs,
             state=lambda: self.desired.state,
-            resolver=(dns_addr, dns_port),
+            resolver=resolver,
             hosts=self.hosts,
             paths=self.paths,
             idle=self.vips.idle_addrs,
