@@ -7,11 +7,11 @@ from urllib.parse import urlsplit
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.remote.ssh_config import direct_hostname, ipv4_addrs
 from pyswarm.cli.api.stack_objects import listed
+from pyswarm.cli.composefile.cluster.builds import builds_of
 from pyswarm.cli.composefile.cluster.translate import Translation
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.deploy.applying.generated_secrets import deploying_secrets, generate_secrets
 from pyswarm.cli.deploy.applying.stopping import start_services, stop_databases
-from pyswarm.cli.deploy.builds.images import build_images
 from pyswarm.cli.deploy.current.dependencies import with_dependencies
 from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
 from pyswarm.cli.deploy.history.notes import describe
@@ -59,7 +59,7 @@ def deploy_project(
     # ``--keep-data`` removes a renamed service itself, and only its images show which service that is.
     if choices.data.answer != "keep":
         planner.guard_databases(plan)
-    if build != "never" and build_images(client, project, force=build == "always", quiet=quiet_build):
+    if build != "never" and _build_images(client, project, force=build == "always", quiet=quiet_build):
         # Another clone may have deployed its password during the builds.
         generate_secrets(client, project)
         if planner.had_choice_of_hosts:
@@ -92,6 +92,15 @@ def deploy_project(
         planner.apply(plan)
         start_services(client, plan.before, later)
     return plan
+
+
+def _build_images(client: Client, project: Project, *, force: bool, quiet: bool) -> list[str]:
+    if not builds_of(project):
+        return []
+    # Imported here, as the parser of Dockerfiles is slow to load.
+    from pyswarm.cli.deploy.builds.images import build_images
+
+    return build_images(client, project, force=force, quiet=quiet)
 
 
 def build_mode(*, build: bool, no_build: bool) -> Literal["changed", "always", "never"]:

@@ -4,6 +4,7 @@ Docker's.
 
 from collections.abc import Callable
 from datetime import UTC, datetime
+from functools import cache
 from typing import Any
 
 import msgspec
@@ -15,6 +16,7 @@ _WORDS = {
 }  # fmt: skip
 
 
+@cache
 def docker_name(name: str) -> str:
     """Returns a field's name in Docker's JSON: ``NodeID`` for ``node_id``. The unit suffixes ``_ns`` and ``_s``
     are dropped.

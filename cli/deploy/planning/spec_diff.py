@@ -42,7 +42,10 @@ def differences(present: Mapping[str, Any], wanted: Spec, network_names: Mapping
 
     ``network_names`` are the names of networks by id.
     """
-    old, new = (dict(_values((), _canonical(spec, network_names))) for spec in (present, wanted))
+    before, after = _canonical(present, network_names), _canonical(wanted, network_names)
+    if before == after:
+        return []
+    old, new = dict(_values((), before)), dict(_values((), after))
     return [
         Difference(".".join(_shown(path)), old.get(path), new.get(path))
         for path in sorted(old.keys() | new.keys())

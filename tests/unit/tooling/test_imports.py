@@ -37,6 +37,11 @@ def test_a_process_starts_without_what_it_rarely_needs(process: str) -> None:
     assert set(modules) & {*_FOR_SOME_FEATURES, *_NOT_IMPORTED[process]} == set()
 
 
+def test_a_deployment_loads_the_builders_only_for_a_build() -> None:
+    modules = _python("-c", "import sys, pyswarm.cli.deploy.rollout; print(*sys.modules)")
+    assert set(modules) & {"pyswarm.cli.deploy.builds.images", "e2b_dockerfile_utils"} == set()
+
+
 def test_a_deferred_package_is_complete_once_one_of_its_names_is_used() -> None:
     script = """
 import sys

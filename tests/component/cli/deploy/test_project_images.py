@@ -82,7 +82,7 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Project
         raise DaemonError(404, "manifest unknown")
 
     monkeypatch.setattr(Client, "request", with_registry)
-    monkeypatch.setattr("pyswarm.cli.deploy.rollout.build_images", lambda *_args, **_options: [])
+    monkeypatch.setattr("pyswarm.cli.deploy.builds.images.build_images", lambda *_args, **_options: [])
     with simulated_swarm(tmp_path, 1, mock.Mock()) as world:
         made = Project(world)
         made.write(web=SERVICE, worker=SERVICE)

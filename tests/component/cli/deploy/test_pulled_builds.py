@@ -36,7 +36,7 @@ def registry(monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
         return {"Descriptor": {"digest": digests[image]}}
 
     monkeypatch.setattr(Client, "request", with_registry)
-    monkeypatch.setattr("pyswarm.cli.deploy.rollout.build_images", lambda *_args, **_options: [])
+    monkeypatch.setattr("pyswarm.cli.deploy.builds.images.build_images", lambda *_args, **_options: [])
     return digests
 
 
