@@ -14,7 +14,8 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "deploy"), str(ROOT / "benchmarks")]
 
-from lab.names import lab_of  # noqa: E402 - the folders above are not packages
+from figures_page import publish_table  # noqa: E402 - the folders above are not packages
+from lab.names import lab_of  # noqa: E402
 from storebench.figures import log, rss_mib, some_of  # noqa: E402
 from storebench.releases import THIS_CHECKOUT, daemons_of  # noqa: E402
 from storebench.run import parser_for, reporting  # noqa: E402
@@ -26,15 +27,13 @@ from volumebench.database import KINDS, bench_downtime, bench_pgbench  # noqa: E
 from volumebench.default_backups import bench_idle, bench_pause, bench_sets  # noqa: E402
 from volumebench.deployment import bench_deployment  # noqa: E402
 from volumebench.failover import bench_failover  # noqa: E402
-from volumebench.figure import Figure, table  # noqa: E402
+from volumebench.figure import Figure, rows, table  # noqa: E402
 from volumebench.hourly import bench_hourly  # noqa: E402
 from volumebench.library import Library  # noqa: E402
 from volumebench.memory import bench_memory  # noqa: E402
 from volumebench.rig import MIB, WORKERS, Rig  # noqa: E402
 
 LAB = "bvol"
-#: How many times as many files the large library has as the small one.
-GROWTH = 10
 PARTS: dict[str, Callable[[Rig], list[Figure]]] = {
     "pgbench": bench_pgbench,
     "downtime": bench_downtime,
@@ -50,6 +49,13 @@ PARTS: dict[str, Callable[[Rig], list[Figure]]] = {
 }
 
 
+def publish(part: str, figures: list[Figure]) -> None:
+    """Publishes the table of one part."""
+    samples = {figure.what: figure.as_json()["all"] for figure in figures}
+    rounds = max(len(figure.ours) for figure in figures)
+    publish_table(f"volumes-{part}", rows(figures), rounds=rounds, samples=samples)
+
+
 def main() -> None:
     """Measures everything on a lab of its own and prints it."""
     parser = parser_for(__doc__, PARTS)
@@ -62,34 +68,39 @@ def main() -> None:
         "--kinds", type=some_of(KINDS), default=KINDS, help=f"the volumes of 'downtime': some of {','.join(KINDS)}"
     )
     parser.add_argument(
-        "--files", type=int, default=100_000, help="of the library of 'hourly'; a tenth is measured too [100000]"
+        "--files", type=int, nargs="+", default=[10_000, 100_000], help="of each library of 'hourly' %(default)s"
     )
     parser.add_argument("--file-bytes", type=int, default=50_000, help="of each of these files [50000]")
     parser.add_argument("--beside", choices=RELEASES, help="measure this earlier release too, afterwards")
     args = parser.parse_args()
     if min(args.size_mib, args.repeat, args.volumes - 1) < 1:
         parser.error("the size and the rounds must be at least 1, and the volumes at least 2")
-    if args.files < GROWTH or args.file_bytes < 1:
-        parser.error(f"the library needs at least {GROWTH} files, which are not empty")
+    if min(*args.files, args.file_bytes) < 1:
+        parser.error("a library needs at least one file, which is not empty")
+    versions = [THIS_CHECKOUT, *([args.beside] if args.beside else [])]
+    by_part: dict[str, list[Figure]] = {name: [] for name in PARTS if name in args.only}
     with (
         reporting(table) as (figures, results),
         tempfile.TemporaryDirectory(prefix="bench-volumes-", dir=lab_of(LAB).root.parent) as shared,
     ):
-        libraries = (
-            Library(Path(shared, "small"), args.files // GROWTH, args.file_bytes),
-            Library(Path(shared, "large"), args.files, args.file_bytes),
+        libraries = tuple(
+            Library(Path(shared, str(count)), count, args.file_bytes) for count in sorted(set(args.files))
         )
-        for version in filter(None, (THIS_CHECKOUT, args.beside)):
+        for version in versions:
             label = "" if version == THIS_CHECKOUT else f"{version}: "
             with daemons_of(version), Cluster.on_a_new_lab(LAB, hosts=3, managers=1) as cluster:
                 idle_mib = {host: rss_mib(cluster.processes(host)["pyswarmd"]) for host in WORKERS}
                 rig = Rig(
                     cluster, args.size_mib * MIB, args.repeat, args.volumes, tuple(args.kinds), libraries, idle_mib
                 )
-                for name in (name for name in PARTS if name in args.only):
+                for name, of_part in by_part.items():
                     log(f"measuring: {label}{name}")
                     began_s = time.monotonic()
-                    figures += [replace(figure, what=label + figure.what) for figure in PARTS[name](rig)]
+                    measured = [replace(figure, what=label + figure.what) for figure in PARTS[name](rig)]
+                    figures += measured
+                    of_part.extend(measured)
+                    if version == versions[-1]:
+                        publish(name, of_part)
                     rig.clear()
                     results[f"{label}{name}_took_s"] = round(time.monotonic() - began_s)
 

@@ -36,10 +36,15 @@ class Figure:
         }
 
 
-def table(figures: Sequence[Figure]) -> str:
-    """Returns a line for each figure."""
-    lines = [["", "pyswarm", "peer", "", "ratio", "aim"]]
+def rows(figures: Sequence[Figure]) -> list[list[str]]:
+    """Returns the heading of a table, and a row for each figure."""
+    found = [["", "pyswarm", "Peer", "Ratio", "Aim"]]
     for figure in figures:
         ours, theirs = (f"{median(samples):.2f}" for samples in (figure.ours, figure.theirs))
-        lines.append([figure.what, ours, figure.peer, theirs, f"{figure.ratio:.2f}", figure.aim])
-    return aligned(lines)
+        found.append([figure.what, ours, f"{figure.peer}: {theirs}", f"{figure.ratio:.2f}", figure.aim])
+    return found
+
+
+def table(figures: Sequence[Figure]) -> str:
+    """Returns a line for each figure."""
+    return aligned(rows(figures))

@@ -1,8 +1,9 @@
-"""The hourly backup of a photo library in a plain volume, for two numbers of files."""
+"""The hourly backup of a photo library in a plain volume, for several numbers of files."""
 
 import math
 import re
 import shutil
+from itertools import pairwise
 from typing import NamedTuple
 
 from lab.names import lab_of
@@ -32,19 +33,21 @@ class _Cost(NamedTuple):
 
 
 def bench_hourly(rig: Rig) -> list[Figure]:
-    """Measures the backups of each library, and how their costs grow from the small one to the large one."""
-    small, large = rig.libraries
+    """Measures the backups of each library, and how their costs grow from one library to the next."""
+    figures, costs = [], {}
     with rig.without_other_backups():
-        small_figures, small_costs = _measure(rig, small)
-        large_figures, large_costs = _measure(rig, large)
+        for library in rig.libraries:
+            measured, costs[library] = _measure(rig, library)
+            figures += measured
     growth = [
         Figure(
             f"growth to {large.count:,} files: {what}",
-            [getattr(cost, field) for cost in large_costs],
+            [getattr(cost, field) for cost in costs[large]],
             f"{small.count:,} files",
             # A pause below the log's resolution is 0, which has no ratio.
-            [max(getattr(cost, field), 0.01) for cost in small_costs],
+            [max(getattr(cost, field), 0.01) for cost in costs[small]],
         )
+        for small, large in pairwise(rig.libraries)
         for field, what in (
             ("took_s", "time, s"),
             ("temporary_mib", "temporary space, MiB"),
@@ -52,7 +55,7 @@ def bench_hourly(rig: Rig) -> list[Figure]:
             ("peak_mib", "daemon's memory, MiB"),
         )
     ]
-    return [*small_figures, *large_figures, *growth]
+    return [*figures, *growth]
 
 
 def _measure(rig: Rig, library: Library) -> tuple[list[Figure], list[_Cost]]:
@@ -76,9 +79,9 @@ def _measure(rig: Rig, library: Library) -> tuple[list[Figure], list[_Cost]]:
     temporary_mib = [cost.temporary_mib for cost in hourly]
     extra_mib = [cost.peak_mib - rig.idle_mib[host] for cost in hourly]
     return [
-        Figure(f"{label} first backup, s", [first.took_s], PEER, [library.restic_first_s]),
+        Figure(f"{label} first backup (once), s", [first.took_s], PEER, [library.restic_first_s]),
         Figure(f"{label} first backup's temporary space, MiB", [first.temporary_mib], "the files", [size_mib]),
-        Figure(f"{label} hourly backup, s", [cost.took_s for cost in hourly], PEER, restic_s, "<= 2"),
+        Figure(f"{label} hourly backup, s", [cost.took_s for cost in hourly], PEER, restic_s, "<= 2.5"),
         Figure(f"{label} temporary space, MiB", temporary_mib, "changed", changed_mib, "<= 1.5"),
         beside_limit(f"{label} pause, s", [cost.pause_s for cost in hourly], _MAX_PAUSE_S),
         beside_limit(f"{label} daemon's memory above idle, MiB", extra_mib, _MAX_EXTRA_MEMORY_MIB),

@@ -31,8 +31,8 @@ class Rig:
     """The cluster and the settings of the volume benchmarks, with helpers to run services that have a volume.
 
     ``size_bytes`` is how much data a volume gets, ``repeat`` the number of rounds, ``volumes`` the number of idle
-    volumes, and ``moved_kinds`` the kinds of volumes whose downtime is measured. ``libraries`` are a small and a
-    large photo library.
+    volumes, and ``moved_kinds`` the kinds of volumes whose downtime is measured. ``libraries`` are photo
+    libraries, the smallest first.
     """
 
     cluster: Cluster
@@ -40,7 +40,7 @@ class Rig:
     repeat: int
     volumes: int
     moved_kinds: tuple[str, ...]
-    libraries: tuple[Library, Library]
+    libraries: tuple[Library, ...]
     #: The memory of each worker's daemon before any part, as a daemon keeps for a while what a backup has needed.
     idle_mib: Mapping[str, float]
 
