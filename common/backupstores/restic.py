@@ -1,14 +1,20 @@
 """Runs the backup program restic, in its release 0.14 or newer."""
 
+import asyncio
+import fcntl
+import os
 import re
-from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import asynccontextmanager
+from asyncio.subprocess import PIPE
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
 from pyswarm.common.system.programs import MAX_ERROR_CHARS, Confinement, Program, ProgramFailed, started
 from pyswarm.common.text import one_line
 
 _STUCK_OPTION = "--stuck-request-timeout"
+#: How often ``follow`` reads, and how much output may wait for it.
+_READ_INTERVAL_S, _PIPE_BYTES = 0.02, 512 * 1024
 
 
 class Restic:
@@ -32,6 +38,7 @@ class Restic:
         cwd: Path | None = None,
         launcher: Sequence[str] = (),
         env: Mapping[str, str] | None = None,
+        stdout: int = PIPE,
     ) -> AsyncIterator[Program]:
         """Runs a restic command while the block lasts. Raises ProgramFailed if the command fails, usually with
         restic's fatal error as the message.
@@ -39,8 +46,9 @@ class Restic:
         ``launcher`` is put before the command line, and ``env`` replaces the instance's environment variables.
         """
         argv = [*launcher, self._program, *self._options, *await self._options_of_release(), *arguments]
+        env = self._env if env is None else env
         try:
-            async with started(argv, self._confinement, env=self._env if env is None else env, cwd=cwd) as restic:
+            async with started(argv, self._confinement, env=env, cwd=cwd, stdout=stdout) as restic:
                 yield restic
         except ProgramFailed as exc:
             # restic prints the reason only after the messages about its retries.
@@ -54,6 +62,28 @@ class Restic:
         """Runs a command to its end and returns its output. Raises ProgramFailed."""
         async with self.started(*arguments, cwd=cwd, launcher=launcher) as restic:
             return await restic.stdout.read()
+
+    async def follow(
+        self, on_line: Callable[[bytes], None], *arguments: str, cwd: Path, launcher: Sequence[str] = ()
+    ) -> None:
+        """Runs a command to its end, and passes each line of its output to ``on_line``. Raises ProgramFailed.
+
+        The output is read at intervals. restic writes a line for each file, and each would wake the event loop.
+        """
+        read_end, write_end = os.pipe()
+        with os.fdopen(read_end, "rb", buffering=0) as reader, os.fdopen(write_end, "wb") as writer:
+            os.set_blocking(read_end, False)
+            with suppress(PermissionError):  # a smaller pipe only makes restic wait
+                fcntl.fcntl(read_end, fcntl.F_SETPIPE_SZ, _PIPE_BYTES)
+            async with self.started(*arguments, cwd=cwd, launcher=launcher, stdout=write_end):
+                writer.close()
+                rest = b""
+                # An empty pipe gives None.
+                while (data := reader.read(_PIPE_BYTES)) != b"":
+                    *lines, rest = (rest + (data or b"")).split(b"\n")
+                    for line in lines:
+                        on_line(line)
+                    await asyncio.sleep(_READ_INTERVAL_S)
 
     async def version(self) -> tuple[int, ...]:
         """Returns the major and minor number of restic's release; empty if ``restic version`` names none."""

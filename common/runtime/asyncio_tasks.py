@@ -12,6 +12,7 @@ from pyswarm.common.runtime.log import get_logger
 
 log = get_logger("tasks")
 T = TypeVar("T")
+U = TypeVar("U")
 
 
 async def until_first_ends(*parts: Coroutine[Any, Any, object]) -> None:
@@ -30,6 +31,22 @@ async def until_first_ends(*parts: Coroutine[Any, Any, object]) -> None:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
     ended.result()
+
+
+async def both(first: Coroutine[Any, Any, T], second: Coroutine[Any, Any, U]) -> tuple[T, U]:
+    """Runs two coroutines at once, and returns their results. If one fails, the other is cancelled, and the
+    exception is raised once that has ended.
+    """
+    tasks = asyncio.ensure_future(first), asyncio.ensure_future(second)
+    try:
+        done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_EXCEPTION)
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+    for ended in done:
+        ended.result()
+    return tasks[0].result(), tasks[1].result()
 
 
 async def uninterrupted(work: Coroutine[Any, Any, T]) -> T:

@@ -85,6 +85,9 @@ class Node:
         self._monkeypatch.setattr(copy, "MAX_COPIED_NEW_BYTES", above_bytes)
         self._monkeypatch.setattr(copy, "MIN_SLICE_BYTES", slice_bytes)
 
+    def share_placeholders(self) -> None:
+        self._monkeypatch.setattr(copy, "SHARED_FROM_FILES", 0)
+
     def set_clock_back(self) -> None:
         self._monkeypatch.setattr(copy, "PYTHON", (*copy.PYTHON[:4], "-c", _SET_BACK))
 
@@ -165,6 +168,8 @@ async def test_every_restore_equals_its_source(node: Node, seed: int, backup_cou
             if number == seed % 3:
                 node.set_clock_back()
             result = await node.back_up()
+            if seed % 2 == 0:
+                node.share_placeholders()
             tree.change(12)
             fault = chance.randrange(10)
             if fault == 0:
@@ -272,6 +277,24 @@ async def test_directories_that_are_exchanged_during_a_live_pass_are_not_mixed_u
     monkeypatch.setattr(VolumeRepository, "run_backup", run_while_exchanged)
     node.read_live(0, slice_bytes=2**30)
     await node.back_up()
+
+
+@_LONG
+async def test_a_placeholder_that_one_of_two_processes_has_missed_is_copied_in_the_pause(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node.add("album/1", "album/2", "kept")
+    await node.back_up()
+    node.share_placeholders()
+    require = Floor.require
+
+    async def hide_album(*_: object) -> None:
+        monkeypatch.setattr(Floor, "require", require)
+        (node.data / "album").rename(node.data / "aside")
+
+    monkeypatch.setattr(Floor, "require", hide_album)  # it is called between the scan and the copy
+    node.before_pause = lambda: (node.data / "aside").rename(node.data / "album")
+    assert (await node.back_up()).read_bytes == 2 * _FILE_BYTES
 
 
 @_LONG

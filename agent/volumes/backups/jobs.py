@@ -33,7 +33,7 @@ from pyswarm.agent.volumes.stores import Repositories
 from pyswarm.common.backupstores.requests import Send
 from pyswarm.common.docker.labels import RESTORE_LABEL
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PyswarmError, Unavailable
-from pyswarm.common.runtime.asyncio_tasks import until_first_ends
+from pyswarm.common.runtime.asyncio_tasks import both, until_first_ends
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.system.programs import PIECE_BYTES, require_program, started
 from pyswarm.common.text import excerpt
@@ -367,7 +367,7 @@ async def _back_up_copy(
 ) -> BackupResult:
     """Makes a restic snapshot of the point-in-time copy of a volume."""
     if isinstance(copy, IncrementalCopy):
-        snapshot = await copy.back_up(restic, progress)
+        snapshot, (count, altered) = await both(copy.back_up(restic, progress), restic.altered_in(copy.target))
         read_bytes, duration_s = copy.read_bytes, copy.duration_s
     else:
         is_parent = not isinstance(copy, copies.SnapshotCopy) or await copy.mark_recent_files()
@@ -385,7 +385,7 @@ async def _back_up_copy(
         snapshot = replace(snapshot, skipped_devices=len(devices), disk_bytes=disk_bytes)
         # restic does not say how much it has read, but it is at least what it has added.
         read_bytes, duration_s = snapshot.added_bytes, asyncio.get_running_loop().time() - began_s
-    count, altered = await restic.altered_in(copy.target)
+        count, altered = await restic.altered_in(copy.target)
     return BackupResult(
         snapshot=snapshot,
         pause_s=pause_s,

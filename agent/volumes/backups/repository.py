@@ -78,6 +78,9 @@ class _Message(msgspec.Struct):
     item: str = ""
 
 
+_MESSAGES = msgspec.json.Decoder(_Message)
+
+
 class _Listed(msgspec.Struct):
     """An item of ``restic snapshots --json``."""
 
@@ -181,23 +184,23 @@ class VolumeRepository:
         options = ["--json", "--host", host, "--tag", tag, *(["--verbose=2"] if on_file else [])]
         summary, failure = _Message(), None
 
-        async def attempt() -> None:
+        def on_line(line: bytes) -> None:
             nonlocal summary
-            async with self._restic.started("backup", *options, *arguments, cwd=cwd, launcher=launcher) as restic:
-                async for line in restic.stdout:
-                    try:
-                        message = msgspec.json.decode(line, type=_Message)
-                    except msgspec.DecodeError:
-                        continue
-                    if message.message_type == "summary":
-                        summary = message
-                    elif message.message_type == "status":
-                        progress(message.bytes_done, message.total_bytes)
-                    elif on_file and message.item and not message.item.endswith("/"):
-                        on_file(message.item, message.action != "unchanged")
+            try:
+                message = _MESSAGES.decode(line)
+            except msgspec.DecodeError:
+                return
+            if message.message_type == "summary":
+                summary = message
+            elif message.message_type == "status":
+                progress(message.bytes_done, message.total_bytes)
+            elif on_file and message.item and not message.item.endswith("/"):
+                on_file(message.item, message.action != "unchanged")
 
         try:
-            await self._retry_if_locked(attempt)
+            await self._retry_if_locked(
+                lambda: self._restic.follow(on_line, "backup", *options, *arguments, cwd=cwd, launcher=launcher)
+            )
         except ProgramFailed as exc:
             if exc.exit_code != _INCOMPLETE or not summary.snapshot_id:
                 raise

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from pyswarm.common.runtime.asyncio_tasks import until_first_ends
+from pyswarm.common.runtime.asyncio_tasks import both, until_first_ends
 
 
 async def _forever(ended: list[str]) -> None:
@@ -24,6 +24,15 @@ async def test_the_first_failure_ends_the_others_and_is_raised() -> None:
     now.set()
     with pytest.raises(ValueError, match="away"):
         await until_first_ends(_forever(ended), _fails(now))
+    assert ended == ["other"]
+
+
+async def test_both_gives_two_results_or_the_first_failure() -> None:
+    assert await both(asyncio.sleep(0, "first"), asyncio.sleep(0, 2)) == ("first", 2)
+    now, ended = asyncio.Event(), list[str]()
+    now.set()
+    with pytest.raises(ValueError, match="away"):
+        await both(_forever(ended), _fails(now))
     assert ended == ["other"]
 
 

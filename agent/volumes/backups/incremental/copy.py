@@ -21,6 +21,7 @@ from pyswarm.agent.volumes.backups.repository import IncompleteSnapshot, Progres
 from pyswarm.agent.volumes.local.floor import Floor
 from pyswarm.agent.volumes.paths.files import Files
 from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.runtime.asyncio_tasks import both
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system.programs import PIECE_BYTES, Program, ProgramFailed, started
 from pyswarm.common.types.backup import Snapshot
@@ -37,6 +38,8 @@ MAX_COPIED_NEW_BYTES = 256 * 1024**2
 MIN_SLICE_BYTES, _MAX_SLICE_BYTES, _SLICES = 256 * 1024**2, 4 * 1024**3, 16
 #: How often live files are read, as more may have arrived meanwhile.
 _MAX_LIVE_PASSES = 3
+#: From this number of files on, two processes write the placeholders.
+SHARED_FROM_FILES = 20_000
 _PROGRESS_INTERVAL_S = 1.0
 PYTHON = (sys.executable, "-I", "-X", "utf8", "-m")
 
@@ -119,7 +122,7 @@ class IncrementalCopy:
         if 0 < self._options.max_size_bytes < changes.copy_bytes:
             raise self._too_much()
         await self._floor.require(self._scratch, self._purpose, changes.copy_bytes)
-        await self._floor.guard(self._scratch, self._purpose, partial(self._step, Workspace.first_pass))
+        await self._floor.guard(self._scratch, self._purpose, partial(self._write_copy, changes))
 
     async def is_current(self) -> bool:
         """Returns whether no file has changed since the first pass began to copy."""
@@ -187,6 +190,15 @@ class IncrementalCopy:
         self._total_bytes = changes.size_bytes
         self._set_parent(changes.parent)
         return changes
+
+    async def _write_copy(self, changes: Changes) -> None:
+        share_count = 2 if changes.file_count >= SHARED_FROM_FILES else 0
+        if share_count:
+            await both(
+                self._step(Workspace.write_placeholders, 0, share_count),
+                self._step(Workspace.write_placeholders, 1, share_count),
+            )
+        await self._step(Workspace.first_pass, share_count)
 
     async def _read_live(self, changes: Changes, takes_busy: bool, restic: VolumeRepository) -> None:
         """Has restic read the files that the parent lacks, slice by slice. Each slice becomes the parent."""

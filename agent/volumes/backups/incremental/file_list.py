@@ -152,6 +152,13 @@ class Report:
         self.read = Counter(line[1:] for line in lines if line.startswith(self.READ))
         self.skipped = Counter(line[1:] for line in lines if line.startswith(self.SKIPPED))
 
+    def has_exactly(self, paths: Iterable[bytes]) -> bool:
+        """Returns whether restic has read or skipped each of these files once, and no other file."""
+        reported = self.skipped.copy()
+        reported.update(self.read)
+        # Counters themselves are compared in Python, which takes many times as long.
+        return reported.items() == Counter(map(reported_name, paths)).items()
+
 
 def reported_name(path: bytes) -> str:
     """Returns the name under which restic reports a file."""

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Set
 from contextlib import suppress
 
 from pyswarm.agent.volumes.backups.incremental.content import copy_content, update_content
-from pyswarm.agent.volumes.backups.incremental.tree import TOP, Entries, Entry, LiveTree, tolerating_changes
+from pyswarm.agent.volumes.backups.incremental.tree import GONE, TOP, Entries, Entry, LiveTree
 from pyswarm.common.system.attributes import ACCESS_ACL, DEFAULT_ACL
 
 #: Above this size, the earlier copy of a file is updated instead of being written again.
@@ -62,6 +62,16 @@ class Staging:
         for path in directories:
             self._write(path, has_content=False)
 
+    def write_placeholders(self, paths: Iterable[bytes]) -> None:
+        """Writes placeholders for regular files without further hard links, and creates all directories. Several
+        processes may do that at once. A later ``write`` has to finish the directories.
+        """
+        for path, entry in self._entries.items():
+            if entry.is_directory:
+                self._open_directory(path)
+        for path in paths:
+            self._write(path, has_content=False)
+
     def _open_directory(self, path: bytes) -> None:
         with suppress(FileExistsError):
             os.mkdir(self._target + path, 0o700)
@@ -72,7 +82,7 @@ class Staging:
         listed, is_exact = self._entries[path], False
         if listed.is_device or stat.S_ISSOCK(listed.mode):
             return
-        with tolerating_changes(not self._is_still):
+        try:
             handle = self._tree.handle(path)
             try:
                 status = os.fstat(handle)
@@ -82,6 +92,9 @@ class Staging:
                 is_exact = Entry.of(status).is_unchanged(listed)
             finally:
                 os.close(handle)
+        except OSError as exc:
+            if self._is_still or exc.errno not in GONE:
+                raise
         if not is_exact:
             self.missed.add(path)
 

@@ -5,6 +5,7 @@ with the length of the input comes first.
 
 import enum
 import filecmp
+import gc
 import os
 import sys
 import time
@@ -58,6 +59,8 @@ class Changes(msgspec.Struct, frozen=True):
     """How a volume differs from its file list."""
 
     parent: Parent | None
+    #: The number of all files and directories.
+    file_count: int
     #: The length of all regular files.
     size_bytes: int
     #: The disk space of the files that a copy needs.
@@ -158,9 +161,11 @@ class Workspace(msgspec.Struct, frozen=True):
             files.stamps[path] = in_doubt(files.stamps[path])
         self._save("list", files)
         lacking = files.lacks(entries)
+        self._save("lacking", lacking)
         readable = self._readable_live(entries, lacking)
         return Changes(
             parent=files.parent,
+            file_count=len(entries),
             size_bytes=sum(entry.size_bytes for entry in entries.values() if entry.is_regular),
             copy_bytes=disk_bytes_of(entries[path] for path in lacking),
             busy_bytes=disk_bytes_of(entries[path] for path in readable if files.is_busy(path, entries[path])),
@@ -206,15 +211,26 @@ class Workspace(msgspec.Struct, frozen=True):
         self._save("list", files)
         files.save(Path(self.list_path))
 
-    def first_pass(self) -> None:
-        """Writes the copy of the scanned files, which may be changing."""
+    def write_placeholders(self, share: int, share_count: int) -> None:
+        """Does a share of the first pass in advance. The steps for all shares may run at the same time."""
         entries = self._load("scan", Entries)
-        copied = with_hard_links(entries, self._file_list().lacks(entries))
-        self._path(TOP_NAME).mkdir(mode=0o755)
-        remove_acls(self._path(TOP_NAME))
-        staging = Staging(LiveTree(self.source), bytes(self._path(TOP_NAME)), entries, is_still=False)
-        staging.write(entries, copied)
-        self._save("state", _State(read=copied, missed=staging.missed))
+        paths = _single_placeholders(entries, self._load("lacking", set[bytes]))
+        start, end = (len(paths) * number // share_count for number in (share, share + 1))
+        staging = self._first_staging(entries)
+        staging.write_placeholders(paths[start:end])
+        self._save(f"missed-{share}", staging.missed)
+
+    def first_pass(self, share_count: int) -> None:
+        """Writes the copy of the scanned files, which may be changing. If ``share_count`` is not 0, it completes
+        the work of so many steps of ``write_placeholders``.
+        """
+        entries, lacking = self._load("scan", Entries), self._load("lacking", set[bytes])
+        copied = with_hard_links(entries, lacking)
+        written = set(_single_placeholders(entries, lacking)) if share_count else set()
+        staging = self._first_staging(entries)
+        staging.write((path for path in entries if path not in written), copied)
+        missed = staging.missed.union(*(self._load(f"missed-{share}", set[bytes]) for share in range(share_count)))
+        self._save("state", _State(read=copied, missed=missed))
 
     def is_current(self) -> bool:
         """Returns whether no file has changed since the scan."""
@@ -262,9 +278,9 @@ class Workspace(msgspec.Struct, frozen=True):
         the skipped files.
         """
         (entries, state), report = self._staged(), Report(self._path(REPORT))
-        regular = [path for path, entry in entries.items() if entry.is_regular]
+        stamps = {path: entry.stamp for path, entry in entries.items() if entry.is_regular}
         expected = Counter(map(reported_name, state.skipped or state.read))
-        if report.read + report.skipped != Counter(map(reported_name, regular)) or report.read - expected:
+        if not report.has_exactly(stamps) or report.read - expected:
             return Verdict.WRONG
         if unread := expected - report.read:
             if state.skipped:
@@ -276,8 +292,7 @@ class Workspace(msgspec.Struct, frozen=True):
             return Verdict.SKIPPED
         if parent is not None:
             # A file that was written after the scan may have dirty pages, whose next write changes no time.
-            settled = set(_with_change_times(entries, regular)) - state.updated.keys() - self._mapped()
-            stamps = {path: entries[path].stamp for path in regular}
+            settled = set(_with_change_times(entries, stamps)) - state.updated.keys() - self._mapped()
             stamps |= {path: in_doubt(stamps[path]) for path in stamps.keys() - settled}
             FileList(parent, stamps, _BOOT_ID.read_text()).save(Path(self.list_path))
         return Verdict.GOOD
@@ -291,6 +306,11 @@ class Workspace(msgspec.Struct, frozen=True):
             staged = bytes(self._path(TOP_NAME)) + b"/" + path
             mtime_ns = os.lstat(staged).st_mtime_ns + direction * _SHIFT_NS
             os.utime(staged, ns=(mtime_ns, mtime_ns), follow_symlinks=False)
+
+    def _first_staging(self, entries: Entries) -> Staging:
+        self._path(TOP_NAME).mkdir(mode=0o755, exist_ok=True)
+        remove_acls(self._path(TOP_NAME))
+        return Staging(LiveTree(self.source), bytes(self._path(TOP_NAME)), entries, is_still=False)
 
     def _staged(self) -> tuple[Entries, _State]:
         entries, state = self._load("scan", Entries), self._load("state", _State)
@@ -337,6 +357,13 @@ class Workspace(msgspec.Struct, frozen=True):
         self._path(name).write_bytes(msgspec.msgpack.encode(value))
 
 
+def _single_placeholders(entries: Entries, lacking: set[bytes]) -> list[bytes]:
+    """Returns the files that become placeholders and have no other hard link, in the order of the scan."""
+    return [
+        path for path, entry in entries.items() if entry.links == 1 and entry.is_regular and path not in lacking
+    ]
+
+
 def _with_change_times(entries: Entries, paths: Iterable[bytes]) -> list[bytes]:
     """Returns those of the paths for which an unchanged stamp proves an unchanged content."""
     devices = devices_without_change_times()
@@ -351,6 +378,7 @@ def _mapped_without_times(entries: Entries) -> set[bytes]:
 
 def main() -> None:
     """Runs the step that standard input names."""
+    gc.disable()  # a step makes several objects for each file, and no cycles
     request = sys.stdin.buffer.read(int(sys.stdin.buffer.readline()))
     workspace, name, encoded = msgspec.msgpack.decode(request, type=tuple[Workspace, str, list[msgspec.Raw]])
     step = getattr(workspace, name)

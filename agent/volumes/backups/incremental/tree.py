@@ -23,7 +23,7 @@ MIN_TIME_NS, MAX_TIME_NS = -(2**63), 2**63 - 1
 
 _BLOCK_BYTES = 512
 #: The errors for a path that is gone, or that now leads through something other than a directory.
-_GONE = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
+GONE = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
 #: On these file systems, a file's content can change while its change time stays.
 _WITHOUT_CHANGE_TIMES = (b"tmpfs", b"ramfs", b"vfat", b"msdos", b"exfat")
 
@@ -43,6 +43,9 @@ class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
     @classmethod
     def of(cls, status: os.stat_result) -> "Entry":
         """Returns the entry for a result of ``stat``."""
+        mtime_ns = status.st_mtime_ns
+        if not MIN_TIME_NS <= mtime_ns <= MAX_TIME_NS:
+            mtime_ns = MIN_TIME_NS if mtime_ns < 0 else MAX_TIME_NS
         return cls(
             status.st_mode,
             status.st_dev,
@@ -50,7 +53,7 @@ class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
             status.st_nlink,
             status.st_size,
             status.st_blocks * _BLOCK_BYTES,
-            min(max(status.st_mtime_ns, MIN_TIME_NS), MAX_TIME_NS),
+            mtime_ns,
             status.st_ctime_ns,
         )
 
@@ -189,7 +192,7 @@ def tolerating_changes(is_tolerant: bool = True) -> Iterator[None]:
     try:
         yield
     except OSError as exc:
-        if not is_tolerant or exc.errno not in _GONE:
+        if not is_tolerant or exc.errno not in GONE:
             raise
 
 
