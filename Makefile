@@ -175,7 +175,7 @@ bench-volumes: ## Measure pgbench, backups and moves of volumes
 
 bench-compose: setup ## Measure `compose config` beside Docker Compose's, and `compose up` of an unchanged project
 	@$(PY) benchmarks/compose_config.py
-	@$(PY) benchmarks/compose_up.py
+	@$(PY) benchmarks/compose_up.py $(if $(SERVICES),--services $(SERVICES)) $(if $(REPEAT),--repeat $(REPEAT)) $(if $(BESIDE),--beside $(BESIDE))
 
 bench-move-in: ## Measure PostgreSQL's downtime in `compose up --move-in`, beside Docker Compose's `down` and `up`
 	@deploy/setup.sh debian
