@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Installs what is needed and missing: programs through apt, which may remove nothing, and Python packages into .venv.
 #   setup.sh python                 only .venv, which needs neither root nor apt
+#   setup.sh site                   the same, with the generator of the manual's site
 #   setup.sh demo                   only what the demo runs
 #   setup.sh box                    only the programs that make the Vagrant lab's box
 #   setup.sh [tests]                what `make test` needs
@@ -32,8 +33,8 @@ declare -A groups=(
   [vagrant]=vagrant
   [wg]=wireguard-tools:wg
 )
-# The modules of the extra `e2e` in pyproject.toml, which the group `browser` installs.
-e2e_modules=(playwright socketio)
+# The modules of the extras `site` and `e2e` in pyproject.toml, which the group `browser` installs.
+e2e_modules=(playwright socketio zensical)
 # The service of each package that tests run as a program. It would start at the next boot.
 declare -A services=([bind9]=named [docker.io]=docker [docker-registry]=docker-registry [etcd-server]=etcd [haproxy]=haproxy
   [nginx]=nginx [openssh-server]=ssh [prometheus]=prometheus [prometheus-alertmanager]=prometheus-alertmanager)
@@ -159,14 +160,15 @@ libraries='.[dev]'
 case ${chosen[*]} in
   tests) ;;
   python) programs=() ;;
+  site) programs=() libraries='.[dev,site]' ;;
   box) programs=("${for_box[@]}") libraries='' ;;
   demo) programs=("${for_demo[@]}") libraries=. ;;
   *)
     for group in "${chosen[@]}"; do
-      [[ -v groups[$group] ]] || fail "setup.sh: choose tests, python, demo or box, or some of these groups: ${!groups[*]}"
+      [[ -v groups[$group] ]] || fail "setup.sh: choose tests, python, site, demo or box, or some of these groups: ${!groups[*]}"
       read -ra entries <<<"${groups[$group]}"
       programs+=("${entries[@]}")
-      [[ $group != browser ]] || libraries='.[dev,e2e]'
+      [[ $group != browser ]] || libraries='.[dev,site,e2e]'
     done
     ;;
 esac

@@ -76,8 +76,9 @@ def test_only_the_groups_that_are_named_add_to_what_make_test_needs(machine: Ins
     set_up(machine, "python")
     remove(machine, "restic", "chromium", "vagrant", "qemu-system-x86_64", "mmdebstrap")
     assert set_up(machine, "tests") == ["apt-get -qq update", f"{INSTALL} restic"]
-    pip = "pip --constraint deploy/constraints.txt -e .[dev,e2e]"
+    pip = "pip --constraint deploy/constraints.txt -e .[dev,site,e2e]"
     assert set_up(machine, "browser", "vagrant")[1:] == [f"{INSTALL} restic chromium vagrant", pip]
+    assert set_up(machine, "site") == []
     assert set_up(machine, "python") == []
 
 

@@ -24,6 +24,13 @@ def section(page: Path, title: str) -> str:
     return re.split(rf"^#{{1,{len(level)}}} ", rest, maxsplit=1, flags=re.MULTILINE)[0]
 
 
+def anchors(page: Path) -> set[str]:
+    """Returns the anchors that GitHub makes of a page's headings."""
+    prose = re.sub(r"^```.*?^```$", "", page.read_text(), flags=re.MULTILINE | re.DOTALL)
+    titles = re.findall(r"^#+ (.+)$", prose, re.MULTILINE)
+    return {re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-") for title in titles}
+
+
 def blocks(text: str, language: str = "") -> Iterator[str]:
     """Yields the blocks of code in a language. Those without one are commands, or what they print."""
     return (body for given, body in _BLOCK.findall(text) if given == language)

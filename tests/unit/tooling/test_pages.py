@@ -6,7 +6,7 @@ from functools import cache
 from pathlib import Path
 
 import pytest
-from support.pages import PAGES, ROOT, blocks, commands, documented_metrics, metrics, parse_command
+from support.pages import PAGES, ROOT, anchors, blocks, commands, documented_metrics, metrics, parse_command
 from support.repository import git
 from support.translated import translated
 
@@ -24,13 +24,6 @@ _TEST = re.compile(r"`(?:…(\w+)|(\w+)…)`")
 _TEST_FILE = re.compile(r"\b(?:unit|component|integration|e2e|sim)/(?:\w+/)*test_\w+\.py")
 
 pages = pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
-
-
-def anchors(page: Path) -> set[str]:
-    """Returns the anchors that GitHub makes of a page's headings."""
-    prose = re.sub(r"^```.*?^```$", "", page.read_text(), flags=re.MULTILINE | re.DOTALL)
-    titles = re.findall(r"^#+ (.+)$", prose, re.MULTILINE)
-    return {re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-") for title in titles}
 
 
 @cache
