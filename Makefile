@@ -16,7 +16,7 @@ E2E_FILES = $(shell grep -rL --include='test_*.py' mark.main_job tests/e2e)
 # The other files that run in `test-e2e`. They are chosen by name, so that neither target collects those of the other.
 SLOW_FILES = $(sort $(shell grep -rlFw --include='test_*.py' mark.slow tests))
 COMPONENTS := cli gateway manager agent overlay daemon proto common
-.PHONY: help demo demo-down box test test-e2e test-long test-long-status test-quick test-explore test-project test-systemd test-ssh test-vagrant test-arm test-failover test-names test-upgrade test-upkeep fuzz sim mutants chaos soak check bench bench-compose bench-growth bench-https bench-monitoring bench-move-in bench-network bench-scheduler bench-services bench-store bench-volumes proto docs setup venv constraints format
+.PHONY: help demo demo-down box test test-e2e test-long test-long-status test-quick test-explore test-project test-systemd test-ssh test-vagrant test-arm test-failover test-names test-upgrade test-upkeep fuzz sim mutants chaos soak check bench bench-compose bench-growth bench-https bench-monitoring bench-move-in bench-network bench-scheduler bench-services bench-store bench-volumes proto docs site screenshot setup venv constraints format
 
 ##@ Getting started
 
@@ -59,6 +59,15 @@ proto: venv ## Generate the protobuf code
 
 docs: venv ## Generate the command reference
 	$(PY) deploy/gen-commands.py
+
+site: ## Check the manual's links, and build it as a site with a search in build/site
+	@deploy/setup.sh site
+	@$(PY) -m pytest -q --tb=short tests/unit/tooling/test_pages.py::test_links_in_the_documentation_have_existing_targets
+	@$(PY) deploy/gen-site.py
+
+screenshot: ## Make the picture of the dashboard again, on real hosts
+	@deploy/setup.sh browser debian
+	@$(PY) tests/screenshot/run.py
 
 constraints: ## Update the versions of the libraries that hosts and tests install
 	@test -x $(PY) || deploy/setup.sh python
