@@ -84,8 +84,8 @@ class ImageSupply:
         node has the image and its content hash ``key`` is given, it is looked for in the backups.
         """
         try:
-            found = await self._leader.call(calls.FIND_IMAGE, control_pb2.FindImageRequest(name=name, key=key))
-            copies = sources(name, key, decode_list(found, ImageCopy), self._node_id)
+            reply = await self._leader.call(calls.FIND_IMAGE, control_pb2.FindImageRequest(name=name, key=key))
+            copies = sources(name, key, decode_list(reply, ImageCopy), self._node_id)
         except NotFound:
             if key and self.fallback is not None and (stored := await self.fallback(key)):
                 return stored
