@@ -17,6 +17,8 @@ _NOT_IMPORTED = {
     "daemon": (
         *("pysyncobj", "pyroute2.ndb", "pyroute2.ethtool", "pyswarm.gateway.app", "pyswarm.cli"),
         *("pyswarm.manager.tasks", "pyswarm.manager.volume_data", "pyswarm.manager.control", "pyswarm.manager.ca"),
+        *("pyswarm.manager.consensus.state.store", "pyswarm.manager.resources.allocator.allocator"),
+        *("aetcd.client", "unittest.case"),
     ),
     "gateway": (
         *("pysyncobj", "pyroute2", "aetcd", "aiodocker", "dnslib", "prometheus_client"),
