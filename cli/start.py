@@ -3,18 +3,14 @@ quick command's time.
 """
 
 import contextlib
-import gc
 import os
 import signal
 import sys
 from types import FrameType
 from typing import NoReturn
 
+from pyswarm.cli.shared.garbage import postpone_garbage_collection
 from pyswarm.cli.shared.interruption import CHANGES
-
-#: How many objects are created before Python collects garbage. Only long commands, such as following logs, produce
-#: much garbage.
-_GARBAGE_AFTER = 100_000
 
 
 def main() -> NoReturn:
@@ -30,7 +26,7 @@ def run() -> int:
     """
     # While modules are imported, the command has begun nothing that would have to be ended properly.
     signal.signal(signal.SIGINT, _exit_on_ctrl_c)
-    gc.set_threshold(_GARBAGE_AFTER)
+    postpone_garbage_collection()
     _open_closed_streams()
     from pyswarm.cli.main import main as run_line
 

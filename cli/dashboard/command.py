@@ -15,6 +15,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.dashboard.server import DashboardServer
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.garbage import resume_garbage_collection
 from pyswarm.cli.shared.output import emit
 from pyswarm.cli.shared.signals import signals_as_ctrl_c
 from pyswarm.common.text import escaped
@@ -43,6 +44,7 @@ def dashboard(client: Client, no_open: bool, port: int) -> None:
         sys.stdout.flush()
         if not no_open and _has_screen():
             _open_browser(server.url, Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="pyswarm-"))))
+        resume_garbage_collection()
         server.serve_forever()
 
 

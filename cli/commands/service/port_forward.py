@@ -17,6 +17,7 @@ from pyswarm.cli.api.host import DaemonHost
 from pyswarm.cli.api.http import HttpReply, SocketLike
 from pyswarm.cli.parsing.base import ParsedType, command, pass_client
 from pyswarm.cli.shared.errors import CliError, DaemonError
+from pyswarm.cli.shared.garbage import resume_garbage_collection
 from pyswarm.cli.shared.output import emit, note
 from pyswarm.cli.shared.pacing import rounds
 from pyswarm.cli.tasks.running import NotRunning, RunningTask, running_tasks
@@ -80,6 +81,7 @@ def port_forward(client: Client, target: str, ports: tuple[Ports, ...]) -> None:
             addr, port = listener.getsockname()[:2]
             emit(f"Forwarding from {f'[{addr}]' if ':' in addr else addr}:{port} to {task.name}:{remote}")
         sys.stdout.flush()
+        resume_garbage_collection()
         while True:
             for key, _ in selector.select():
                 forwarder.accept(*key.data)
