@@ -19,7 +19,7 @@ from functools import partial
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
-from pyswarm.common.runtime.asyncio_tasks import wait_at_most
+from pyswarm.common.runtime.asyncio_tasks import uninterrupted, wait_at_most
 from pyswarm.common.runtime.backoff import Backoff
 from pyswarm.common.runtime.clock import Clock, SystemClock
 from pyswarm.common.runtime.log import get_logger
@@ -81,7 +81,7 @@ class VipService:
         self._damages = PassLoop("vips-damages", self._recheck, on_failure)
         self._additions = PassLoop("vips-additions", self._add_later, on_failure)
         self._retries = PassLoop("vips-retries", self._retry_later, on_failure)
-        self._closings = PassLoop("vips-closings", self._close_between_passes, on_failure)
+        self._closings = PassLoop("vips-closings", self._close_forgotten, on_failure)
         self._backoff = Backoff(_RETRY_FIRST_S, _RETRY_LONGEST_S)
         self._failed_again = asyncio.Event()
         self._pace = Pace(
@@ -143,8 +143,8 @@ class VipService:
         async with self._passes.turn:
             for client_id in list(self._clients):
                 self.forget_client(client_id)
-            await self._close_forgotten()
             self._thread.stop()
+        await self._close_forgotten()
 
     def set_client(self, client_id: str, addrs: Iterable[str], network_ids: Iterable[str], pid: int) -> None:
         """Registers a container of this host, so that it gets the table of virtual IPs for its networks. ``pid``
@@ -272,15 +272,20 @@ class VipService:
                 self._last_flows_error = ""
             self._update_gauges()
 
-    async def _close_between_passes(self) -> None:
-        async with self._passes.turn:
-            await self._close_forgotten()
-
     async def _close_forgotten(self) -> None:
-        """Closes the namespaces of the forgotten containers. The caller holds the lock ``turn``."""
-        while self._forgotten:
-            if (namespace := self._forgotten.pop().namespace) is not None:
-                await self._thread.run(namespace.close)
+        """Closes the namespaces of the forgotten containers, once no pass uses them. Closing waits for the kernel,
+        so it holds neither the lock nor the thread of the passes.
+        """
+        async with self._passes.turn:
+            namespaces = [client.namespace for client in self._forgotten if client.namespace is not None]
+            self._forgotten.clear()
+
+        def close() -> None:
+            for namespace in namespaces:
+                namespace.close()
+
+        if namespaces:
+            await uninterrupted(asyncio.to_thread(close))
 
     async def _retry_later(self) -> None:
         self._failed_again.clear()
@@ -392,7 +397,7 @@ class VipService:
             self._due.add(client_id)
             self._passes.wake()
         else:
-            namespace.close()
+            asyncio.get_running_loop().run_in_executor(None, namespace.close)
 
     def _take(self, job: TableJob) -> None:
         """Stores the result of an update of one container's nftables table for virtual IPs in the container's

@@ -1,5 +1,7 @@
 """When tables of virtual IPs follow the desired state."""
 
+import asyncio
+import threading
 from collections.abc import AsyncIterator, Collection
 from typing import Self
 
@@ -104,6 +106,27 @@ async def test_a_withdrawn_task_leaves_the_table_at_once_during_a_pause(service:
         await service.apply(state(*TASKS[:count], ending=()))
     await service.apply(state(*TASKS[1:], ending=()))
     assert table.held == {VIP: (TASKS[-1], *TASKS[1:-1])}, "the last task takes its position"
+
+
+async def test_a_withdrawal_does_not_wait_until_the_socket_of_an_ended_container_is_closed(
+    service: VipService, table: Table, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    is_closing, may_finish = threading.Event(), threading.Event()
+
+    def close() -> None:
+        is_closing.set()
+        may_finish.wait()
+
+    service.set_client("ended", ["10.9.0.201"], ["app"], pid=2)
+    await service.apply(state(*TASKS[:2], ending=()))
+    monkeypatch.setattr(table, "close", close)
+    try:
+        service.forget_client("ended")
+        await eventually(is_closing.is_set, "the socket is being closed")
+        await asyncio.wait_for(service.apply(state(TASKS[0], ending=())), 20)
+    finally:
+        may_finish.set()
+    assert table.held == {VIP: TASKS[:1]}
 
 
 async def test_a_table_that_could_not_be_changed_is_tried_again(
