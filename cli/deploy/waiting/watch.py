@@ -25,7 +25,7 @@ from pyswarm.cli.shared.output import fail_with, note
 from pyswarm.cli.shared.pacing import pause_for_many_tasks, rounds
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.tasks.log_stream import LogLines, received
-from pyswarm.cli.tasks.states import awaits_port, is_stopped, obstacle_of
+from pyswarm.cli.tasks.states import awaits_port, is_live, is_stopped, obstacle_of
 from pyswarm.cli.tasks.why import cause_lines, log_lines, why_lines
 from pyswarm.common.command_lines import command_line
 from pyswarm.common.services.start_waits import is_overdue
@@ -96,7 +96,8 @@ def wait_until_up(
                 _conclude_failure(stack, snapshot, health, culprits, what)
                 fail_with(_report(client, health, culprits, what, listen_advice))
             notices.show(health.statuses)
-            pause_for_many_tasks(len(snapshot.up_to_date), _POLL_S)
+            awaited = chain.from_iterable(snapshot.tasks_of(snapshot.services[name]) for name in late)
+            pause_for_many_tasks(sum(map(is_live, awaited)), _POLL_S)
     except KeyboardInterrupt:
         display.say(
             "The services go on starting. 'pyswarm compose ps' shows them, and 'compose down' removes them."

@@ -10,7 +10,7 @@ from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
 from pyswarm.cli.deploy.reporting.addresses import addresses_of, swarm_address
 from pyswarm.cli.deploy.waiting.health import Phase, ProjectHealth
 from pyswarm.cli.deploy.waiting.watch import wait_until_up
-from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.errors import CliError, Detached
 
 START = datetime(2030, 1, 1, tzinfo=UTC)
 NODES = {
@@ -217,3 +217,16 @@ def test_only_the_caller_advises_on_a_task_that_does_not_listen(
     with mock.patch("pyswarm.cli.deploy.waiting.health.LISTEN_WAIT_S", 0), pytest.raises(CliError):
         wait_until_up(client, "shop", ["web"], silent, is_changed=False, listen_advice=advice)
     assert capsys.readouterr().err.splitlines()[-1].endswith(advice or "no leader")
+
+
+def test_unchanged_services_and_ended_tasks_do_not_slow_the_wait_for_a_small_change() -> None:
+    unchanged = task("db", "running", Timestamp="2020-01-01T00:00:00+00:00")
+    seen = snapshot(task("web", "shutdown", desired="shutdown"), task("web", "starting", 1), unchanged)
+    with (
+        mock.patch(
+            "pyswarm.cli.deploy.waiting.watch.pause_for_many_tasks", side_effect=KeyboardInterrupt
+        ) as pause,
+        pytest.raises(Detached),
+    ):
+        wait_until_up(mock.Mock(), "shop", ["web", "db"], seen, is_changed=False)
+    pause.assert_called_once_with(1, mock.ANY)
