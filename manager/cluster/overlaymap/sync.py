@@ -9,9 +9,11 @@ from contextlib import suppress
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from pyswarm.common.network.fence import Fence
+from pyswarm.common.runtime.asyncio_tasks import until_first_ends
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.pace import Pace
+from pyswarm.manager.cluster.overlaymap.bursts import may_wait
 from pyswarm.manager.cluster.overlaymap.map import OverlayMap, withdraws
 from pyswarm.manager.consensus.state import ResyncRequired, Store, Watch
 from pyswarm.manager.consensus.state.loop import Slices
@@ -29,6 +31,8 @@ DEBOUNCE_S = 0.01
 BUSY_FACTOR = 2.0
 PAUSE_CREDIT_S = 0.2
 MAX_PAUSE_S = 0.5
+#: How long the changes that ``bursts.py`` names wait for a change that is written at once.
+MAX_BURST_WAIT_S = 1.0
 RETRY_S = 0.5
 #: How long writes may fail before a warning is logged. etcd takes seconds to start and to elect a leader.
 WARN_AFTER_S = 10.0
@@ -114,11 +118,23 @@ class OverlaySync:
             with suppress(TimeoutError):
                 async with asyncio.timeout(FULL_SYNC_S):
                     self._note(self._map.follow(await anext(changes)))
+            if self._may_wait():
+                await until_first_ends(self._gather(watch), self._clock.sleep(MAX_BURST_WAIT_S))
             await self._clock.sleep(self._pace.pause_s(self._clock.monotonic()))
             if self._clock.monotonic() >= self._scan_due_s:
                 await self._scan_all()
                 self._writer.invalidate()
             await self._sync_until_done(watch)
+
+    def _may_wait(self) -> bool:
+        return may_wait(self._changed, self._map.state, self._store.view)
+
+    async def _gather(self, watch: Watch) -> None:
+        """Follows the store's changes until one of them must be written at once."""
+        async for events in watch:
+            self._note(self._map.follow((*events, *watch.drain())))
+            if not self._may_wait():
+                return
 
     async def _sync_until_done(self, watch: Watch) -> None:
         while not await self._sync(watch):
