@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs what is needed and missing: programs through apt, which may remove nothing, and Python packages into .venv.
 #   setup.sh python                 only .venv, which needs neither root nor apt
-#   setup.sh site                   the same, with the generator of the manual's site
+#   setup.sh site                   .venv with the generator of the manual's site, and python3-venv if .venv needs it
 #   setup.sh demo                   only what the demo runs
 #   setup.sh box                    only the programs that make the Vagrant lab's box
 #   setup.sh [tests]                what `make test` needs
@@ -160,7 +160,10 @@ libraries='.[dev]'
 case ${chosen[*]} in
   tests) ;;
   python) programs=() ;;
-  site) programs=() libraries='.[dev,site]' ;;
+  site)
+    programs=() libraries='.[dev,site]'
+    find_python >/dev/null || programs=(python3-venv)
+    ;;
   box) programs=("${for_box[@]}") libraries='' ;;
   demo) programs=("${for_demo[@]}") libraries=. ;;
   *)

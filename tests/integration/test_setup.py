@@ -82,6 +82,14 @@ def test_only_the_groups_that_are_named_add_to_what_make_test_needs(machine: Ins
     assert set_up(machine, "python") == []
 
 
+def test_the_site_gets_the_package_without_which_python_makes_no_environment(machine: InstallHost) -> None:
+    for python in ("/usr/bin/python3", "/run/stand-ins/python3"):
+        machine.put(python, f"{_PYTHON}grep -qs python3-venv /run/told\n")
+    machine.put("/run/stand-ins/dpkg-query", "#!/bin/sh\n")
+    pip = "pip --constraint deploy/constraints.txt -e .[dev,site]"
+    assert set_up(machine, "site") == ["apt-get -qq update", f"{INSTALL} python3-venv", pip]
+
+
 def test_a_command_cannot_use_what_only_another_group_has_installed(machine: InstallHost) -> None:
     machine.put("/usr/local/bin/vagrant", "#!/bin/sh\n")
     assert machine.run(SCRIPT, "vagrant", "--", "vagrant").returncode == 0
