@@ -66,7 +66,7 @@ site: ## Check the manual's links, and build it as a site with a search in build
 	@$(PY) deploy/gen-site.py
 
 screenshot: ## Make the picture of the dashboard again, on real hosts
-	@deploy/setup.sh browser debian
+	@deploy/setup.sh browser
 	@$(PY) tests/screenshot/run.py
 
 constraints: ## Update the versions of the libraries that hosts and tests install
