@@ -20,7 +20,7 @@ from support.volume_commands import pyswarm  # noqa: E402
 
 PICTURE = ROOT / "docs/dashboard.png"
 #: The picture's size. It is low, so that it fits on the README's first screen.
-VIEWPORT = {"width": 1280, "height": 456}
+VIEWPORT = {"width": 1280, "height": 448}
 _CRASH_LOOP_TIMEOUT_MS = 180_000
 _STACK = """
 services:
