@@ -29,12 +29,12 @@ class HostThread(KernelThread):
         super().__init__("host")
         self._netns = f"/run/netns/{dockerd.netns}"
 
-    async def run(self, work: Callable[[], T], afterwards: Callable[[], None] | None = None) -> T:
+    async def run(self, work: Callable[[], T]) -> T:
         def inside() -> T:
             with entered(self._netns):
                 return work()
 
-        return await super().run(inside, afterwards)
+        return await super().run(inside)
 
 
 class RulesRig(EngineRules):

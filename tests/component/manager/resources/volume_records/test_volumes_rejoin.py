@@ -29,7 +29,7 @@ from pyswarm.manager.resources.volume_records.outdated import outdated_copies, w
 from pyswarm.manager.resources.volume_records.start_gate import StartGate
 from pyswarm.manager.tasks.dispatcher.liveness import LEFT_MESSAGE, SILENT_MESSAGE
 from pyswarm.manager.tasks.scheduler.plan import TaskPlacement
-from pyswarm.manager.tasks.scheduler.scheduler import _carry_out
+from pyswarm.manager.tasks.scheduler.scheduler import _carry_out, _Outcome
 from pyswarm.manager.volume_data.operations.handover import hand_over
 from pyswarm.proto.control.base_client import filter_values
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -318,7 +318,7 @@ async def test_a_placement_that_was_planned_before_the_claims_moved_is_not_store
     planned = TaskPlacement(waiting, OLD, node=hosts.store.view.nodes.find(OLD))
     hosts.has("node-h2", "data")
     await hosts.adopt("data", "h2", "db")
-    assert not await hosts.store.update(lambda tx: _carry_out(tx, planned, StartGate(tx.view)))
+    assert await hosts.store.update(lambda tx: _carry_out(tx, planned, StartGate(tx.view))) is _Outcome.WAITS
 
 
 @pytest.mark.parametrize("rejoins", [True, False])
