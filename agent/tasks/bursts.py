@@ -35,7 +35,7 @@ def is_routine(task: Task, status: TaskStatus) -> bool:
         return False
     if not task.is_wanted:
         return status.state is TaskState.SHUTDOWN
-    return status.state in _PREPARING or status.state is TaskState.READY or _serves(status)
+    return status.state in _PREPARING or status.state is TaskState.READY or status.can_serve
 
 
 def are_in_burst(unreported_ids: Set[str], tasks: Sequence[LocalTask]) -> bool:
@@ -58,14 +58,10 @@ def _has_burst(service_tasks: Sequence[LocalTask], unreported_ids: Set[str]) -> 
             continue
         if task.id in unreported_ids or status.state is not TaskState.RUNNING:
             new_count += 1
-        elif _serves(status):
+        elif status.can_serve:
             serving_count += 1
     is_large = new_count >= MIN_NEW_TASKS and serving_count >= MIN_SERVING_TASKS
     return is_large and any(_occupies_engine(task, status) for task, status in service_tasks)
-
-
-def _serves(status: TaskStatus) -> bool:
-    return status.state is TaskState.RUNNING and not (status.unhealthy or status.is_paused)
 
 
 def _occupies_engine(task: Task, status: TaskStatus) -> bool:

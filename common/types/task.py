@@ -130,6 +130,11 @@ class TaskStatus(Object, frozen=True):
         return self.state is TaskState.RUNNING and self.message.startswith(self.PAUSED)
 
     @property
+    def can_serve(self) -> bool:
+        """Whether the task's container runs, is healthy and is not paused."""
+        return self.state is TaskState.RUNNING and not (self.unhealthy or self.is_paused)
+
+    @property
     def is_stopped(self) -> bool:
         """Whether the standalone container that this task stands for is stopped. Such a task runs nothing, and
         only holds the address of a user's container on an overlay network.
@@ -267,8 +272,7 @@ class Task(Object, frozen=True):
     @property
     def is_serving(self) -> bool:
         """Whether the task may get traffic: it runs, is healthy, is not paused, and is to go on."""
-        status = self.status
-        return status.state is TaskState.RUNNING and self.is_wanted and not (status.unhealthy or status.is_paused)
+        return self.status.can_serve and self.is_wanted
 
     @property
     def is_attachment(self) -> bool:
