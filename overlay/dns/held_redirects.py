@@ -10,7 +10,8 @@ from pathlib import Path
 from pyswarm.common.system.held_sockets import start_holder
 from pyswarm.overlay.dns import redirect_holder
 from pyswarm.overlay.dns.redirect_holder import END, KEY_BYTES, SOCKETS_PER_KEY
-from pyswarm.overlay.linux.dnsredirect import DnsRedirect, with_high_descriptor
+from pyswarm.overlay.linux.descriptors import with_high_descriptor
+from pyswarm.overlay.linux.dnsredirect import DnsRedirect
 
 _TIMEOUT_S = 5.0
 

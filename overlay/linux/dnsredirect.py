@@ -18,6 +18,7 @@ from typing import NamedTuple
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux import rtnetlink
 from pyswarm.overlay.linux.conntrack import delete_flows
+from pyswarm.overlay.linux.descriptors import with_high_descriptor
 from pyswarm.overlay.linux.netfilter import NFGENMSG
 from pyswarm.overlay.linux.netns import entered
 from pyswarm.overlay.linux.nftmessages import (
@@ -61,9 +62,6 @@ _PRIORITY = -106
 _PORT_IDS = range(1 << 30, 1 << 31)
 _SIOCGSKNS = 0x894C
 _BACKLOG = 32
-#: The lowest file descriptor for these sockets. libnftables works only with lower descriptors, and ``nft`` is
-#: slower, so the lower ones are left free.
-_FIRST_DESCRIPTOR = 1024
 
 
 class DnsRedirect(NamedTuple):
@@ -170,14 +168,6 @@ def redirect_queries(path: str, inode: int, addrs: Collection[str]) -> DnsRedire
             return DnsRedirect(table, udp, tcp)
     except OSError as exc:
         raise OverlayError(f"cannot redirect a container's DNS queries: {exc.strerror or exc}") from exc
-
-
-def with_high_descriptor(low: socket.socket) -> socket.socket:
-    """Moves a socket to a file descriptor of at least 1024, and returns it. ``low`` is closed. That leaves the
-    lower descriptors to libnftables, which cannot use higher ones.
-    """
-    with low:
-        return socket.socket(fileno=fcntl.fcntl(low.fileno(), fcntl.F_DUPFD_CLOEXEC, _FIRST_DESCRIPTOR))
 
 
 def _bound_socket(kind: socket.SocketKind) -> socket.socket:

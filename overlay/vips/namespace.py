@@ -11,7 +11,7 @@ from typing import Self
 
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux.conntrack import Conntrack, keep_half_closed
-from pyswarm.overlay.linux.dnsredirect import with_high_descriptor
+from pyswarm.overlay.linux.descriptors import with_high_descriptor
 from pyswarm.overlay.linux.netns import entered
 from pyswarm.overlay.linux.nft import Nft
 from pyswarm.overlay.linux.nftmessages import TableSocket, next_nft_generation, was_overtaken
