@@ -11,6 +11,7 @@ from functools import partial
 
 import pytest
 from support.cluster import Cluster, RunningTask
+from support.engine_rules import without_final_return
 from support.env import require_binary, wait_until
 from support.health import ONCE_IT_LISTENS
 from support.outside import Outside
@@ -84,8 +85,7 @@ def repairs(cluster: Cluster, host: str) -> float:
 _LOOK = """
 nft list tables | grep -vx -e 'table ip6 filter' -e 'table ip6 nat'
 ip rule; ip -4 route show table all proto 112
-iptables -S DOCKER-USER | sed '${/-j RETURN$/d}'  # a final RETURN has no effect, and is not always restored
-iptables -S FORWARD; iptables -t nat -S
+iptables -S DOCKER-USER; iptables -S FORWARD; iptables -t nat -S
 for dev in $(ls /sys/class/net); do case $dev in pswv*|pswb*|pswin)
   echo "$dev fdb"; bridge fdb show dev $dev | grep -v -e offload -e "master psw" | grep dst
   ip neigh show dev $dev nud permanent
@@ -95,7 +95,8 @@ esac; done
 
 def in_place(cluster: Cluster, host: str) -> list[str]:
     """Returns the present state of a host's data plane, for comparison."""
-    return sorted(cluster.lab.sh(host, "sh", "-c", _LOOK, check=False).stdout.splitlines())
+    printed = cluster.lab.sh(host, "sh", "-c", _LOOK, check=False).stdout
+    return sorted(without_final_return(printed).splitlines())
 
 
 @pytest.mark.long

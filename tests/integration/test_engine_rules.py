@@ -7,6 +7,7 @@ from typing import TypeVar
 
 import pytest
 from support.dockerd import IMAGE, Dockerd
+from support.engine_rules import without_final_return
 from support.managers import eventually
 
 from pyswarm.agent.engine import DockerEngine
@@ -56,8 +57,8 @@ async def reconciler(dockerd: Dockerd, engine: DockerEngine) -> AsyncIterator[Ru
 
 def rules(dockerd: Dockerd) -> list[str]:
     """The host's rules in order, without the policies and the end of DOCKER-USER, which are its owner's."""
-    saved = [line for line in dockerd.sh("iptables-save").splitlines() if line[0] != "#"]
-    return [re.sub(r" \S+ \[.*", "", line) for line in saved if line != "-A DOCKER-USER -j RETURN"]
+    saved = without_final_return(dockerd.sh("iptables-save"))
+    return [re.sub(r" \S+ \[.*", "", line) for line in saved.splitlines() if line[0] != "#"]
 
 
 SWEEPS = (

@@ -9,6 +9,7 @@ from collections import Counter
 from contextlib import ExitStack
 
 import pytest
+from support.engine_rules import without_final_return
 from support.env import wait_until
 from support.mesh_net import Server, ask, ask_often, mesh_state, traces
 from support.mesh_world import CLIENT, HOSTS, NODES, OFTEN, PLACED, PORTS, A, B, World, reached
@@ -33,8 +34,7 @@ def in_order(host: OverlayHost) -> str:
             host.ip("-4", "addr", "show", "dev", "pswin", ok=False).partition("inet ")[2],
             "\n".join(sorted(host.sh("bridge", "fdb", "show", "dev", "pswin", ok=False).splitlines())),
             "\n".join(sorted(host.ip("neigh", "show", "dev", "pswin", "nud", "permanent", ok=False).splitlines())),
-            # The final RETURN is the engine's, and an earlier test's flush may have removed it.
-            host.sh("iptables", "-S", "DOCKER-USER").removesuffix("-A DOCKER-USER -j RETURN\n"),
+            without_final_return(host.sh("iptables", "-S", "DOCKER-USER")),
             host.sh(
                 "sh",
                 "-c",

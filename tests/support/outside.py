@@ -6,6 +6,7 @@ import sys
 from collections import Counter
 from pathlib import Path
 
+from support.engine_rules import without_final_return
 from support.lab import Lab
 from support.requester import SLOW_S
 
@@ -163,7 +164,6 @@ def traces(lab: Lab, host: str) -> dict[str, str]:
         "rules": inside("ip", "rule"),
         "routes": inside("ip", "-4", "route", "show", "table", "all", "proto", "112"),
         "links": " ".join(sorted(name for name in links if name.startswith("psw") and name != "pswgw")),
-        # An older engine's final RETURN has no effect, and is not always restored after a flush.
-        "engine's chain": inside("iptables", "-S", "DOCKER-USER").removesuffix("-A DOCKER-USER -j RETURN\n"),
+        "engine's chain": without_final_return(inside("iptables", "-S", "DOCKER-USER")),
         "local": inside("sh", "-c", "cat /proc/sys/net/ipv4/conf/pswgw/route_localnet 2>/dev/null || echo 0"),
     }
