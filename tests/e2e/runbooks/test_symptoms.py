@@ -18,6 +18,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(1200)]
 def test_the_commands_find_and_cure_what_is_broken(swarm: CreatedSwarm, page: Runbook) -> None:
     look_at_the_hosts(page)
     look_at_a_failing_service(swarm, page)
+    free_disk_space(swarm, page)
     reset_a_manager(swarm, page)
     readmit_a_node(swarm, page)
     unlock_a_manager(swarm, page)
@@ -53,6 +54,34 @@ def look_at_a_failing_service(swarm: CreatedSwarm, page: Runbook) -> None:
     page.run("pyswarm support")
     assert list(swarm.directory.glob("*support*"))
     pyswarm(swarm, "service", "rm", "web")
+
+
+def free_disk_space(swarm: CreatedSwarm, page: Runbook) -> None:
+    page.wait("pyswarm status")
+    assert "Total reclaimed space" in page.run("pyswarm image prune", typed="y")
+
+    create_data_volume(swarm)
+    pyswarm(swarm, "volume", "rm", "h2/data")
+    assert "data" in page.run("pyswarm volume ls --deleted")
+    page.run("pyswarm volume rm --deleted")
+    assert "data" not in pyswarm(swarm, "volume", "ls", "--deleted")
+
+    create_data_volume(swarm)
+    pyswarm(swarm, "volume", "backup", "h2/data")
+    page.run("pyswarm volume rm --purge")
+    assert "data" not in pyswarm(swarm, "volume", "ls")
+    assert "data" not in pyswarm(swarm, "volume", "ls", "--deleted")
+
+    (backup_id,) = pyswarm(swarm, "backup", "ls", "--quiet").split()
+    page.values["rm ID"] = f"rm {backup_id}"
+    assert "manual" in page.run("pyswarm backup ls")
+    page.run("pyswarm backup rm")
+    assert not pyswarm(swarm, "backup", "ls", "--quiet")
+
+
+def create_data_volume(swarm: CreatedSwarm) -> None:
+    swarm.lab.docker("h2", "run", "--rm", "--volume", "data:/data", "busybox:latest", "touch", "/data/file")
+    wait_until(lambda: "data" in pyswarm(swarm, "volume", "ls"), 60, "the manager lists the volume")
 
 
 def reset_a_manager(swarm: CreatedSwarm, page: Runbook) -> None:
