@@ -21,7 +21,7 @@ from netbench.queries import bench_queries  # noqa: E402
 from netbench.rates import bench_rates  # noqa: E402
 from netbench.report import Comparison, Spread, publish_figures, table  # noqa: E402
 from netbench.rig import TwoHosts, rig  # noqa: E402
-from netbench.transports import bench_transports  # noqa: E402
+from netbench.transports import bench_transports, transport_rows  # noqa: E402
 from netbench.work import bench_work  # noqa: E402
 from servicebench.systems import Systems, both_systems  # noqa: E402
 from storebench.figures import log, some_of  # noqa: E402
@@ -53,16 +53,16 @@ def main() -> None:
     parser.add_argument("--only", type=some_of(PARTS), default=PARTS, help=f"some of {','.join(PARTS)}")
     args = parser.parse_args()
     with reporting(table) as (figures, _results):
-
-        def record(part: str, found: Figures) -> None:
-            figures.extend(found)
-            publish_figures(f"network-{part}", found)
-
-        measure(args.only, args.repeat, record)
+        measure(args.only, args.repeat, figures)
 
 
-def measure(parts: Container[str], repeat: int, record: Callable[[str, Figures], None]) -> None:
-    """Measures part by part, and calls ``record`` with each part's name and figures."""
+def measure(parts: Container[str], repeat: int, figures: list[Comparison | Spread]) -> None:
+    """Measures part by part. Publishes each part's table, and adds the part's figures to ``figures``."""
+
+    def record(part: str, found: Figures, rows: list[list[str]] | None = None) -> None:
+        figures.extend(found)
+        publish_figures(f"network-{part}", found, rows)
+
     for name, on_rig in ON_RIG.items():
         if name in parts:
             log(f"measuring: {name}")
@@ -70,7 +70,8 @@ def measure(parts: Container[str], repeat: int, record: Callable[[str, Figures],
                 record(name, on_rig(hosts, repeat))
     if "transports" in parts:
         log("measuring: transports")
-        record("transports", list(bench_transports(repeat)))
+        transports = list(bench_transports(repeat))
+        record("transports", transports, transport_rows(transports))
     if "ipv6" in parts:
         log("measuring: ipv6")
         record("ipv6", bench_ipv6(repeat))

@@ -42,9 +42,9 @@ def bench_requests(rig: Rig) -> list[Comparison]:
                     log(f"{protocol} {number}, {name}: {rounds[name][-1]}")
                 order.rotate()
             for what, unit, field, ratios in (
-                ("requests", "/s", "per_s", _RATE_AIMS),
+                ("rate", "requests/s", "per_s", _RATE_AIMS),
                 ("p99", "ms", "p99_ms", _RATIOS),
-                ("processor time of a request", "us", "cpu_us", _RATIOS),
+                ("processor time of a request", "µs", "cpu_us", _RATIOS),
             ):
                 samples = {name: [getattr(each, field) for each in found] for name, found in rounds.items()}
                 figures.append(Comparison(f"{protocol}, {what}", unit, samples, ratios))

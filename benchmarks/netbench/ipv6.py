@@ -48,7 +48,7 @@ def bench_ipv6(repeat: int) -> list[Comparison]:
                 log(f"IPv6 {number}, {name}: {throughput[name][-1]:.2f} Gbit/s, {rates[name][-1]:.0f}/s")
     return [
         Comparison("IPv6 throughput", "Gbit/s", dict(throughput), _RATIOS),
-        Comparison("IPv6 connections", "1/s", dict(rates), _RATIOS),
+        Comparison("IPv6 connections", "a second", dict(rates), _RATIOS),
         Comparison(f"IPv6 memory, {MEMORY_PORTS} ports", "MiB", memory, (Ratio("relay", "docker"),)),
     ]
 

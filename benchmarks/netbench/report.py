@@ -144,9 +144,14 @@ class Spread:
         ]
 
 
-def publish_figures(name: str, figures: Sequence[Comparison | Spread]) -> None:
-    """Publishes the figures of one part of a benchmark as the manual's table of that name."""
-    rows = [["What", "Case", "Median", "Ratio"], *(row for figure in figures for row in figure.page_rows())]
+def publish_figures(
+    name: str, figures: Sequence[Comparison | Spread], rows: list[list[str]] | None = None
+) -> None:
+    """Publishes the figures of one part of a benchmark as the manual's table of that name. Without ``rows``, the
+    table has a row for each case of each figure.
+    """
+    if rows is None:
+        rows = [["What", "Case", "Median", "Ratio"], *(row for figure in figures for row in figure.page_rows())]
     if not any(row[-1] for row in rows[1:]):
         rows = [row[:-1] for row in rows]
     rounds = max(len(samples) for figure in figures for samples in figure.samples.values())

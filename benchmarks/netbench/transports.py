@@ -2,6 +2,7 @@
 
 import os
 import shlex
+import statistics
 import sys
 from collections import defaultdict, deque
 from collections.abc import Iterator, Sequence
@@ -9,6 +10,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from unittest.mock import patch
 
+from figures_page import quantity
 from servicebench.operations import NETWORK, make_network, must
 from storebench.figures import log
 from support.cluster import Cluster
@@ -34,6 +36,13 @@ AIMS = {
 FORWARDER_AIM_GBPS = 0.3
 _FLOORS = ("host", "swarm", "wireguard-go")
 _FORWARDER_HOSTS = ("h3", "h4")
+_TITLES = {
+    "routed": "Routed",
+    "vxlan": "VXLAN",
+    "vxlan, port published": "VXLAN, with a port published in pyswarm only",
+    "udp": "Userspace UDP on both hosts",
+    "encrypted": "Encrypted with `wireguard-go`",
+}
 
 
 def bench_transports(repeat: int) -> Iterator[Comparison]:
@@ -55,6 +64,20 @@ def bench_transports(repeat: int) -> Iterator[Comparison]:
             tunnel = Way(host_namespace(ours, "h2"), host_namespace(ours, "h1"), addr, HOSTS_PORT)
             ways = {"vxlan, port published": published, "encrypted": encrypted, "wireguard-go": tunnel}
             yield from _measure({**floors, **ways}, repeat)
+
+
+def transport_rows(figures: Sequence[Comparison]) -> list[list[str]]:
+    """Returns the manual's table: a row for each transport, with its ratios to the hosts and to Docker Swarm."""
+    rows = [["Transport", "Throughput, 1 stream", "Throughput, 4 streams", "Latency of a request"]]
+    for way, title in _TITLES.items():
+        row = [title]
+        for figure in figures:
+            if way in figure.samples:
+                median = quantity(statistics.median(figure.samples[way]), figure.unit)
+                to_host, to_swarm = figure.ratio(Ratio(way, "host")), figure.ratio(Ratio(way, "swarm"))
+                row.append(f"{median} ({to_host:.2f}; {to_swarm:.2f})")
+        rows.append(row)
+    return rows
 
 
 @contextmanager
@@ -110,7 +133,7 @@ def _measure(ways: dict[str, Way], repeat: int) -> Iterator[Comparison]:
         ratios = [Ratio(*pair, AIMS.get(pair)) for pair in pairs]
         yield Comparison(f"[{group}] throughput, {streams} streams", "Gbit/s", dict(samples), ratios)
     ratios = [Ratio(of, over, AIMS.get((of, over)) if over == "swarm" else None, True) for of, over in pairs]
-    yield Comparison(f"[{group}] latency", "us", dict(latency), ratios)
+    yield Comparison(f"[{group}] latency", "µs", dict(latency), ratios)
 
 
 def _forwarder_efficiency(cluster: Cluster, way: Way, repeat: int) -> Comparison:
