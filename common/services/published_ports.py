@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping
 from ipaddress import ip_address
 
-from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL
+from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL, PROTECTION_LABELS
 from pyswarm.common.domains.labels import labels_of, lost_protection
 from pyswarm.common.domains.options import parse_allow
 from pyswarm.common.errors import InvalidArgument
@@ -71,6 +71,30 @@ def kept_by_rollback(present: ServiceSpec, previous: ServiceSpec) -> dict[str, s
     has_ports = previous.endpoint_spec is not None and previous.endpoint_spec.ports
     is_lost = allow and has_ports and not labels_of(previous).get(PORTS_ALLOW_LABEL, "").strip()
     return {**kept, PORTS_ALLOW_LABEL: allow} if is_lost else kept
+
+
+def changed_restrictions(present: ServiceSpec, earlier: ServiceSpec) -> dict[str, str]:
+    """Returns the labels with a login or a list of allowed networks that the service spec ``present`` has, and
+    that the spec ``earlier`` lacks or has with another value.
+    """
+    changed = {}
+    for label in (*PROTECTION_LABELS, PORTS_ALLOW_LABEL):
+        value = labels_of(present).get(label, "")
+        if value.strip() and labels_of(earlier).get(label) != value:
+            changed[label] = value
+    return changed
+
+
+def kept_by_automatic_rollback(present: ServiceSpec, previous: ServiceSpec) -> dict[str, str]:
+    """Returns the labels of ``kept_by_rollback``, and the present value of each restriction that both specs have.
+
+    The previous value may admit clients that the user has just excluded, and nobody has asked for this rollback.
+    """
+    kept = kept_by_rollback(present, previous)
+    for label, value in changed_restrictions(present, previous).items():
+        if labels_of(previous).get(label, "").strip():
+            kept[label] = value
+    return kept
 
 
 def opened_ports(before: ServiceSpec, after: ServiceSpec) -> Iterator[str]:

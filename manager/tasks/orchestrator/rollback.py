@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.ids import new_id
-from pyswarm.common.services.published_ports import kept_by_rollback
+from pyswarm.common.services.published_ports import kept_by_automatic_rollback
 from pyswarm.common.types import ENGINE_NETWORKS, GivenAuth, Service, ServiceSpec, TaskState
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.consensus.state.references import missing_files
@@ -41,7 +41,7 @@ def roll_back(tx: Transaction, service: Service, action: RollBack) -> Service:
     spec = service.previous_spec
     if spec is None:
         return replace(service, update_status=cannot_roll_back(service, "there is no previous spec"))
-    spec = replace(spec, labels=spec.labels | kept_by_rollback(service.spec, spec))
+    spec = replace(spec, labels=spec.labels | kept_by_automatic_rollback(service.spec, spec))
     gone = _first_missing(tx.view, spec)
     if gone:
         return replace(service, update_status=cannot_roll_back(service, f"{gone} is gone"))

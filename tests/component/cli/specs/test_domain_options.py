@@ -258,6 +258,10 @@ async def test_no_rollback_removes_the_protection(swarm: ComposeSwarm) -> None:
     assert "rolled back" in await swarm.pyswarm(*protect, "--image=missing", code=1)
     assert image_and_allowed() == protected
 
+    await swarm.pyswarm(*UPDATE, "--domain-allow=0.0.0.0/0")
+    assert "rolled back" in await swarm.pyswarm(*protect, "--image=missing", code=1)
+    assert image_and_allowed() == protected
+
 
 async def test_the_status_says_where_options_are_not_applied(swarm: ComposeSwarm) -> None:
     await swarm.pyswarm(*CREATE, "--domain=shop.test", "--domain-allow=192.0.2.1", "web")
