@@ -537,7 +537,7 @@ class Dispatcher:
                 trash_s=cluster.spec.pyswarm.volume_trash_s,
                 recorded=sorted(v.spec.name for v in view.volumes.by_node(node.id) if may_lack_label(v)),
                 claimed=sorted(
-                    v.spec.name for v in view.volumes.by_node(node.id) if has_keepers and is_claimed(v)
+                    v.spec.name for v in view.volumes.by_node(node.id) if has_keepers and is_claimed(view, v)
                 ),
             ),
         )

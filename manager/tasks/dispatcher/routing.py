@@ -8,7 +8,7 @@ from pyswarm.common.types import Cluster, Config, Network, Node, Secret, Service
 from pyswarm.common.types.domain_certificate import DomainCertificate
 from pyswarm.common.types.zone import Zone
 from pyswarm.common.volumes.names import is_path
-from pyswarm.manager.consensus.state import Event, Store, Watch
+from pyswarm.manager.consensus.state import Event, Store, View, Watch
 from pyswarm.manager.consensus.state.references import protected_by
 from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.tasks.dispatcher.assignments import needed_files, relevant
@@ -63,6 +63,8 @@ class Router:
     def _route(self, event: Event) -> None:
         old, new = event.old, event.new
         subject = new if new is not None else old
+        if isinstance(subject, Service) and (old is None or new is None):
+            self._notify_hosts_of_earlier_data(subject)
         if isinstance(subject, Task):
             self._route_task(old if isinstance(old, Task) else None, new if isinstance(new, Task) else None)
         elif isinstance(subject, Network) or (isinstance(subject, (Secret, Config)) and new is None):
@@ -81,9 +83,9 @@ class Router:
         elif isinstance(subject, Node):
             self._route_node(old if isinstance(old, Node) else None, new if isinstance(new, Node) else None)
         elif isinstance(subject, Volume):
-            has_changed = may_lack_label(old) != may_lack_label(new) or is_claimed(old) != is_claimed(new)
-            if has_changed and (session := self._sessions.get(subject.node_id)):
-                session.message_ready.set()
+            view = self._store.view
+            if may_lack_label(old) != may_lack_label(new) or is_claimed(view, old) != is_claimed(view, new):
+                self._notify(subject.node_id)
         elif isinstance(subject, Cluster):
             self._notify_all()
             for feed in self._feeds():
@@ -126,6 +128,18 @@ class Router:
     def _feeds(self) -> Iterator[Feed]:
         return (session.feed for session in self._sessions.values() if session.feed is not None)
 
+    def _notify_hosts_of_earlier_data(self, service: Service) -> None:
+        """Wakes the nodes with volumes that a removed service of this name has left, as ``is_claimed`` changes for
+        those volumes when the service is created or removed.
+        """
+        for volume in self._store.view.volumes.values():
+            if service.spec.name in _removed_services(volume):
+                self._notify(volume.node_id)
+
+    def _notify(self, node_id: str) -> None:
+        if (session := self._sessions.get(node_id)) is not None:
+            session.message_ready.set()
+
     def _notify_all(self) -> None:
         for session in self._sessions.values():
             session.message_ready.set()
@@ -138,13 +152,24 @@ def may_lack_label(obj: object) -> bool:
     return isinstance(obj, Volume) and not obj.is_labelled and not is_path(obj.spec.name)
 
 
-def is_claimed(obj: object) -> bool:
+def is_claimed(view: View, obj: object) -> bool:
     """Returns whether an object is the record of a named volume in which an existing service has data. Its node
     protects such a volume from a prune on the engine.
     """
-    if not isinstance(obj, Volume) or is_path(obj.spec.name):
+    if not isinstance(obj, Volume) or is_path(obj.spec.name) or not Dataset(obj).was_made:
         return False
-    return Dataset(obj).was_made and any(claim.service_id for claim in obj.claims)
+    if any(claim.service_id for claim in obj.claims):
+        return True
+    # A service that was created again claims its data only when a task is placed, which may be days later.
+    for name in _removed_services(obj):
+        if (service := view.services.by_name(name)) is not None and service.spec.name == name:
+            return True
+    return False
+
+
+def _removed_services(volume: Volume) -> list[str]:
+    """Returns the names of the removed services that have kept data in the volume."""
+    return [claim.service_name for claim in volume.claims if not claim.service_id]
 
 
 def _proxy_fields(obj: object) -> tuple[object, ...]:

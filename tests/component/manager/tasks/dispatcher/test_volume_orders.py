@@ -6,7 +6,7 @@ from support.bare_agent import BareAgent, node
 from support.control import service_spec
 from support.managers import TestCluster
 
-from pyswarm.common.types import NodeDescription, Volume, VolumeClaim
+from pyswarm.common.types import NodeDescription, ReplicatedMode, ServiceMode, Volume, VolumeClaim
 from pyswarm.common.types.node import TrashLoss, VolumeSpace
 from pyswarm.common.types.volume import VolumeSpec
 from pyswarm.manager.consensus.state import Transaction
@@ -76,6 +76,34 @@ async def test_a_node_protects_a_volume_until_its_service_is_removed(
     while not message.volumes.claimed:
         message = await agent.message()
     assert message.volumes.claimed == ["data"]
+    await cluster.client().remove_service(service.id)
+    while message.volumes.claimed:
+        message = await agent.message()
+
+
+async def test_a_node_protects_the_data_of_a_service_that_was_created_again_and_has_no_task(
+    cluster: TestCluster, agent: BareAgent
+) -> None:
+    message = await agent.open()
+    volume = Volume(
+        id=volume_id(agent.node_id, "data"),
+        node_id=agent.node_id,
+        spec=VolumeSpec(name="data"),
+        claims=(VolumeClaim(service_name="db", slot=1),),
+        has_data=True,
+    )
+    await cluster.store.update(lambda tx: tx.create(volume))
+    while not message.volumes.recorded:
+        message = await agent.message()
+    assert not message.volumes.claimed
+
+    stopped = ServiceMode(replicated=ReplicatedMode(replicas=0))
+    await cluster.client().create_service(service_spec(name="db", mode=stopped))
+    while not message.volumes.claimed:
+        message = await agent.message()
+    assert message.volumes.claimed == ["data"]
+
+    (service,) = cluster.store.view.services.values()
     await cluster.client().remove_service(service.id)
     while message.volumes.claimed:
         message = await agent.message()
