@@ -71,6 +71,16 @@ def due_comparison(view: View, now: datetime) -> DueComparison | None:
     return min(due, key=lambda comparison: comparison.due_at, default=None)
 
 
+def goes_before(comparison: DueComparison, check: damage.BackupCheck | None) -> bool:
+    """Returns whether the comparison starts before the verification that is due, if there is one.
+
+    In a swarm with much data, a routine check is always due, so a comparison must not wait until none is.
+    """
+    if check is None:
+        return True
+    return check.due_at is not None and comparison.due_at < check.due_at
+
+
 def _due_at(volume: Volume, oldest: Backup, now: datetime) -> datetime:
     # A time far in the future was stored by a clock that has been corrected since.
     if volume.compared_at is None or volume.compared_at > now + damage.CHECK_EVERY:

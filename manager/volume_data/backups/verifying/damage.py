@@ -6,7 +6,8 @@
    The comparison of live files with a backup (``compare.py``) counts as one.
 3. Suspect backups are read first. So are the backups at which an operation has failed with an error that points to
    damage.
-4. Otherwise each undamaged repository gets a routine check every day, which reads one part of its data.
+4. Otherwise each undamaged repository gets a routine check every day, which reads one part of its data. Among the
+   routine checks and the comparisons, the longest overdue goes first.
 """
 
 from collections.abc import Container, Iterable, Mapping, Sequence
@@ -37,11 +38,12 @@ _IDLE_FACTOR = 9
 
 class BackupCheck(NamedTuple):
     """A verification to run. It reads all of ``backup`` or, if ``parts`` is not 0, the next of that many parts of
-    the backup's repository.
+    the backup's repository. Only a routine check has ``due_at``, because the others are urgent.
     """
 
     backup: Backup
     parts: int = 0
+    due_at: datetime | None = None
 
 
 class _Reader(records.RepositoryUser, frozen=True, kw_only=True):
@@ -132,8 +134,8 @@ def due_check(view: View, now: datetime, doubted_ids: Container[str] = ()) -> Ba
         due += [(due_at, check) for due_at, check in _routine_checks(backups) if due_at <= now]
     if not due:
         return None
-    _, longest_overdue = min(due, key=lambda entry: entry[0])
-    return longest_overdue
+    due_at, longest_overdue = min(due, key=lambda entry: entry[0])
+    return longest_overdue._replace(due_at=due_at)
 
 
 def _idle_repositories(view: View, latest: Mapping[str, Operation], now: datetime) -> list[list[Backup]]:

@@ -46,18 +46,20 @@ class VerificationLoop(StoreLoop):
             try:
                 while damage.unmarked(self.store.view):
                     await self.store.update(damage.mark_suspects, reason="damaged backups")
-                if damage.due_check(self.store.view, timestamp(self.clock.now()), self._doubted_ids) is not None:
-                    self._doubted_ids.discard(await self.store.update(self._begin_check, reason="verification"))
-                elif self._is_comparison_due():
+                check = damage.due_check(self.store.view, timestamp(self.clock.now()), self._doubted_ids)
+                if self._is_comparison_next(check):
                     await self.store.update(compare.begin_due, reason="comparison")
+                elif check is not None:
+                    self._doubted_ids.discard(await self.store.update(self._begin_check, reason="verification"))
             except (FailedPrecondition, LimitReached) as exc:
                 log.warning("the verification of backups has to wait", reason=str(exc))
         self.wake_in(self._check_at_s - self.clock.monotonic())
 
-    def _is_comparison_due(self) -> bool:
+    def _is_comparison_next(self, check: damage.BackupCheck | None) -> bool:
         if not self.store.can_store(features.COMPARED_BACKUPS):
             return False
-        return compare.due_comparison(self.store.view, timestamp(self.clock.now())) is not None
+        comparison = compare.due_comparison(self.store.view, timestamp(self.clock.now()))
+        return comparison is not None and compare.goes_before(comparison, check)
 
     def _begin_check(self, tx: Transaction) -> str:
         """Starts the verification that is due, and returns the ID of its backup. Returns an empty text if none is

@@ -24,7 +24,15 @@ from pyswarm.common.types import (
     VolumeSpec,
     timestamp,
 )
-from pyswarm.common.types.backup import Backup, BackupSpec, CompareOrder, CompareResult, Mismatch, Snapshot
+from pyswarm.common.types.backup import (
+    Backup,
+    BackupSpec,
+    BackupState,
+    CompareOrder,
+    CompareResult,
+    Mismatch,
+    Snapshot,
+)
 from pyswarm.common.types.backup_store import BackupStores, Repository
 from pyswarm.common.types.operation import OperationSpec, OperationState
 from pyswarm.common.types.volume import VolumeSettings
@@ -37,6 +45,7 @@ from pyswarm.manager.volume_data.backups.making import create
 from pyswarm.manager.volume_data.backups.restoring import restore
 from pyswarm.manager.volume_data.backups.scheduling.due import plan_backups
 from pyswarm.manager.volume_data.backups.verifying import compare, damage
+from pyswarm.manager.volume_data.backups.verifying.verify_loop import VerificationLoop
 from pyswarm.manager.volume_data.kinds import KINDS
 from pyswarm.manager.volume_data.operations import steps
 
@@ -108,6 +117,29 @@ async def test_each_day_compares_another_part_with_the_newest_backup() -> None:
         await swarm.clock.advance(DAY_S + 1)
     assert [(order.snapshot_id[0], order.part) for order in orders] == [("b", 0), ("b", 1), ("b", 0)]
     assert swarm.store.view.backups.find("b").fingerprint
+
+
+@pytest.mark.parametrize(
+    ("compared_days_ago", "state", "expected"),
+    [
+        (5, BackupState.GOOD, records.COMPARE),
+        (2, BackupState.GOOD, records.VERIFY),
+        (5, BackupState.SUSPECT, records.VERIFY),
+    ],
+)
+async def test_the_longest_overdue_goes_first_unless_a_backup_is_suspect(
+    compared_days_ago: int, state: BackupState, expected: str
+) -> None:
+    swarm = await ComparedSwarm().create()
+    await swarm.back_up("b")
+    store, volume = swarm.store, swarm.store.view.volumes.find(volume_id("h1", "data"))
+    checked = replace(store.view.backups.find("a"), state=state, checked_at=swarm.now - timedelta(days=3))
+    await store.update(lambda tx: tx.update(checked))
+    await store.update(
+        lambda tx: tx.update(replace(volume, compared_at=swarm.now - timedelta(days=compared_days_ago)))
+    )
+    await VerificationLoop(store, swarm.clock, "h1").tick()
+    assert [op.spec.kind for op in steps.unfinished(store.view)] == [expected]
 
 
 async def test_a_node_of_an_earlier_release_compares_nothing() -> None:
