@@ -26,7 +26,8 @@ _FILES = 8
 _OVERHEAD_BYTES = 320 * MIB
 
 
-@dataclass(frozen=True)
+# A rig is compared by its identity, so that what is made once for it can be cached.
+@dataclass(frozen=True, eq=False)
 class Rig:
     """The cluster and the settings of the volume benchmarks, with helpers to run services that have a volume.
 
