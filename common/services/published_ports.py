@@ -1,9 +1,10 @@
 """Who may reach a service's published ports, and which of them are probably meant to be private. Pure."""
 
-from collections.abc import Iterator, Mapping
-from ipaddress import ip_address
+from collections.abc import Iterator, Mapping, Sequence
+from ipaddress import ip_address, ip_network
+from itertools import product
 
-from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL, PROTECTION_LABELS
+from pyswarm.common.docker.labels import DOMAIN_ALLOW_LABEL, PORTS_ALLOW_LABEL
 from pyswarm.common.domains.labels import labels_of, lost_protection
 from pyswarm.common.domains.options import parse_allow
 from pyswarm.common.errors import InvalidArgument
@@ -73,28 +74,33 @@ def kept_by_rollback(present: ServiceSpec, previous: ServiceSpec) -> dict[str, s
     return {**kept, PORTS_ALLOW_LABEL: allow} if is_lost else kept
 
 
-def changed_restrictions(present: ServiceSpec, earlier: ServiceSpec) -> dict[str, str]:
-    """Returns the labels with a login or a list of allowed networks that the service spec ``present`` has, and
-    that the spec ``earlier`` lacks or has with another value.
-    """
-    changed = {}
-    for label in (*PROTECTION_LABELS, PORTS_ALLOW_LABEL):
-        value = labels_of(present).get(label, "")
-        if value.strip() and labels_of(earlier).get(label) != value:
-            changed[label] = value
-    return changed
-
-
 def kept_by_automatic_rollback(present: ServiceSpec, previous: ServiceSpec) -> dict[str, str]:
-    """Returns the labels of ``kept_by_rollback``, and the present value of each restriction that both specs have.
+    """Returns the labels of ``kept_by_rollback``, and each list of allowed networks that the update has narrowed,
+    with the networks that both specs allow.
 
-    The previous value may admit clients that the user has just excluded, and nobody has asked for this rollback.
+    Nobody has asked for this rollback, so it must neither admit clients that the user has just excluded, nor show
+    the previous release to new clients. If the two lists share no client, the previous list returns.
     """
     kept = kept_by_rollback(present, previous)
-    for label, value in changed_restrictions(present, previous).items():
-        if labels_of(previous).get(label, "").strip():
-            kept[label] = value
+    for label in (DOMAIN_ALLOW_LABEL, PORTS_ALLOW_LABEL):
+        try:
+            before = parse_allow(labels_of(previous).get(label, ""))
+            shared = _shared_networks(before, parse_allow(labels_of(present).get(label, "")))
+        except InvalidArgument:
+            continue  # a spec lacks the label, or an earlier release has stored it without reading it
+        if shared and shared != list(before):
+            kept[label] = ",".join(shared)
     return kept
+
+
+def _shared_networks(first: Sequence[str], second: Sequence[str]) -> list[str]:
+    """Returns the networks, in CIDR notation, whose addresses are in both lists."""
+    shared = []
+    for one, other in product(map(ip_network, first), map(ip_network, second)):
+        if one.overlaps(other):
+            # Of two networks that overlap, the one with the longer prefix lies within the other.
+            shared.append(str(one if one.prefixlen >= other.prefixlen else other))
+    return list(dict.fromkeys(shared))
 
 
 def opened_ports(before: ServiceSpec, after: ServiceSpec) -> Iterator[str]:

@@ -199,7 +199,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "automatic-rollback-opens-a-domain",
         "an automatic rollback keeps auth and allow",
         "roll_back",
-        "spec.labels | kept_by_automatic_rollback(service.spec, spec)",
+        "spec.labels | kept",
         "spec.labels",
         _ROLLBACK,
     ),

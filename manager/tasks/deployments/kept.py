@@ -18,11 +18,13 @@ from pyswarm.common.docker.labels import (
     HOST_LABEL,
     IMAGE_VOLUMES_LABEL,
     PORT_HOST_LABEL,
+    PORTS_ALLOW_LABEL,
+    PROTECTION_LABELS,
 )
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, normalized
 from pyswarm.common.docker.secrets_configs import file_uses
+from pyswarm.common.domains.labels import labels_of
 from pyswarm.common.services.port_families import kept_families
-from pyswarm.common.services.published_ports import changed_restrictions
 from pyswarm.common.types import Mount, ServiceSpec
 from pyswarm.manager.tasks.deployments.snapshot import is_credential
 
@@ -35,7 +37,11 @@ def with_protection(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
     domains and ports, and the limits of its ports to IPv4 or IPv6. A restriction that only ``spec`` has stays too.
     If both specs have a password or a list of allowed networks, the value in ``present`` counts.
     """
-    kept = changed_restrictions(present, spec)
+    kept = {}
+    for label in (*PROTECTION_LABELS, PORTS_ALLOW_LABEL):
+        value = labels_of(present).get(label, "")
+        if value.strip() and labels_of(spec).get(label) != value:
+            kept[label] = value
     recorded_labels = spec.task_template.container_spec.labels
     present_labels = present.task_template.container_spec.labels
     # A label goes on the container only if the present spec has it there, as a change of a container's labels

@@ -13,6 +13,7 @@ from pyswarm.manager.consensus.state.references import missing_files
 from pyswarm.manager.resources.allocator.endpoints import allocate_endpoint
 from pyswarm.manager.resources.allocator.ingress import ensure_ingress
 from pyswarm.manager.resources.domains.closed_paths import update_closed_paths
+from pyswarm.manager.resources.fileversions.following import STAYS
 from pyswarm.manager.resources.fileversions.leaving import leave
 from pyswarm.manager.tasks.orchestrator.actions import NoteVersion, RollBack
 from pyswarm.manager.tasks.orchestrator.details import end_of
@@ -41,12 +42,15 @@ def roll_back(tx: Transaction, service: Service, action: RollBack) -> Service:
     spec = service.previous_spec
     if spec is None:
         return replace(service, update_status=cannot_roll_back(service, "there is no previous spec"))
-    spec = replace(spec, labels=spec.labels | kept_by_automatic_rollback(service.spec, spec))
+    kept = kept_by_automatic_rollback(service.spec, spec)
+    spec = replace(spec, labels=spec.labels | kept)
     gone = _first_missing(tx.view, spec)
     if gone:
         return replace(service, update_status=cannot_roll_back(service, f"{gone} is gone"))
     why = _reason(tx.view, service, action.message)
     stays = leave(tx, service, spec.task_template, why, [] if action.is_noted else None)
+    if kept:
+        stays += f"{STAYS}the new restrictions in {' and '.join(kept)}"
     back = replace(
         replaced_spec(service, spec),
         previous_spec=None,

@@ -259,7 +259,7 @@ async def test_no_rollback_removes_the_protection(swarm: ComposeSwarm) -> None:
     assert image_and_allowed() == protected
 
     await swarm.pyswarm(*UPDATE, "--domain-allow=0.0.0.0/0")
-    assert "rolled back" in await swarm.pyswarm(*protect, "--image=missing", code=1)
+    assert "new restrictions in pyswarm.domain.allow" in await swarm.pyswarm(*protect, "--image=missing", code=1)
     assert image_and_allowed() == protected
 
 
