@@ -4,7 +4,7 @@ then works out what to send.
 
 from collections.abc import Callable, Iterator, Mapping
 
-from pyswarm.common.types import Cluster, Config, Network, Node, Secret, Service, Task, TaskState, Volume
+from pyswarm.common.types import Cluster, Config, Mount, Network, Node, Secret, Service, Task, TaskState, Volume
 from pyswarm.common.types.domain_certificate import DomainCertificate
 from pyswarm.common.types.zone import Zone
 from pyswarm.common.volumes.names import is_path
@@ -63,8 +63,8 @@ class Router:
     def _route(self, event: Event) -> None:
         old, new = event.old, event.new
         subject = new if new is not None else old
-        if isinstance(subject, Service) and (old is None or new is None):
-            self._notify_hosts_of_earlier_data(subject)
+        if isinstance(subject, Service) and _mounts(old) != _mounts(new):
+            self._notify_hosts_of_volumes(old, new)
         if isinstance(subject, Task):
             self._route_task(old if isinstance(old, Task) else None, new if isinstance(new, Task) else None)
         elif isinstance(subject, Network) or (isinstance(subject, (Secret, Config)) and new is None):
@@ -128,12 +128,10 @@ class Router:
     def _feeds(self) -> Iterator[Feed]:
         return (session.feed for session in self._sessions.values() if session.feed is not None)
 
-    def _notify_hosts_of_earlier_data(self, service: Service) -> None:
-        """Wakes the nodes with volumes that a removed service of this name has left, as ``is_claimed`` changes for
-        those volumes when the service is created or removed.
-        """
+    def _notify_hosts_of_volumes(self, old: object, new: object) -> None:
+        """Wakes the nodes with volumes that a service has begun or ceased to use, as ``is_claimed`` may change."""
         for volume in self._store.view.volumes.values():
-            if service.spec.name in _removed_services(volume):
+            if _may_use(old, volume) != _may_use(new, volume):
                 self._notify(volume.node_id)
 
     def _notify(self, node_id: str) -> None:
@@ -160,16 +158,23 @@ def is_claimed(view: View, obj: object) -> bool:
         return False
     if any(claim.service_id for claim in obj.claims):
         return True
-    # A service that was created again claims its data only when a task is placed, which may be days later.
-    for name in _removed_services(obj):
-        if (service := view.services.by_name(name)) is not None and service.spec.name == name:
-            return True
-    return False
+    # A new service claims existing data only when a task is placed, which may be days later.
+    return any(_may_use(service, obj) for service in view.services.values())
 
 
-def _removed_services(volume: Volume) -> list[str]:
-    """Returns the names of the removed services that have kept data in the volume."""
-    return [claim.service_name for claim in volume.claims if not claim.service_id]
+def _may_use(obj: object, volume: Volume) -> bool:
+    """Returns whether an object is a service that mounts the volume, or that has the name of a removed service
+    which has used the volume. The name covers templates and the volumes of images, which no mount names.
+    """
+    if not isinstance(obj, Service):
+        return False
+    if any(claim.service_name == obj.spec.name for claim in volume.claims):
+        return True
+    return any(mount.source == volume.spec.name for mount in obj.spec.task_template.container_spec.mounts)
+
+
+def _mounts(obj: object) -> tuple[Mount, ...] | None:
+    return obj.spec.task_template.container_spec.mounts if isinstance(obj, Service) else None
 
 
 def _proxy_fields(obj: object) -> tuple[object, ...]:

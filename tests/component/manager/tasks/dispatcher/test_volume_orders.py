@@ -1,12 +1,22 @@
 """What the leader tells a node so that the node can remove volumes by itself."""
 
+import pytest
 from msgspec.structs import replace
 from support import bare_agent
 from support.bare_agent import BareAgent, node
 from support.control import service_spec
 from support.managers import TestCluster
 
-from pyswarm.common.types import NodeDescription, ReplicatedMode, ServiceMode, Volume, VolumeClaim
+from pyswarm.common.types import (
+    ContainerSpec,
+    Mount,
+    NodeDescription,
+    ReplicatedMode,
+    ServiceMode,
+    TaskSpec,
+    Volume,
+    VolumeClaim,
+)
 from pyswarm.common.types.node import TrashLoss, VolumeSpace
 from pyswarm.common.types.volume import VolumeSpec
 from pyswarm.manager.consensus.state import Transaction
@@ -81,14 +91,15 @@ async def test_a_node_protects_a_volume_until_its_service_is_removed(
         message = await agent.message()
 
 
-async def test_a_node_protects_the_data_of_a_service_that_was_created_again_and_has_no_task(
-    cluster: TestCluster, agent: BareAgent
+@pytest.mark.parametrize(("name", "source"), [("renamed", "db-data"), ("db", "{{.Service.Name}}-data")])
+async def test_a_node_protects_the_data_of_a_new_service_that_has_no_task(
+    cluster: TestCluster, agent: BareAgent, name: str, source: str
 ) -> None:
     message = await agent.open()
     volume = Volume(
-        id=volume_id(agent.node_id, "data"),
+        id=volume_id(agent.node_id, "db-data"),
         node_id=agent.node_id,
-        spec=VolumeSpec(name="data"),
+        spec=VolumeSpec(name="db-data"),
         claims=(VolumeClaim(service_name="db", slot=1),),
         has_data=True,
     )
@@ -98,10 +109,14 @@ async def test_a_node_protects_the_data_of_a_service_that_was_created_again_and_
     assert not message.volumes.claimed
 
     stopped = ServiceMode(replicated=ReplicatedMode(replicas=0))
-    await cluster.client().create_service(service_spec(name="db", mode=stopped))
+    container = ContainerSpec(
+        image="busybox:latest", mounts=(Mount(type="volume", source=source, target="/data"),)
+    )
+    spec = service_spec(name=name, mode=stopped, task_template=TaskSpec(container_spec=container))
+    await cluster.client().create_service(spec)
     while not message.volumes.claimed:
         message = await agent.message()
-    assert message.volumes.claimed == ["data"]
+    assert message.volumes.claimed == ["db-data"]
 
     (service,) = cluster.store.view.services.values()
     await cluster.client().remove_service(service.id)
