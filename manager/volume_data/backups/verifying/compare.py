@@ -64,9 +64,8 @@ def due_comparison(view: View, now: datetime) -> DueComparison | None:
         backups = by_uid.get(volume.uid)
         if not backups or volume.uid in used_uids or volume.id in locked:
             continue
-        due_at = _due_at(volume, backups[0], now)
-        has_failed = damage.has_just_failed(attempts.get(lock_of(volume)), now)
-        if due_at <= now and not has_failed and can_compare(view, volume, backups[-1]):
+        due_at = damage.postponed(_due_at(volume, backups[0], now), attempts.get(lock_of(volume)))
+        if due_at <= now and can_compare(view, volume, backups[-1]):
             due.append(DueComparison(volume, backups[-1], due_at))
     return min(due, key=lambda comparison: comparison.due_at, default=None)
 

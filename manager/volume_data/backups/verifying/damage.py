@@ -131,7 +131,10 @@ def due_check(view: View, now: datetime, doubted_ids: Container[str] = ()) -> Ba
         return None
     due = []
     for backups in idle:
-        due += [(due_at, check) for due_at, check in _routine_checks(backups) if due_at <= now]
+        attempt = latest.get(check_lock(backups[0].repository))
+        for due_at, check in _routine_checks(backups):
+            if due_at <= now:
+                due.append((postponed(due_at, attempt), check))
     if not due:
         return None
     due_at, longest_overdue = min(due, key=lambda entry: entry[0])
@@ -146,7 +149,7 @@ def _idle_repositories(view: View, latest: Mapping[str, Operation], now: datetim
     idle = []
     for repository, backups in records.by_repository(records.listed(view)).items():
         is_available = records.is_reachable(view, repository) and repository.volume_id not in used_uids
-        if is_available and not has_just_failed(latest.get(check_lock(repository)), now):
+        if is_available and not _has_just_failed(latest.get(check_lock(repository)), now):
             idle.append(backups)
     return idle
 
@@ -160,7 +163,16 @@ def _rest_after(op: Operation) -> timedelta:
     return min((op.updated_at - op.created_at) * _IDLE_FACTOR, RETRY_AFTER)
 
 
-def has_just_failed(attempt: Operation | None, now: datetime) -> bool:
+def postponed(due_at: datetime, attempt: Operation | None) -> datetime:
+    """Returns when a check is due, given its latest attempt. A check that keeps failing would otherwise stay the
+    longest overdue, and take the turns of all others.
+    """
+    if attempt is None or attempt.state is OperationState.COMPLETED:
+        return due_at
+    return max(due_at, attempt.updated_at + RETRY_AFTER)
+
+
+def _has_just_failed(attempt: Operation | None, now: datetime) -> bool:
     """Returns whether a check has failed or was cancelled too recently to be tried again."""
     if attempt is None or attempt.state is OperationState.COMPLETED:
         return False

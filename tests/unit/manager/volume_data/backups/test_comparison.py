@@ -142,6 +142,20 @@ async def test_the_longest_overdue_goes_first_unless_a_backup_is_suspect(
     assert [op.spec.kind for op in steps.unfinished(store.view)] == [expected]
 
 
+async def test_a_comparison_that_fails_lets_a_verification_go_first() -> None:
+    swarm = await ComparedSwarm().create()
+    store = swarm.store
+    checked = replace(store.view.backups.find("a"), checked_at=swarm.now - timedelta(days=3))
+    await store.update(lambda tx: tx.update(checked))
+    await store.update(compare.begin_due)
+    (comparison,) = steps.unfinished(store.view)
+    await store.update(lambda tx: tx.update(replace(comparison, state=OperationState.FAILED)))
+    await swarm.clock.advance(2 * damage.RETRY_AFTER.total_seconds())
+    assert compare.due_comparison(store.view, swarm.now) is not None
+    await VerificationLoop(store, swarm.clock, "h1").tick()
+    assert [op.spec.kind for op in steps.unfinished(store.view)] == [records.VERIFY]
+
+
 async def test_a_node_of_an_earlier_release_compares_nothing() -> None:
     swarm = await ComparedSwarm().create(node_format=7)
     assert compare.due_comparison(swarm.store.view, swarm.now) is None
