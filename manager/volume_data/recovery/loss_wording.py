@@ -127,7 +127,7 @@ def _service_text(view: View, plan: HostLossPlan, service: ServicePlan) -> str:
             text += f"; {restore}"
     elif problem is None and service.volumes:
         what = "is stopped; its data moves to" if service.is_idle else "continues on"
-        text = f"{what} {hosts} by itself, and loses no writes"
+        text = f"{what} {hosts} by itself, and loses no flushed writes"
     elif problem is None:
         text = f"continues on {hosts} by itself"
     else:

@@ -230,7 +230,7 @@ def _announce_failover(tx: Transaction, volumes: Sequence[Volume], primary_id: s
         severity=Severity.WARNING,
         time=tx.now,
         title=f"{noun} {names} failed over {way}",
-        text="The standby had every acknowledged write, and the tasks continue there.",
+        text="The standby had every write that was flushed to disk, and the tasks continue there.",
     )
     tx.update(replace(cluster, notifications=cluster.notifications.with_queued([notification])))
 

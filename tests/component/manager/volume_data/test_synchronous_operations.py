@@ -107,7 +107,7 @@ def test_a_move_fails_if_its_target_is_lost_and_the_tasks_start_again(user: User
 def test_the_plan_for_a_lost_host_promises_every_write_only_while_that_is_true(user: User) -> None:
     user.up()
     first, second = user.primary, user.standby
-    assert f"continues on {second.name} by itself, and loses no writes" in user.run(
+    assert f"continues on {second.name} by itself, and loses no flushed writes" in user.run(
         f"node failover --dry-run {first.name}"
     )
     user.cut_off(second, 20)
