@@ -12,9 +12,8 @@ from pyswarm.overlay.dns import messages
 from pyswarm.overlay.dns.answers import A, Answer
 from pyswarm.overlay.dns.messages import DnsQuery, DnsRefusal
 from pyswarm.overlay.dns.metrics import DnsMetrics
-from pyswarm.overlay.dns.resolver import Resolver
+from pyswarm.overlay.dns.resolver import TEST_LABELS, Resolver
 from pyswarm.overlay.dns.upstream import Upstream
-from pyswarm.overlay.types.network import RESOLVER_NAME
 
 log = get_logger("dns")
 
@@ -25,7 +24,6 @@ MAX_OPEN_EACH = 64
 MAX_CONNECTIONS = 128
 MAX_CONNECTIONS_EACH = 16
 IDLE_S = 5.0
-_OWN_LABELS = tuple(RESOLVER_NAME.split("."))
 
 
 class OpenQueries:
@@ -170,7 +168,7 @@ class QueryHandler:
         container. A container's query for it is therefore forwarded like a name outside the cluster, and tests
         that whole path.
         """
-        if query.labels == _OWN_LABELS and not self.client_id:
+        if query.labels == TEST_LABELS and not self.client_id:
             return messages.write(query, Answer(), [self._addr] if query.qtype == A else [])
         return self._resolver.answer_now(query, source)
 

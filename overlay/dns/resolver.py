@@ -19,12 +19,15 @@ from typing import NamedTuple
 
 from pyswarm.common.types import NetworkTransport
 from pyswarm.overlay.dns import messages
-from pyswarm.overlay.dns.answers import NXDOMAIN, Answer, ClusterNames, may_be_ours, rotated
+from pyswarm.overlay.dns.answers import NXDOMAIN, A, Answer, ClusterNames, may_be_ours, rotated
 from pyswarm.overlay.dns.messages import DnsQuery
 from pyswarm.overlay.dns.metrics import DnsMetrics
 from pyswarm.overlay.dns.upstream import NewSocket, Upstream
 from pyswarm.overlay.etcd.model import NetworkEntry, OverlayState
+from pyswarm.overlay.types.network import RESOLVER_NAME
 
+#: The name with which `probe.py` tests the path of a query.
+TEST_LABELS = tuple(RESOLVER_NAME.split("."))
 #: How long a query is held at most once the cluster's state is known. A container's first query may come before
 #: the agent has its address from the engine, and before its virtual IPs work.
 HOLD_S = 1.0
@@ -164,6 +167,10 @@ class Resolver:
         packet, has_state = None, self._state is not None
         if engine is not None and self._answer(query, source) is None:
             packet = await self._ask_engine(engine, query, tcp=tcp)
+            if packet is not None and has_state and self._has_refused_to_forward(packet, source):
+                if query.labels == TEST_LABELS:
+                    return messages.write(query, Answer(), [self._own_addr] if query.qtype == A else [])
+                packet = None
             # Without a state, a name that the engine does not know may be the cluster's.
             if packet is not None and (has_state or not self._may_be_missing(query, packet)):
                 return packet
@@ -191,6 +198,15 @@ class Resolver:
         addrs = messages.addresses_in(packet) if packet is not None else ()
         is_egress = any((client := self._client(addr)) and client.egress_addr == addr for addr in addrs)
         return None if is_egress else packet
+
+    def _has_refused_to_forward(self, packet: bytes, source: str) -> bool:
+        """Returns whether the engine's response ``packet`` is a failure for a client on internal networks only.
+
+        Some engines forward no query of such a container, not even to this resolver. That was the first fix of
+        CVE-2024-29018, which 25.0.5, 26.0 and Debian 12's 20.10 have.
+        """
+        client = self._client(source)
+        return client is not None and not client.egress_addr and messages.rcode_of(packet) == messages.SERVFAIL
 
     def _may_be_missing(self, query: DnsQuery, packet: bytes) -> bool:
         """Returns whether the engine's response ``packet`` is negative for a name that could be the cluster's. It

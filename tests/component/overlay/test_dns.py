@@ -21,6 +21,7 @@ from pyswarm.overlay.dns.resolver import HOLD_S, Resolver
 from pyswarm.overlay.dns.server import DnsServer
 from pyswarm.overlay.dns.upstream import Server, Upstream
 from pyswarm.overlay.etcd.model import EndpointEntry, NetworkEntry, OverlayState, ServiceEntry, ServiceNetwork
+from pyswarm.overlay.types.network import RESOLVER_NAME
 
 ADDR = "127.53.53.53"
 CLIENT = "127.0.7.1"
@@ -332,6 +333,28 @@ async def test_questions_are_answered_after_a_restart_of_the_daemon(bench: Bench
         bench.server = await daemon(bench.server.port)
         by_udp, (by_tcp,) = await asking
         assert len(addrs(by_udp)) == len(addrs(by_tcp)) == 2
+
+
+class FailingEngine(Upstream):
+    """The resolver of an engine that forwards no query."""
+
+    async def ask(self, query: messages.DnsQuery, **_options: Any) -> bytes:
+        return messages.failure(query)
+
+
+@pytest.mark.parametrize(
+    ("egress_addr", "name", "expected"),
+    [("", "example.com", ["192.0.2.1"]), ("", RESOLVER_NAME, [ADDR]), ("172.18.0.2", "example.com", [])],
+)
+async def test_only_an_internal_container_is_answered_when_its_engine_forwards_nothing(
+    bench: Bench, egress_addr: str, name: str, expected: list[str]
+) -> None:
+    bench.resolver.update(state(1))
+    bench.resolver.set_client("task", [CLIENT], ["n1"], egress_addr=egress_addr)
+    question = messages.read(DNSRecord.question(name).pack(), tcp=False)
+    assert isinstance(question, messages.DnsQuery)
+    reply = await bench.resolver.answer(question, "task", tcp=False, engine=FailingEngine(tuple))
+    assert addrs(DNSRecord.parse(reply)) == expected
 
 
 @pytest.mark.parametrize("name", ["web", "web.app"])
