@@ -6,7 +6,7 @@ from itertools import product
 
 from pyswarm.common.docker.labels import DOMAIN_ALLOW_LABEL, PORTS_ALLOW_LABEL
 from pyswarm.common.domains.labels import labels_of, lost_protection
-from pyswarm.common.domains.options import parse_allow
+from pyswarm.common.domains.options import MAX_ALLOWED_NETWORKS, parse_allow
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.services.port_families import kept_families
 from pyswarm.common.types import Endpoint, PortConfig, ServiceSpec, Task
@@ -85,11 +85,14 @@ def kept_by_automatic_rollback(present: ServiceSpec, previous: ServiceSpec) -> d
     for label in (DOMAIN_ALLOW_LABEL, PORTS_ALLOW_LABEL):
         try:
             before = parse_allow(labels_of(previous).get(label, ""))
-            shared = _shared_networks(before, parse_allow(labels_of(present).get(label, "")))
+            after = parse_allow(labels_of(present).get(label, ""))
         except InvalidArgument:
             continue  # a spec lacks the label, or an earlier release has stored it without reading it
-        if shared and shared != list(before):
-            kept[label] = ",".join(shared)
+        if before == after:
+            continue
+        shared = _shared_networks(before, after)
+        if shared and not set(before) <= set(shared):
+            kept[label] = ",".join(shared[:MAX_ALLOWED_NETWORKS])
     return kept
 
 

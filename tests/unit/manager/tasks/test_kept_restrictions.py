@@ -15,6 +15,9 @@ from pyswarm.common.types import ServiceSpec
         pytest.param("10.0.0.0/8", "0.0.0.0/0,::/0", "10.0.0.0/8", id="widened"),
         pytest.param("10.0.0.1 fd00::/8", "10.0.0.2, fd00:1::/32", "fd00:1::/32", id="both"),
         pytest.param("10.0.0.1 10.0.0.2", "10.0.0.2,10.0.0.1", "10.0.0.1 10.0.0.2", id="another spelling"),
+        pytest.param(
+            "10.0.0.0/8 ::1 10.0.0.1", "::/0 10.0.0.0/8 10.0.0.1", "10.0.0.0/8 ::1 10.0.0.1", id="nested"
+        ),
         pytest.param("10.0.0.1", "10.0.0.2", "10.0.0.1", id="no client in common"),
         pytest.param("0.0.0.0/0", "::/0", "0.0.0.0/0", id="another IP version"),
         pytest.param("10.0.0.1", "", "10.0.0.1", id="removed"),
