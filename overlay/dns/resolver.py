@@ -167,7 +167,8 @@ class Resolver:
         packet, has_state = None, self._state is not None
         if engine is not None and self._answer(query, source) is None:
             packet = await self._ask_engine(engine, query, tcp=tcp)
-            if packet is not None and has_state and self._has_refused_to_forward(packet, source):
+            may_forward = has_state or not self._ends_in_network_name(query)
+            if packet is not None and may_forward and self._has_refused_to_forward(packet, source):
                 if query.labels == TEST_LABELS:
                     return messages.write(query, Answer(), [self._own_addr] if query.qtype == A else [])
                 packet = None
@@ -214,8 +215,11 @@ class Resolver:
         """
         if may_be_ours(query.labels):
             return not messages.has_records(packet)
+        return messages.rcode_of(packet) == NXDOMAIN and self._ends_in_network_name(query)
+
+    def _ends_in_network_name(self, query: DnsQuery) -> bool:
         endings = tuple(f".{name.lower()}" for name in self._network_names())
-        return messages.rcode_of(packet) == NXDOMAIN and ".".join(query.labels).endswith(endings)
+        return ".".join(query.labels).endswith(endings)
 
     async def _forward(self, query: DnsQuery, source: str, *, tcp: bool) -> bytes:
         client = self._client(source)

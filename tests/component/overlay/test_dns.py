@@ -357,6 +357,20 @@ async def test_only_an_internal_container_is_answered_when_its_engine_forwards_n
     assert addrs(DNSRecord.parse(reply)) == expected
 
 
+async def test_before_the_first_state_only_external_names_pass_an_engine_that_forwards_nothing(
+    bench: Bench,
+) -> None:
+    resolver = Resolver(
+        bench.upstream, DnsMetrics(None), own_addr=ADDR, network_names=lambda: ["App"], hold_s=0.01
+    )
+    resolver.set_client("task", [CLIENT], ["n1"])
+    for name in ("example.com", "web", "web.app"):
+        question = messages.read(DNSRecord.question(name).pack(), tcp=False)
+        assert isinstance(question, messages.DnsQuery)
+        await resolver.answer(question, "task", tcp=False, engine=FailingEngine(tuple))
+    assert bench.host.asked == ["example.com."]
+
+
 @pytest.mark.parametrize("name", ["web", "web.app"])
 async def test_before_the_first_state_the_engine_does_not_deny_a_name_of_the_cluster(
     bench: Bench, name: str
