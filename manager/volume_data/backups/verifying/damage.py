@@ -174,9 +174,7 @@ def postponed(due_at: datetime, attempt: Operation | None) -> datetime:
 
 def _has_just_failed(attempt: Operation | None, now: datetime) -> bool:
     """Returns whether a check has failed or was cancelled too recently to be tried again."""
-    if attempt is None or attempt.state is OperationState.COMPLETED:
-        return False
-    return now < attempt.updated_at + RETRY_AFTER
+    return postponed(now, attempt) > now
 
 
 def _routine_checks(backups: Sequence[Backup]) -> Iterable[tuple[datetime, BackupCheck]]:
