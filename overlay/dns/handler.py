@@ -9,10 +9,9 @@ from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.connection_limit import ConnectionLimit
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.dns import messages
-from pyswarm.overlay.dns.answers import A, Answer
 from pyswarm.overlay.dns.messages import DnsQuery, DnsRefusal
 from pyswarm.overlay.dns.metrics import DnsMetrics
-from pyswarm.overlay.dns.resolver import TEST_LABELS, Resolver
+from pyswarm.overlay.dns.resolver import TEST_LABELS, Resolver, response_to_probe
 from pyswarm.overlay.dns.upstream import Upstream
 
 log = get_logger("dns")
@@ -169,7 +168,7 @@ class QueryHandler:
         that whole path.
         """
         if query.labels == TEST_LABELS and not self.client_id:
-            return messages.write(query, Answer(), [self._addr] if query.qtype == A else [])
+            return response_to_probe(query, self._addr)
         return self._resolver.answer_now(query, source)
 
     def _read(self, packet: bytes, *, tcp: bool) -> DnsQuery | DnsRefusal:

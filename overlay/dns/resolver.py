@@ -41,6 +41,11 @@ _NEEDS_STATE_FACTOR = 4
 _ZONE_TYPES = (2, 6, 43, 48)
 
 
+def response_to_probe(query: DnsQuery, resolver_addr: str) -> bytes:
+    """Returns the response to a query for ``TEST_LABELS``, which has the address of the resolver that answers."""
+    return messages.write(query, Answer(), [resolver_addr] if query.qtype == A else [])
+
+
 class _Client(NamedTuple):
     """A container that sends DNS queries: its addresses on its networks, those networks, its own upstream name
     servers, and its address on the egress bridge.
@@ -170,7 +175,7 @@ class Resolver:
             may_forward = has_state or not self._ends_in_network_name(query)
             if packet is not None and may_forward and self._has_refused_to_forward(packet, source):
                 if query.labels == TEST_LABELS:
-                    return messages.write(query, Answer(), [self._own_addr] if query.qtype == A else [])
+                    return response_to_probe(query, self._own_addr)
                 packet = None
             # Without a state, a name that the engine does not know may be the cluster's.
             if packet is not None and (has_state or not self._may_be_missing(query, packet)):
