@@ -251,7 +251,9 @@ def test_a_missing_image_fails_the_drill(swarm: Cluster, tmp_path: Path) -> None
     notes.up(notes_project(image, "true"))
     notes.compose("backup")
     notes.compose("down")
+    # The swarm keeps a saved copy of the image until two healthy deployments have followed the backup's.
     notes.up(notes_project("busybox:latest", "true"))
+    notes.up(notes_project("busybox:latest", "exit 0"))
     is_saved = f"grep -qsF {image} {lab.datadir}/*/pyswarm/agent/images/saved/*.image"
     wait_until(lambda: lab.sh("h1", "sh", "-c", is_saved, check=False).returncode, 180, "no saved copy", 1.0)
     for host in swarm.hosts:
