@@ -49,7 +49,7 @@ def test_paths_fail_over_and_their_outdated_copy_is_never_chosen(cluster: Cluste
 
     files(tmp_path, {"compose.yaml": COMPOSE})
     files(cluster.lab.srv("h2"), {"app/logs/log": "one\n", "single": "file\n"})
-    assert "Recording h2:/srv/app as a volume" in compose("up")
+    assert "Recording h2:/srv/app, h2:/srv/single as volumes" in compose("up")
     compose("exec", "-T", "writer", "chown", "12:34", "/app/logs/log")
 
     lose("h2")
