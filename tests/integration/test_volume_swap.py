@@ -12,6 +12,7 @@ from support.worker_bench import NOBODY
 from pyswarm.agent.engine import DockerEngine
 from pyswarm.agent.volumes import replacement
 from pyswarm.agent.volumes.jobs import Jobs
+from pyswarm.agent.volumes.local import marks
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.runtime.clock import SystemClock
@@ -78,7 +79,7 @@ async def host(
 ) -> AsyncIterator[Host]:
     async with volume_store(tmp_path) as store:
         made = Host(engine, HostVolumes(engine, store), request.param)
-        for change in (durable.rename_durably, durable.exchange_durably):
+        for change in (marks.rename_data, durable.exchange_durably):
             monkeypatch.setattr(replacement, change.__name__, made.interruptible(change))
         yield made
         await made.jobs.stop()
