@@ -19,6 +19,8 @@ _DEPENDENCY_PAUSED = ", whose update is paused"
 #: tasks that fail although the update went on.
 _CULPRIT = re.compile(r" of task (\w+)$")
 _FAILING = re.compile(r"; (\d+ tasks? fails?)$")
+#: After this text, the message of a rollback lists what the service keeps.
+_STAYS = "; stays with "
 
 
 class UpdateOutcome:
@@ -50,10 +52,12 @@ class UpdateOutcome:
         if state == "rollback_started":
             if not self.is_going_back and message:
                 lines.set("rollback", message)
-                self._cause = message
+                self._cause = message.removeprefix("update rolled back")
             self.is_going_back = True
         elif state == "rollback_completed":
             self._end = self._end or ("" if converged else message)
+            # A quick rollback begins and ends between two polls.
+            self._cause = self._cause or _FAILING.sub("", message.removeprefix("rollback completed"))
             self.is_going_back = True
         elif state == "updating":
             if message.endswith(_DEPENDENCY_PAUSED):
@@ -76,11 +80,17 @@ class UpdateOutcome:
         if self._end:
             lines.set("rollback", self._end)
         if undone:
-            cause = self._cause.removeprefix("update rolled back")
-            raise CliError(f"service update rolled back{cause}{self._reason(cause)}")
+            raise CliError(f"service update rolled back{self._rollback_details()}")
         if self._failing:
             kind = "rollback" if self.is_going_back else "update"
             raise CliError(f"service {kind} completed, but {self._failing}{self._reason('')}")
+
+    def _rollback_details(self) -> str:
+        """Returns why the update was rolled back, followed by what the service keeps."""
+        cause, marker, kept = self._cause.partition(_STAYS)
+        # The note on a version of a secret or config, ``db@1: with db@2, REASON``, has the task's error already.
+        reason = "" if ": " in kept else self._reason(cause)
+        return f"{cause}{reason}{marker}{kept}"
 
     def _reason(self, message: str) -> str:
         """Returns ``: web.2: REASON`` for the task that the manager's ``message`` names or, if the message is

@@ -245,6 +245,35 @@ def test_an_automatic_rollback_is_an_error_even_if_only_its_end_was_seen(
     assert capsys.readouterr().out.splitlines()[-1] == "rollback: rollback completed"
 
 
+RESTRICTIONS = "; stays with the new restrictions in pyswarm.domain.allow"
+VERSION = "; stays with tok@1: with tok@2, task x failed: it failed"
+STUCK = ": no task came up for 1m0s; web.1: pending"
+
+
+@pytest.mark.parametrize(
+    ("start", "end", "details"),
+    [
+        (f" {EARLY}{RESTRICTIONS}", RESTRICTIONS, f" {EARLY}: web.2: task: non-zero exit (3){RESTRICTIONS}"),
+        (None, RESTRICTIONS, f": web.2: task: non-zero exit (3){RESTRICTIONS}"),
+        (None, f"{RESTRICTIONS}; 1 task fails", f": web.2: task: non-zero exit (3){RESTRICTIONS}"),
+        (f" {EARLY}{VERSION}", VERSION, f" {EARLY}{VERSION}"),
+        (None, VERSION, VERSION),
+        (STUCK, STUCK, STUCK),
+        (None, STUCK, STUCK),
+    ],
+)
+def test_an_automatic_rollback_says_why_and_what_stays_whether_or_not_its_start_was_seen(
+    quick: None, start: str | None, end: str, details: str
+) -> None:
+    seen = [updating("rollback_completed", f"rollback completed{end}")]
+    if start is not None:
+        seen.insert(0, updating("rollback_started", f"update rolled back{start}"))
+    client: Any = Daemon([task(1, "running"), FAILED], *seen)
+    with pytest.raises(CliError) as caught:
+        convergence.wait_converged(client, "web")
+    assert str(caught.value) == f"service update rolled back{details}"
+
+
 @pytest.mark.parametrize(
     ("state", "message", "text"),
     [
