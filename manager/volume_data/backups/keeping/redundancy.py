@@ -22,7 +22,7 @@ from pyswarm.common.nodes.reboots import is_retiring
 from pyswarm.common.types import Node, NodeRole
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.backup_store import Repository
-from pyswarm.common.types.operation import Operation, OperationState
+from pyswarm.common.types.operation import OperationState
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.volume_data.backups import large, records
@@ -30,6 +30,7 @@ from pyswarm.manager.volume_data.backups.keeping import room
 from pyswarm.manager.volume_data.backups.keeping.eviction import FULL_BYTES, room_for_copies_bytes
 from pyswarm.manager.volume_data.backups.keeping.schedule import latest_operations
 from pyswarm.manager.volume_data.backupstores.choice import keeps_backups
+from pyswarm.manager.volume_data.operations.retries import has_just_failed
 from pyswarm.manager.volume_data.operations.steps import DRAIN, unfinished
 
 HOSTS = 2
@@ -77,7 +78,7 @@ def due_batch(view: View, now: datetime, needs: Sequence[room.NeededRoom]) -> Ba
         return room.reserved_bytes(view, needs, node_id, copy_bytes, now)
 
     for uid, backups in records.by_volume(on_one_host(view, now)).items():
-        if uid in used or _has_just_failed(attempts.get(lock_of(uid)), now):
+        if uid in used or has_just_failed(attempts.get(lock_of(uid)), now, RETRY_AFTER):
             continue
         has_second_copies = any(backup.copy_of for backup in _of_volume(view, uid))
         for sources in records.by_repository(backups).values():
@@ -258,9 +259,3 @@ def _leaving(view: View) -> set[str]:
     """
     draining = {node_id for op in unfinished(view) if op.spec.kind == DRAIN for node_id in op.spec.volumes}
     return draining | {node.id for node in view.nodes.values() if is_retiring(node)}
-
-
-def _has_just_failed(attempt: Operation | None, now: datetime) -> bool:
-    if attempt is None or attempt.state is OperationState.COMPLETED:
-        return False
-    return now < attempt.updated_at + RETRY_AFTER

@@ -8,12 +8,13 @@ from datetime import datetime, timedelta
 from pyswarm.common.types import Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.backup_store import Repository
-from pyswarm.common.types.operation import Operation, OperationState
+from pyswarm.common.types.operation import Operation
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.mounts import claim_of, named_volumes
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.keeping.prune import lock_of
+from pyswarm.manager.volume_data.operations.retries import has_just_failed
 from pyswarm.manager.volume_data.operations.steps import running_on, unfinished
 
 RETRY_PRUNING_AFTER = timedelta(minutes=30)
@@ -48,8 +49,7 @@ def due_prunings(view: View, now: datetime, waiting_ids: Container[str] = ()) ->
         # A user who removes a further backup may be making room in a store that is full.
         waits = (
             attempt is not None
-            and attempt.state is not OperationState.COMPLETED
-            and now < attempt.updated_at + RETRY_PRUNING_AFTER
+            and has_just_failed(attempt, now, RETRY_PRUNING_AFTER)
             and all(backup.updated_at <= attempt.created_at for backup in backups)
         )
         if not waits and repository.volume_id not in used:

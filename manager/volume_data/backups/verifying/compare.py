@@ -28,6 +28,7 @@ from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.verifying import damage
 from pyswarm.manager.volume_data.backupstores import grant
 from pyswarm.manager.volume_data.operations import steps
+from pyswarm.manager.volume_data.operations.retries import postponed
 from pyswarm.manager.volume_data.operations.steps import Order, Run, WaitForChange
 from pyswarm.proto import jobs as actions
 
@@ -64,7 +65,7 @@ def due_comparison(view: View, now: datetime) -> DueComparison | None:
         backups = by_uid.get(volume.uid)
         if not backups or volume.uid in used_uids or volume.id in locked:
             continue
-        due_at = damage.postponed(_due_at(volume, backups[0], now), attempts.get(lock_of(volume)))
+        due_at = postponed(_due_at(volume, backups[0], now), attempts.get(lock_of(volume)), damage.RETRY_AFTER)
         if due_at <= now and can_compare(view, volume, backups[-1]):
             due.append(DueComparison(volume, backups[-1], due_at))
     return min(due, key=lambda comparison: comparison.due_at, default=None)

@@ -24,6 +24,7 @@ from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.manager.consensus.state import MAX_CHANGES, Transaction, View
 from pyswarm.manager.volume_data.backups import records
+from pyswarm.manager.volume_data.operations.retries import has_just_failed, postponed
 from pyswarm.manager.volume_data.operations.steps import data_of, unfinished
 
 #: A repository is first checked soon after its first backup, and then one part a day.
@@ -134,7 +135,7 @@ def due_check(view: View, now: datetime, doubted_ids: Container[str] = ()) -> Ba
         attempt = latest.get(check_lock(backups[0].repository))
         for due_at, check in _routine_checks(backups):
             if due_at <= now:
-                due.append((postponed(due_at, attempt), check))
+                due.append((postponed(due_at, attempt, RETRY_AFTER), check))
     if not due:
         return None
     due_at, longest_overdue = min(due, key=lambda entry: entry[0])
@@ -149,7 +150,7 @@ def _idle_repositories(view: View, latest: Mapping[str, Operation], now: datetim
     idle = []
     for repository, backups in records.by_repository(records.listed(view)).items():
         is_available = records.is_reachable(view, repository) and repository.volume_id not in used_uids
-        if is_available and not _has_just_failed(latest.get(check_lock(repository)), now):
+        if is_available and not has_just_failed(latest.get(check_lock(repository)), now, RETRY_AFTER):
             idle.append(backups)
     return idle
 
@@ -161,20 +162,6 @@ def is_resting(latest: Mapping[str, Operation], now: datetime) -> bool:
 
 def _rest_after(op: Operation) -> timedelta:
     return min((op.updated_at - op.created_at) * _IDLE_FACTOR, RETRY_AFTER)
-
-
-def postponed(due_at: datetime, attempt: Operation | None) -> datetime:
-    """Returns when a check is due, given its latest attempt. A check that keeps failing would otherwise stay the
-    longest overdue, and take the turns of all others.
-    """
-    if attempt is None or attempt.state is OperationState.COMPLETED:
-        return due_at
-    return max(due_at, attempt.updated_at + RETRY_AFTER)
-
-
-def _has_just_failed(attempt: Operation | None, now: datetime) -> bool:
-    """Returns whether a check has failed or was cancelled too recently to be tried again."""
-    return postponed(now, attempt) > now
 
 
 def _routine_checks(backups: Sequence[Backup]) -> Iterable[tuple[datetime, BackupCheck]]:
