@@ -220,7 +220,7 @@ class Resolver:
         """
         if may_be_ours(query.labels):
             return not messages.has_records(packet)
-        return messages.rcode_of(packet) == NXDOMAIN and self._ends_in_network_name(query)
+        return messages.rcode_of(packet) in (NXDOMAIN, messages.SERVFAIL) and self._ends_in_network_name(query)
 
     def _ends_in_network_name(self, query: DnsQuery) -> bool:
         endings = tuple(f".{name.lower()}" for name in self._network_names())

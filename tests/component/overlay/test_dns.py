@@ -357,17 +357,23 @@ async def test_only_an_internal_container_is_answered_when_its_engine_forwards_n
     assert addrs(DNSRecord.parse(reply)) == expected
 
 
+@pytest.mark.parametrize("name", ["web", "web.app"])
 async def test_before_the_first_state_only_external_names_pass_an_engine_that_forwards_nothing(
-    bench: Bench,
+    bench: Bench, name: str
 ) -> None:
-    resolver = Resolver(
-        bench.upstream, DnsMetrics(None), own_addr=ADDR, network_names=lambda: ["App"], hold_s=0.01
-    )
+    resolver = Resolver(bench.upstream, DnsMetrics(None), own_addr=ADDR, network_names=lambda: ["App"], hold_s=5.0)
     resolver.set_client("task", [CLIENT], ["n1"])
-    for name in ("example.com", "web", "web.app"):
+
+    async def ask(name: str) -> DNSRecord:
         question = messages.read(DNSRecord.question(name).pack(), tcp=False)
         assert isinstance(question, messages.DnsQuery)
-        await resolver.answer(question, "task", tcp=False, engine=FailingEngine(tuple))
+        return DNSRecord.parse(await resolver.answer(question, "task", tcp=False, engine=FailingEngine(tuple)))
+
+    asking = asyncio.ensure_future(ask(name))
+    assert addrs(await ask("example.com")) == ["192.0.2.1"]
+    assert not asking.done()
+    resolver.update(state(1))
+    assert addrs(await asking) == ["10.0.0.2"]
     assert bench.host.asked == ["example.com."]
 
 
