@@ -251,7 +251,8 @@ def test_a_missing_image_fails_the_drill(swarm: Cluster, tmp_path: Path) -> None
     notes.up(notes_project(image, "true"))
     notes.compose("backup")
     notes.compose("down")
-    # The swarm keeps a saved copy of the image until two healthy deployments have followed the backup's.
+    # The swarm saves the images of the present deployment and of the last healthy one before it. So it takes two
+    # different deployments without the backup's image before the saved copy goes.
     notes.up(notes_project("busybox:latest", "true"))
     notes.up(notes_project("busybox:latest", "exit 0"))
     is_saved = f"grep -qsF {image} {lab.datadir}/*/pyswarm/agent/images/saved/*.image"
