@@ -1,8 +1,7 @@
 """Who may reach a service's published ports, and which of them are probably meant to be private. Pure."""
 
 from collections.abc import Iterator, Mapping, Sequence
-from ipaddress import ip_address, ip_network
-from itertools import product
+from ipaddress import IPv4Network, IPv6Network, collapse_addresses, get_mixed_type_key, ip_address, ip_network
 
 from pyswarm.common.docker.labels import DOMAIN_ALLOW_LABEL, PORTS_ALLOW_LABEL
 from pyswarm.common.domains.labels import labels_of, lost_protection
@@ -88,22 +87,31 @@ def kept_by_automatic_rollback(present: ServiceSpec, previous: ServiceSpec) -> d
             after = parse_allow(labels_of(present).get(label, ""))
         except InvalidArgument:
             continue  # a spec lacks the label, or an earlier release has stored it without reading it
-        if before == after:
-            continue
         shared = _shared_networks(before, after)
-        if shared and not set(before) <= set(shared):
-            kept[label] = ",".join(shared[:MAX_ALLOWED_NETWORKS])
+        if shared and shared != _merged(before):
+            # No list may be longer. Leaving networks out locks clients out, but admits nobody.
+            kept[label] = ",".join(str(network) for network in shared[:MAX_ALLOWED_NETWORKS])
     return kept
 
 
-def _shared_networks(first: Sequence[str], second: Sequence[str]) -> list[str]:
-    """Returns the networks, in CIDR notation, whose addresses are in both lists."""
-    shared = []
-    for one, other in product(map(ip_network, first), map(ip_network, second)):
-        if one.overlaps(other):
-            # Of two networks that overlap, the one with the longer prefix lies within the other.
-            shared.append(str(one if one.prefixlen >= other.prefixlen else other))
-    return list(dict.fromkeys(shared))
+def _merged(texts: Sequence[str]) -> list[IPv4Network | IPv6Network]:
+    """Returns the shortest sorted list of networks that has the same addresses as the networks ``texts``."""
+    networks = [ip_network(text) for text in texts]
+    ipv4 = [network for network in networks if isinstance(network, IPv4Network)]
+    ipv6 = [network for network in networks if isinstance(network, IPv6Network)]
+    return [*collapse_addresses(ipv4), *collapse_addresses(ipv6)]
+
+
+def _shared_networks(first: Sequence[str], second: Sequence[str]) -> list[IPv4Network | IPv6Network]:
+    """Returns the shortest sorted list of networks whose addresses are in both lists."""
+    shared, outer = [], None
+    # In this order, a network follows the one that contains it, which can only come from the other merged list.
+    for network in sorted(_merged(first) + _merged(second), key=get_mixed_type_key):
+        if outer is not None and network.overlaps(outer):
+            shared.append(network)
+        else:
+            outer = network
+    return shared
 
 
 def opened_ports(before: ServiceSpec, after: ServiceSpec) -> Iterator[str]:

@@ -63,6 +63,7 @@ from pyswarm.common.services.readiness import (
     readiness_of,
     wanted_global_slots,
 )
+from pyswarm.common.services.rollback_notes import split_note
 from pyswarm.common.services.start_waits import AWAITS_HEALTH, AWAITS_PORT, is_overdue
 from pyswarm.common.services.stop_reasons import HELD, NOT_RESTARTED
 
@@ -285,14 +286,15 @@ class _ServiceHealth:
         """
         update, task = _update_of(service), self._last_failed
         state = update.get("State", "")
-        cause = f"{_name(task, snapshot)}: {_error(task)}" if task else update.get("Message", "")
+        message, note = split_note(update.get("Message", "").removeprefix("update rolled back: "))
+        cause = f"{_name(task, snapshot)}: {_error(task)}" if task else message
         if state in _PAUSED or (state.startswith("rollback") and update.get("StartedAt") != self._earlier_update):
             if task is None and not self._has_update_failed:
                 # Tasks are read before services, so the one that failed may be only in the next snapshot.
                 self._has_update_failed = True
                 return ServiceProgress(Phase.RESTARTING, "its update has failed")
             return ServiceProgress(
-                Phase.FAILED, f"{_PAUSED.get(state, 'its update was rolled back')}: {cause}", task
+                Phase.FAILED, f"{_PAUSED.get(state, 'its update was rolled back')}: {cause}{note}", task
             )
         if last := _given_up(service, snapshot.current_tasks(service)):
             text = f"{_name(last, snapshot)}: {_error(last)}; {NOT_RESTARTED}{reason_to_stay_ended(last)}"

@@ -9,6 +9,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.tasks.progress.tasks import Lines
 from pyswarm.cli.tasks.states import has_failed, name_of, one_line
+from pyswarm.common.services.rollback_notes import split_note
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
@@ -19,8 +20,8 @@ _DEPENDENCY_PAUSED = ", whose update is paused"
 #: tasks that fail although the update went on.
 _CULPRIT = re.compile(r" of task (\w+)$")
 _FAILING = re.compile(r"; (\d+ tasks? fails?)$")
-#: After this text, the message of a rollback lists what the service keeps.
-_STAYS = "; stays with "
+#: The message of a rollback begins with this text if a failure of the update has caused the rollback.
+_ROLLED_BACK = "update rolled back"
 
 
 class UpdateOutcome:
@@ -48,11 +49,12 @@ class UpdateOutcome:
         status = service.get("UpdateStatus") or {}
         state, message = status.get("State", ""), status.get("Message", "")
         if state in _PAUSED:
-            raise CliError(f"{_PAUSED[state]}: {message}{self._reason(message)}")
+            raise CliError(f"{_PAUSED[state]}: {self._explained(message)}")
         if state == "rollback_started":
             if not self.is_going_back and message:
                 lines.set("rollback", message)
-                self._cause = message.removeprefix("update rolled back")
+                is_automatic = message.startswith(_ROLLED_BACK)
+                self._cause = message.removeprefix(_ROLLED_BACK) if is_automatic else f": {message}"
             self.is_going_back = True
         elif state == "rollback_completed":
             self._end = self._end or ("" if converged else message)
@@ -80,17 +82,15 @@ class UpdateOutcome:
         if self._end:
             lines.set("rollback", self._end)
         if undone:
-            raise CliError(f"service update rolled back{self._rollback_details()}")
+            raise CliError(f"service update rolled back{self._explained(self._cause)}")
         if self._failing:
             kind = "rollback" if self.is_going_back else "update"
             raise CliError(f"service {kind} completed, but {self._failing}{self._reason('')}")
 
-    def _rollback_details(self) -> str:
-        """Returns why the update was rolled back, followed by what the service keeps."""
-        cause, marker, kept = self._cause.partition(_STAYS)
-        # The note on a version of a secret or config, ``db@1: with db@2, REASON``, has the task's error already.
-        reason = "" if ": " in kept else self._reason(cause)
-        return f"{cause}{reason}{marker}{kept}"
+    def _explained(self, message: str) -> str:
+        """Returns the manager's ``message`` with the failed task's error, before its note on what stays."""
+        cause, note = split_note(message)
+        return f"{cause}{self._reason(cause)}{note}"
 
     def _reason(self, message: str) -> str:
         """Returns ``: web.2: REASON`` for the task that the manager's ``message`` names or, if the message is

@@ -5,7 +5,6 @@ secret or config: it gets each new version (``common.docker.secret_versions``).
 """
 
 from collections.abc import Mapping
-from typing import Final
 
 from msgspec.structs import replace
 
@@ -15,8 +14,6 @@ from pyswarm.common.types import ContainerSpec, Service, TaskSpec
 
 #: The id of a version for each secret or config.
 Versions = Mapping[FileKey, str]
-#: In the status of a rollback, this text precedes the versions to which the service went back.
-STAYS: Final = "; stays with "
 
 
 def followed(template: TaskSpec) -> dict[FileKey, str]:

@@ -12,7 +12,7 @@ from pyswarm.common.docker.secrets_configs import FileKey
 from pyswarm.common.types import Config, LeftBy, Secret, Service, TaskSpec
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.consensus.state.references import file_content
-from pyswarm.manager.resources.fileversions.following import STAYS, followed
+from pyswarm.manager.resources.fileversions.following import followed
 
 #: For how many services a version says why they left it: no object may grow without end.
 MAX_REASONS = 100
@@ -20,15 +20,15 @@ MAX_REASONS = 100
 
 def leave(
     tx: Transaction, service: Service, template: TaskSpec, why: str = "", only: Collection[FileKey] | None = None
-) -> str:
+) -> list[str]:
     """Records that the service, by rolling back to the earlier task ``template``, gives up newer versions of the
     secrets and configs that it does not pin to a version number. Each such version notes the service, so that the
     service is not updated to it again automatically. The note has the reason ``why``, unless the version lists
     ``MAX_REASONS`` other services already. If ``only`` is given, just the versions of these secrets and configs
     get the note.
 
-    Returns a text for the service's update status that names the older versions to which it returns, such as ``;
-    stays with db@1``, or an empty string if it gives up no version.
+    Returns a text for the service's update status about each older version to which the service returns, such as
+    ``db@1``.
     """
     before = followed(template)
     messages = []
@@ -44,7 +44,7 @@ def leave(
         name = split_name(file.spec.name)[0]
         because = f": with {versioned(name, number_of(version))}, {why}" if why else ""
         messages.append(f"{versioned(name, number_of(kept))}{because}")
-    return f"{STAYS}{'; '.join(messages)}" if messages else ""
+    return messages
 
 
 def has_left(version: Secret | Config, service_id: str) -> bool:

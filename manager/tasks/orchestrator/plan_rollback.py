@@ -15,8 +15,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from pyswarm.common.services.rollback_notes import split_note
 from pyswarm.common.types import SECOND_NS, Service, ServiceSpec, UpdateConfig, UpdateStatus
-from pyswarm.manager.resources.fileversions.following import STAYS, followed, only_brings_versions, with_versions
+from pyswarm.manager.resources.fileversions.following import followed, only_brings_versions, with_versions
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.meaning import means_same
 
@@ -86,8 +87,9 @@ def with_new_deadline(service: Service, at: datetime) -> Service:
     status = service.update_status
     if status is None or not (status.state == UPDATING or (is_halted(service) and NO_PROGRESS in status.message)):
         return service
-    is_back = status.state == ROLLBACK_PAUSED
-    return replace(service, update_status=rolling_back(at, "rollback resumed") if is_back else started(at))
+    if status.state == ROLLBACK_PAUSED:
+        return replace(service, update_status=rolling_back(at, f"rollback resumed{_note(service)}"))
+    return replace(service, update_status=started(at))
 
 
 def waited_for(service: Service) -> str:
@@ -191,11 +193,10 @@ def completed(service: Service, at: datetime, failing: int = 0) -> UpdateStatus:
     back = _state(service) == ROLLBACK_STARTED
     message = "rollback completed" if back else "update completed"
     if back and service.update_status is not None:
-        # The message keeps what no task records: why the update made no progress, and which versions of secrets
-        # and configs the service stays with.
-        earlier = service.update_status.message
-        _, marker, details = earlier.partition(NO_PROGRESS if NO_PROGRESS in earlier else STAYS)
-        message += marker + details
+        # The message keeps what no task records: why the update made no progress, and what the service stays with.
+        cause, note = split_note(service.update_status.message)
+        _, marker, details = cause.partition(NO_PROGRESS)
+        message += marker + details + note
     if failing:
         message += f"; {failing} {'task fails' if failing == 1 else 'tasks fail'}"
     return UpdateStatus(
@@ -221,7 +222,7 @@ def when_failed(service: Service, cause: str) -> act.SetUpdateStatus | act.RollB
     no progress, ``continue`` acts like ``pause``.
     """
     if _state(service) == ROLLBACK_STARTED:
-        return _halt(service, ROLLBACK_PAUSED, f"rollback paused{cause}")
+        return _halt(service, ROLLBACK_PAUSED, f"rollback paused{cause}{_note(service)}")
     if goes_back_on_failure(service):
         return act.RollBack(f"update rolled back{cause}")
     return _halt(service, PAUSED, f"update paused{cause}")
@@ -240,6 +241,10 @@ def _halt(service: Service, state: str, message: str) -> act.SetUpdateStatus:
 
 def _state(service: Service) -> str:
     return service.update_status.state if service.update_status is not None else ""
+
+
+def _note(service: Service) -> str:
+    return split_note(service.update_status.message)[1] if service.update_status is not None else ""
 
 
 def started_at(service: Service) -> datetime | None:

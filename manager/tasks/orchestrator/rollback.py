@@ -7,13 +7,13 @@ from msgspec.structs import replace
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.ids import new_id
 from pyswarm.common.services.published_ports import kept_by_automatic_rollback
+from pyswarm.common.services.rollback_notes import note_of
 from pyswarm.common.types import ENGINE_NETWORKS, GivenAuth, Service, ServiceSpec, TaskState
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.consensus.state.references import missing_files
 from pyswarm.manager.resources.allocator.endpoints import allocate_endpoint
 from pyswarm.manager.resources.allocator.ingress import ensure_ingress
 from pyswarm.manager.resources.domains.closed_paths import update_closed_paths
-from pyswarm.manager.resources.fileversions.following import STAYS
 from pyswarm.manager.resources.fileversions.leaving import leave
 from pyswarm.manager.tasks.orchestrator.actions import NoteVersion, RollBack
 from pyswarm.manager.tasks.orchestrator.details import end_of
@@ -50,11 +50,11 @@ def roll_back(tx: Transaction, service: Service, action: RollBack) -> Service:
     why = _reason(tx.view, service, action.message)
     stays = leave(tx, service, spec.task_template, why, [] if action.is_noted else None)
     if kept:
-        stays += f"{STAYS}the new restrictions in {' and '.join(kept)}"
+        stays.append(f"the new restrictions in {' and '.join(kept)}")
     back = replace(
         replaced_spec(service, spec),
         previous_spec=None,
-        update_status=rolling_back(tx.now, action.message + stays),
+        update_status=rolling_back(tx.now, action.message + note_of(stays)),
         pull_auth=service.previous_pull_auth,
         previous_pull_auth=GivenAuth(),
         previous_dependencies_met=None,

@@ -263,6 +263,20 @@ async def test_no_rollback_removes_the_protection(swarm: ComposeSwarm) -> None:
     assert image_and_allowed() == protected
 
 
+async def test_compose_up_says_which_protection_its_rollback_keeps(swarm: ComposeSwarm) -> None:
+    deploy = {
+        "update_config": {"monitor": "50ms", "failure_action": "rollback"},
+        "rollback_config": {"monitor": "1ms"},
+    }
+    labels = {"pyswarm.domain": "shop.test"}
+    swarm.write({"web": {"image": "web", "deploy": {**deploy, "labels": labels}}})
+    await swarm.compose("up")
+    labels["pyswarm.domain.allow"] = "192.0.2.0/24"
+    swarm.write({"web": {"image": "missing", "deploy": {**deploy, "labels": labels}}})
+    error = (await swarm.compose("up", code=1)).partition("Error: ")[2]
+    assert "; stays with the new restrictions in pyswarm.domain.allow" in error
+
+
 async def test_the_status_says_where_options_are_not_applied(swarm: ComposeSwarm) -> None:
     await swarm.pyswarm(*CREATE, "--domain=shop.test", "--domain-allow=192.0.2.1", "web")
     await swarm.pyswarm(*CREATE, "--name=open", "--domain=app.test", "web")

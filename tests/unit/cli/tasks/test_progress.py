@@ -256,8 +256,7 @@ STUCK = ": no task came up for 1m0s; web.1: pending"
         (f" {EARLY}{RESTRICTIONS}", RESTRICTIONS, f" {EARLY}: web.2: task: non-zero exit (3){RESTRICTIONS}"),
         (None, RESTRICTIONS, f": web.2: task: non-zero exit (3){RESTRICTIONS}"),
         (None, f"{RESTRICTIONS}; 1 task fails", f": web.2: task: non-zero exit (3){RESTRICTIONS}"),
-        (f" {EARLY}{VERSION}", VERSION, f" {EARLY}{VERSION}"),
-        (None, VERSION, VERSION),
+        (f" {EARLY}{VERSION}", VERSION, f" {EARLY}: web.2: task: non-zero exit (3){VERSION}"),
         (STUCK, STUCK, STUCK),
         (None, STUCK, STUCK),
     ],
@@ -274,9 +273,20 @@ def test_an_automatic_rollback_says_why_and_what_stays_whether_or_not_its_start_
     assert str(caught.value) == f"service update rolled back{details}"
 
 
+def test_a_rollback_that_another_user_asked_for_is_named_as_the_cause(quick: None) -> None:
+    client: Any = Daemon([task(1, "running")], updating("rollback_started", "manually requested rollback"))
+    with pytest.raises(CliError, match=r"^service update rolled back: manually requested rollback$"):
+        convergence.wait_converged(client, "web")
+
+
 @pytest.mark.parametrize(
     ("state", "message", "text"),
     [
+        (
+            "rollback_paused",
+            f"rollback paused {EARLY}{RESTRICTIONS}",
+            f"rollback paused: rollback paused {EARLY}: web.2: task: non-zero exit (3){RESTRICTIONS}",
+        ),
         (
             "paused",
             f"update paused {EARLY}",

@@ -1,0 +1,18 @@
+"""The note with which the status message of an automatic rollback ends. It lists the older versions of secrets and
+configs to which the service has returned, and the new restrictions that the service keeps. Pure.
+"""
+
+from collections.abc import Sequence
+
+_STAYS = "; stays with "
+
+
+def note_of(kept: Sequence[str]) -> str:
+    """Returns the note that lists what a service keeps, such as ``; stays with db@1``, or an empty string."""
+    return _STAYS + "; ".join(kept) if kept else ""
+
+
+def split_note(message: str) -> tuple[str, str]:
+    """Returns a status message without its note, and the note, which is empty if the message has none."""
+    cause, marker, kept = message.partition(_STAYS)
+    return cause, marker + kept
