@@ -5,12 +5,13 @@ import os
 import shlex
 import time
 from pathlib import Path
+from queue import Queue
 
 import pytest
 from support.bind import SECRET, ZONE
 from support.created_swarm import CreatedSwarm, installed_hosts
 from support.lab_inbox import inbox_on
-from support.smtp_server import mail_url
+from support.smtp_server import Mail, mail_url
 from support.volume_commands import pyswarm
 from support.zones import wait_named, zone_at_bind
 
@@ -40,6 +41,16 @@ def report(event: str, cut_s: float) -> None:
     print(
         f"from the power cut to {event}: {time.monotonic() - cut_s:.0f} s, at a load of {os.getloadavg()[0]:.1f}"
     )
+
+
+def next_mail_beside_unsent_data(inbox: Queue[Mail], timeout_s: float) -> Mail:
+    """Skips the mail about the data that h3 has set aside. That data is announced together with the return of h3,
+    or a few seconds before or after it.
+    """
+    mail = inbox.get(timeout=timeout_s)
+    if "writes that are only on h3" in mail["subject"] and "RESOLVED" not in mail["text"]:
+        return inbox.get(timeout=timeout_s)
+    return mail
 
 
 @pytest.mark.timeout(1500)
@@ -74,7 +85,7 @@ def test_the_leader_with_the_database_is_lost_and_then_the_quorum(tmp_path: Path
             assert [each.strip() for each in swarm.orders()] == ["order", "order"]
 
             swarm.lab.up(3)
-            mail = inbox.get(timeout=300)
+            mail = next_mail_beside_unsent_data(inbox, 300)
             print(mail["text"])
             assert "RESOLVED: Manager h3 is down\n" in mail["text"].replace("\r", "")
             assert "Node h3 is back." in mail["text"]
@@ -82,10 +93,7 @@ def test_the_leader_with_the_database_is_lost_and_then_the_quorum(tmp_path: Path
             assert dns.records() == foreign | {f"{SHOP}. 60 A {swarm.lab.ip(host)}" for host in swarm.hosts}
 
         swarm.lab.off("h2", "h3")
-        mail = inbox.get(timeout=180)
-        # The data that h3 has set aside is announced with its return, or a few seconds later.
-        if "writes that are only on h3" in mail["subject"]:
-            mail = inbox.get(timeout=180)
+        mail = next_mail_beside_unsent_data(inbox, 180)
         assert mail["subject"] == "[pyswarm] ERROR: Manager h1 cannot reach the other managers"
         assert "force-new-cluster" not in mail["text"]
         logs = list(swarm.lab.datadir.glob("h?/*.log"))
