@@ -33,6 +33,8 @@ log = get_logger("engine")
 _BRIDGE_OPTION = "com.docker.network.bridge.name"
 #: The settings of a container's connection to a network that its creator has chosen.
 _CHOSEN_SETTINGS = ("IPAMConfig", "Aliases", "Links", "DriverOpts", "MacAddress", "GwPriority")
+#: An engine can lose count of a network's endpoints, and counts them again only when it starts (moby/moby#42119).
+_STALE_ENDPOINTS = ", although no container runs on it; if this lasts, restart Docker Engine on this host"
 
 
 class LocalNetworks:
@@ -187,9 +189,14 @@ class LocalNetworks:
                 await network.delete()
         except EngineRefusal as exc:
             if "has active endpoints" in str(exc):
-                raise NetworkBusy(str(exc)) from exc
+                remedy = "" if await self._has_running_containers(engine_id) else _STALE_ENDPOINTS
+                raise NetworkBusy(f"{exc}{remedy}") from exc
             if exc.status != 404:
                 raise
+
+    async def _has_running_containers(self, engine_id: str) -> bool:
+        async with self._client.call("container_list"):
+            return bool(await self._client.docker.containers.list(filters=json.dumps({"network": [engine_id]})))
 
 
 def _labels(shown: Mapping[str, Any]) -> Mapping[str, str]:

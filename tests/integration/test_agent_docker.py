@@ -160,8 +160,9 @@ async def test_containers_get_their_networks_and_addresses(engine: DockerEngine,
     assert inspect(dockerd, "network", EGRESS)["Options"]["com.docker.network.bridge.enable_icc"] == "false"
     assert dockerd.sh("ip", "-o", "link", "show", "pswgw")
     assert set(await engine.network_ids()) == {app.network_id, back.network_id}
-    with pytest.raises(EngineError, match="active endpoints"):
+    with pytest.raises(EngineError, match="active endpoints") as busy:
         await engine.remove_network(app.network_id)
+    assert "restart Docker Engine" not in str(busy.value)
     await engine.stop(task.container_name, 2)
     await engine.remove_network(app.network_id)
     await engine.remove_network(app.network_id)
