@@ -88,13 +88,13 @@ def kept_by_automatic_rollback(present: ServiceSpec, previous: ServiceSpec) -> d
         except InvalidArgument:
             continue  # a spec lacks the label, or an earlier release has stored it without reading it
         shared = _shared_networks(before, after)
-        if shared and shared != _merged(before):
+        if shared and shared != merged_networks(before):
             # No list may be longer. Leaving networks out locks clients out, but admits nobody.
             kept[label] = ",".join(str(network) for network in shared[:MAX_ALLOWED_NETWORKS])
     return kept
 
 
-def _merged(texts: Sequence[str]) -> list[IPv4Network | IPv6Network]:
+def merged_networks(texts: Sequence[str]) -> list[IPv4Network | IPv6Network]:
     """Returns the shortest sorted list of networks that has the same addresses as the networks ``texts``."""
     networks = [ip_network(text) for text in texts]
     ipv4 = [network for network in networks if isinstance(network, IPv4Network)]
@@ -106,7 +106,7 @@ def _shared_networks(first: Sequence[str], second: Sequence[str]) -> list[IPv4Ne
     """Returns the shortest sorted list of networks whose addresses are in both lists."""
     shared, outer = [], None
     # In this order, a network follows the one that contains it, which can only come from the other merged list.
-    for network in sorted(_merged(first) + _merged(second), key=get_mixed_type_key):
+    for network in sorted(merged_networks(first) + merged_networks(second), key=get_mixed_type_key):
         if outer is not None and network.overlaps(outer):
             shared.append(network)
         else:

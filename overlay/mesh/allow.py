@@ -14,8 +14,9 @@ Pure.
 
 import hashlib
 from collections.abc import Iterable
-from ipaddress import IPv4Network, IPv6Network, collapse_addresses, ip_address
+from ipaddress import ip_address
 
+from pyswarm.common.services.published_ports import merged_networks
 from pyswarm.overlay.etcd.model import OverlayState, RestrictedPort
 from pyswarm.overlay.types import names
 from pyswarm.overlay.types.network import RESOLVER_ADDR, RESOLVER_PORT
@@ -126,6 +127,7 @@ def _by_family(allow: tuple[str, ...]) -> list[tuple[int, str, list[str]]]:
     """Splits an allowlist into IPv4 and IPv6. Returns, for each family, the IP version, the family's name in
     nftables, and its subnets, merged so that they do not overlap.
     """
-    v4 = collapse_addresses(IPv4Network(subnet) for subnet in allow if ":" not in subnet)
-    v6 = collapse_addresses(IPv6Network(subnet) for subnet in allow if ":" in subnet)
-    return [(4, "ip", [*map(str, v4)]), (6, "ip6", [*map(str, v6)])]
+    subnets = merged_networks(allow)
+    v4 = [str(subnet) for subnet in subnets if subnet.version == 4]
+    v6 = [str(subnet) for subnet in subnets if subnet.version == 6]
+    return [(4, "ip", v4), (6, "ip6", v6)]
