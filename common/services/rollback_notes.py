@@ -1,9 +1,13 @@
-"""The note with which the status message of an automatic rollback ends. It lists the older versions of secrets and
-configs to which the service has returned, and the new restrictions that the service keeps. Pure.
+"""The parts of an automatic rollback's status message that managers write and clients read. Pure.
+
+The message ends with a note, which lists the older versions of secrets and configs to which the service has
+returned, and the new restrictions that the service keeps.
 """
 
 from collections.abc import Sequence
 
+#: The message of an automatic rollback begins with this text.
+ROLLED_BACK = "update rolled back"
 _STAYS = "; stays with "
 
 

@@ -63,7 +63,7 @@ from pyswarm.common.services.readiness import (
     readiness_of,
     wanted_global_slots,
 )
-from pyswarm.common.services.rollback_notes import split_note
+from pyswarm.common.services.rollback_notes import ROLLED_BACK, split_note
 from pyswarm.common.services.start_waits import AWAITS_HEALTH, AWAITS_PORT, is_overdue
 from pyswarm.common.services.stop_reasons import HELD, NOT_RESTARTED
 
@@ -286,7 +286,7 @@ class _ServiceHealth:
         """
         update, task = _update_of(service), self._last_failed
         state = update.get("State", "")
-        message, note = split_note(update.get("Message", "").removeprefix("update rolled back: "))
+        message, note = split_note(update.get("Message", "").removeprefix(f"{ROLLED_BACK}: "))
         cause = f"{_name(task, snapshot)}: {_error(task)}" if task else message
         if state in _PAUSED or (state.startswith("rollback") and update.get("StartedAt") != self._earlier_update):
             if task is None and not self._has_update_failed:

@@ -9,7 +9,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.tasks.progress.tasks import Lines
 from pyswarm.cli.tasks.states import has_failed, name_of, one_line
-from pyswarm.common.services.rollback_notes import split_note
+from pyswarm.common.services.rollback_notes import ROLLED_BACK, split_note
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
@@ -20,8 +20,6 @@ _DEPENDENCY_PAUSED = ", whose update is paused"
 #: tasks that fail although the update went on.
 _CULPRIT = re.compile(r" of task (\w+)$")
 _FAILING = re.compile(r"; (\d+ tasks? fails?)$")
-#: The message of a rollback begins with this text if a failure of the update has caused the rollback.
-_ROLLED_BACK = "update rolled back"
 
 
 class UpdateOutcome:
@@ -53,8 +51,8 @@ class UpdateOutcome:
         if state == "rollback_started":
             if not self.is_going_back and message:
                 lines.set("rollback", message)
-                is_automatic = message.startswith(_ROLLED_BACK)
-                self._cause = message.removeprefix(_ROLLED_BACK) if is_automatic else f": {message}"
+                is_automatic = message.startswith(ROLLED_BACK)
+                self._cause = message.removeprefix(ROLLED_BACK) if is_automatic else f": {message}"
             self.is_going_back = True
         elif state == "rollback_completed":
             self._end = self._end or ("" if converged else message)

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.compatibility import features
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.services.rollback_notes import ROLLED_BACK
 from pyswarm.common.services.stop_reasons import GROUP_ELSEWHERE, SIDECAR_UNFIT
 from pyswarm.common.types import Node, NodeState, Service, Task, TaskState, timestamp
 from pyswarm.manager.access.users.isolation import find_dependency
@@ -280,9 +281,7 @@ class Orchestrator(StoreLoop):
         nodes = _nodes_of(view, None if service.spec.mode.is_global or limited else tasks)
         (now_s, since_s), evicted = self._times(), self._overbooked_task_ids()
         if dependency := dependency_gone_back(view, service, timestamp(now_s)):
-            return Plan(
-                (Step(service, (RollBack(f"update rolled back: its dependency {dependency} went back"),)),)
-            )
+            return Plan((Step(service, (RollBack(f"{ROLLED_BACK}: its dependency {dependency} went back"),)),))
         if waits_after_recovery(service):
             if renewals := renewal_steps(view, service, timestamp(now_s)):
                 return Plan(tuple(renewals))

@@ -15,7 +15,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from pyswarm.common.services.rollback_notes import split_note
+from pyswarm.common.services.rollback_notes import ROLLED_BACK, split_note
 from pyswarm.common.types import SECOND_NS, Service, ServiceSpec, UpdateConfig, UpdateStatus
 from pyswarm.manager.resources.fileversions.following import followed, only_brings_versions, with_versions
 from pyswarm.manager.tasks.orchestrator import actions as act
@@ -224,7 +224,7 @@ def when_failed(service: Service, cause: str) -> act.SetUpdateStatus | act.RollB
     if _state(service) == ROLLBACK_STARTED:
         return _halt(service, ROLLBACK_PAUSED, f"rollback paused{cause}{_note(service)}")
     if goes_back_on_failure(service):
-        return act.RollBack(f"update rolled back{cause}")
+        return act.RollBack(f"{ROLLED_BACK}{cause}")
     return _halt(service, PAUSED, f"update paused{cause}")
 
 
