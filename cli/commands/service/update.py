@@ -7,7 +7,7 @@ import click
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.parsing.base import command, pass_client, refused
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.cli.shared.key_values import changed_environment, changed_labels
+from pyswarm.cli.shared.key_values import changed_environment, changed_labels, pairs
 from pyswarm.cli.shared.output import emit, warn
 from pyswarm.cli.specs.digests import ImageResolver, unless_spread
 from pyswarm.cli.specs.domains import (
@@ -30,6 +30,7 @@ from pyswarm.cli.specs.secrets_configs import CONFIG, SECRET, change
 from pyswarm.cli.specs.spec import Spec, apply_shared
 from pyswarm.cli.specs.values import LABEL
 from pyswarm.cli.tasks.progress.convergence import wait_converged
+from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL, PROTECTION_LABELS
 from pyswarm.common.text import escaped
 
 
@@ -174,6 +175,19 @@ def not_there(spec: Spec, given: dict[str, Any]) -> list[str]:
     return missing + unpublished(published, given["publish_rm"])
 
 
+def _refuse_hidden_restrictions(spec: Spec, container_labels: dict[str, str]) -> None:
+    """Raises CliError if one of the new ``container_labels`` restricts access, but would have no effect because
+    the service has another value for that label. A rollback adds such labels to a service.
+    """
+    for label in (*PROTECTION_LABELS, PORTS_ALLOW_LABEL):
+        value = container_labels.get(label)
+        if value is not None and spec["Labels"].get(label, value) != value:
+            raise CliError(
+                f"the container label {label} would have no effect, because service {spec['Name']} has that label "
+                f"too: add --label-rm {label} to the command"
+            )
+
+
 def _apply(client: Client, spec: Spec, given: dict[str, Any]) -> None:
     """Applies options of ``service update`` to the service's spec in place: ``--args``, ``--force``, and those for
     labels, variables, groups, secrets, configs, networks, published ports, domains and cron schedules.
@@ -185,6 +199,7 @@ def _apply(client: Client, spec: Spec, given: dict[str, Any]) -> None:
     if given["force"]:
         template["ForceUpdate"] = template.get("ForceUpdate", 0) + 1
     spec["Labels"] = changed_labels(spec.get("Labels"), given["label_add"], given["label_rm"])
+    _refuse_hidden_restrictions(spec, pairs(given["container_label_add"]))
     own = changed_labels(container.get("Labels"), given["container_label_add"], given["container_label_rm"])
     if own or container.get("Labels"):
         container["Labels"] = own

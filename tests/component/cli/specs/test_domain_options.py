@@ -18,6 +18,7 @@ from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.specs.domains import require_protection, warn_if_not_served
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.compatibility.node_formats import with_format
+from pyswarm.common.domains.labels import labels_of
 from pyswarm.common.types import DomainOptions, DomainTarget, NodeDescription
 from pyswarm.common.types.domain_status import ListeningPort
 from pyswarm.manager.consensus.state import Transaction
@@ -275,6 +276,21 @@ async def test_compose_up_says_which_protection_its_rollback_keeps(swarm: Compos
     swarm.write({"web": {"image": "missing", "deploy": {**deploy, "labels": labels}}})
     error = (await swarm.compose("up", code=1)).partition("Error: ")[2]
     assert "; stays with the new restrictions in pyswarm.domain.allow" in error
+
+
+@pytest.mark.parametrize("label", ["pyswarm.domain.allow", "pyswarm.ports.allow"])
+async def test_a_restriction_that_a_label_of_the_service_would_hide_is_refused(
+    swarm: ComposeSwarm, label: str
+) -> None:
+    labels = {"pyswarm.domain": "shop.test", label: "10.1.0.0/16"}
+    swarm.write({"web": {"image": "web", "ports": ["8080:80"], "deploy": {"labels": labels}}})
+    await swarm.compose("up")
+    restrict = ("service", "update", "-d", "--no-resolve-image", f"--container-label-add={label}=10.1.2.3")
+
+    assert f"add --label-rm {label} to the command" in await swarm.pyswarm(*restrict, "app_web", code=1)
+    await swarm.pyswarm(*restrict, "--label-rm", label, "app_web")
+
+    assert labels_of(swarm.store.view.services.find("app_web").spec)[label] == "10.1.2.3"
 
 
 async def test_the_status_says_where_options_are_not_applied(swarm: ComposeSwarm) -> None:
