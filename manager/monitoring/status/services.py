@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from pyswarm.common.command_lines import command_line, option, quoted_command
 from pyswarm.common.docker.image_volumes import without_volumes
+from pyswarm.common.services.rollback_notes import split_note
 from pyswarm.common.services.start_times import START_GRACE
 from pyswarm.common.types import (
     EPOCH,
@@ -380,13 +381,14 @@ def _deleted_crash(view: View, service: Service, rolled_back_at: datetime) -> Ta
 
 
 def _explain_update(what: str, update: UpdateStatus, remedy: str, commands: tuple[str, ...]) -> Explanation:
-    """Returns an explanation from the update's message. What the message quotes of a task that made no progress
-    becomes the detail, because a cause is sent in notifications.
+    """Returns an explanation from the update's message. The parts of the message that may quote a task's error
+    become the detail, because a cause is sent in notifications.
     """
-    cause, detail = update.message, ""
+    cause, note = split_note(update.message)
+    obstacle = ""
     if rollback.NO_PROGRESS in cause:
-        cause, _, detail = cause.partition("; ")
-    return Explanation(what, sentence(cause), remedy, commands, detail)
+        cause, _, obstacle = cause.partition("; ")
+    return Explanation(what, sentence(cause), remedy, commands, (obstacle + note).removeprefix("; "))
 
 
 def _halted_problem(view: View, service: Service, update: UpdateStatus) -> Problem:

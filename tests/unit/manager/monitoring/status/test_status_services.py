@@ -170,6 +170,16 @@ def test_only_an_automatic_rollback_is_a_warning_and_only_for_a_day() -> None:
     assert not status_of(replace(WEB, update_status=replace(done, started_at=ago(DAY_S + 1))), *tasks).problems
 
 
+@pytest.mark.parametrize("state", ["rollback_started", "rollback_paused", "rollback_completed"])
+@pytest.mark.parametrize(("cause", "obstacle"), [("", ""), (": no task came up for 1m0s; pending", "pending; ")])
+def test_the_error_in_a_rollbacks_note_is_a_detail_and_no_cause(state: str, cause: str, obstacle: str) -> None:
+    note = 'stays with tok@1: with tok@2, task x failed: the health check printed "hunter2"'
+    update = UpdateStatus(state=state, started_at=ago(60), message=f"rollback{cause}; {note}")
+    (problem,) = status_of(replace(WEB, update_status=update), running(WEB)).problems
+    assert "hunter2" not in problem.cause
+    assert problem.detail == obstacle + note
+
+
 @pytest.mark.parametrize(("severity", "since_s"), [(Severity.ERROR, 5000), (Severity.WARNING, 19)])
 def test_an_error_keeps_its_start_but_does_not_take_that_of_a_warning(severity: Severity, since_s: int) -> None:
     (problem,) = status_of(*crashing(WEB), first_seen={("service/web", severity): ago(5000)}).problems
