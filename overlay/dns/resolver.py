@@ -190,7 +190,9 @@ class Resolver:
             return self._write(query, answer)
         if self._state is None and needs_state:
             return messages.failure(query)  # other servers would answer that there is no such name
-        return packet or await self._forward(query, source, tcp=tcp)
+        if packet is not None and not self._has_refused_to_forward(packet, source):
+            return packet
+        return await self._forward(query, source, tcp=tcp)
 
     async def _ask_engine(self, engine: Upstream, query: DnsQuery, *, tcp: bool) -> bytes | None:
         """Forwards a query to the Docker Engine's resolver and returns the response, or None if there is none.

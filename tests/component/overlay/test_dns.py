@@ -6,6 +6,7 @@ import struct
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import ExitStack, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -342,6 +343,13 @@ class FailingEngine(Upstream):
         return messages.failure(query)
 
 
+async def ask_as_task(resolver: Resolver, engine: Upstream, name: str) -> DNSRecord:
+    """Returns the response to the client ``task``, whose query has not passed the engine's resolver yet."""
+    question = messages.read(DNSRecord.question(name).pack(), tcp=False)
+    assert isinstance(question, messages.DnsQuery)
+    return DNSRecord.parse(await resolver.answer(question, "task", tcp=False, engine=engine))
+
+
 @pytest.mark.parametrize(
     ("egress_addr", "name", "expected"),
     [("", "example.com", ["192.0.2.1"]), ("", RESOLVER_NAME, [ADDR]), ("172.18.0.2", "example.com", [])],
@@ -351,10 +359,19 @@ async def test_only_an_internal_container_is_answered_when_its_engine_forwards_n
 ) -> None:
     bench.resolver.update(state(1))
     bench.resolver.set_client("task", [CLIENT], ["n1"], egress_addr=egress_addr)
-    question = messages.read(DNSRecord.question(name).pack(), tcp=False)
-    assert isinstance(question, messages.DnsQuery)
-    reply = await bench.resolver.answer(question, "task", tcp=False, engine=FailingEngine(tuple))
-    assert addrs(DNSRecord.parse(reply)) == expected
+    assert addrs(await ask_as_task(bench.resolver, FailingEngine(tuple), name)) == expected
+
+
+async def test_an_external_name_that_has_waited_for_the_first_state_is_forwarded(bench: Bench) -> None:
+    resolver = Resolver(bench.upstream, DnsMetrics(None), own_addr=ADDR, network_names=lambda: ["com"], hold_s=5.0)
+    resolver.set_client("task", [CLIENT], ["n1"])
+
+    asking = asyncio.ensure_future(ask_as_task(resolver, FailingEngine(tuple), "example.com"))
+    await asyncio.sleep(0)
+    assert not asking.done()
+    resolver.update(state(1))
+
+    assert addrs(await asking) == ["192.0.2.1"]
 
 
 @pytest.mark.parametrize("name", ["web", "web.app"])
@@ -363,11 +380,7 @@ async def test_before_the_first_state_only_external_names_pass_an_engine_that_fo
 ) -> None:
     resolver = Resolver(bench.upstream, DnsMetrics(None), own_addr=ADDR, network_names=lambda: ["App"], hold_s=5.0)
     resolver.set_client("task", [CLIENT], ["n1"])
-
-    async def ask(name: str) -> DNSRecord:
-        question = messages.read(DNSRecord.question(name).pack(), tcp=False)
-        assert isinstance(question, messages.DnsQuery)
-        return DNSRecord.parse(await resolver.answer(question, "task", tcp=False, engine=FailingEngine(tuple)))
+    ask = partial(ask_as_task, resolver, FailingEngine(tuple))
 
     asking = asyncio.ensure_future(ask(name))
     assert addrs(await ask("example.com")) == ["192.0.2.1"]
@@ -385,11 +398,7 @@ async def test_before_the_first_state_the_engine_does_not_deny_a_name_of_the_clu
         Upstream(tuple), DnsMetrics(None), own_addr=ADDR, network_names=lambda: ["App"], hold_s=5.0
     )
     resolver.set_client("task", [CLIENT], ["n1"])
-
-    async def ask(name: str) -> DNSRecord:
-        question = messages.read(DNSRecord.question(name).pack(), tcp=False)
-        assert isinstance(question, messages.DnsQuery)
-        return DNSRecord.parse(await resolver.answer(question, "task", tcp=False, engine=bench.upstream))
+    ask = partial(ask_as_task, resolver, bench.upstream)
 
     asking = asyncio.ensure_future(ask(name))
     assert addrs(await ask("example.com")) == ["192.0.2.1"]
