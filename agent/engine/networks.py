@@ -14,7 +14,7 @@ from aiodocker.networks import DockerNetwork
 from pyswarm.agent.engine.client import EngineClient, EngineRefusal
 from pyswarm.agent.engine.container_info import info_of_listed
 from pyswarm.agent.engine.endpoints import EGRESS
-from pyswarm.agent.engine.errors import NameConflict, NetworkBusy
+from pyswarm.agent.engine.errors import EngineError, NameConflict, NetworkBusy
 from pyswarm.agent.engine.subnets import egress_ipam
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.labels import EGRESS_LABEL, NETWORK_LABEL
@@ -34,7 +34,9 @@ _BRIDGE_OPTION = "com.docker.network.bridge.name"
 #: The settings of a container's connection to a network that its creator has chosen.
 _CHOSEN_SETTINGS = ("IPAMConfig", "Aliases", "Links", "DriverOpts", "MacAddress", "GwPriority")
 #: An engine can lose count of a network's endpoints, and counts them again only when it starts (moby/moby#42119).
-_STALE_ENDPOINTS = ", although no container runs on it; if this lasts, restart Docker Engine on this host"
+_STALE_ENDPOINTS = (
+    ", although no container runs on it; if this lasts a minute, drain this node and restart its Docker Engine"
+)
 
 
 class LocalNetworks:
@@ -189,14 +191,18 @@ class LocalNetworks:
                 await network.delete()
         except EngineRefusal as exc:
             if "has active endpoints" in str(exc):
-                remedy = "" if await self._has_running_containers(engine_id) else _STALE_ENDPOINTS
+                remedy = _STALE_ENDPOINTS if await self._is_known_to_be_empty(engine_id) else ""
                 raise NetworkBusy(f"{exc}{remedy}") from exc
             if exc.status != 404:
                 raise
 
-    async def _has_running_containers(self, engine_id: str) -> bool:
-        async with self._client.call("container_list"):
-            return bool(await self._client.docker.containers.list(filters=json.dumps({"network": [engine_id]})))
+    async def _is_known_to_be_empty(self, engine_id: str) -> bool:
+        """Returns whether no container runs on a network, and False if the engine does not say."""
+        try:
+            async with self._client.call("container_list"):
+                return not await self._client.docker.containers.list(filters=json.dumps({"network": [engine_id]}))
+        except EngineError:
+            return False
 
 
 def _labels(shown: Mapping[str, Any]) -> Mapping[str, str]:

@@ -162,7 +162,7 @@ async def test_containers_get_their_networks_and_addresses(engine: DockerEngine,
     assert set(await engine.network_ids()) == {app.network_id, back.network_id}
     with pytest.raises(EngineError, match="active endpoints") as busy:
         await engine.remove_network(app.network_id)
-    assert "restart Docker Engine" not in str(busy.value)
+    assert "restart its Docker Engine" not in str(busy.value)
     await engine.stop(task.container_name, 2)
     await engine.remove_network(app.network_id)
     await engine.remove_network(app.network_id)

@@ -11,23 +11,23 @@ from pyswarm.common.docker.labels import NETWORK_LABEL
 
 NETWORK = {"Id": "6ace81", "Name": "app", "Labels": {NETWORK_LABEL: "n1"}}
 REFUSAL = "error while removing network: network app id 6ace81 has active endpoints"
+REMEDY = (
+    ", although no container runs on it; if this lasts a minute, drain this node and restart its Docker Engine"
+)
 
 
 @pytest.mark.parametrize(
-    ("running", "remedy"),
-    [
-        ([{"Id": "c1"}], ""),
-        ([], ", although no container runs on it; if this lasts, restart Docker Engine on this host"),
-    ],
+    ("status", "listing", "remedy"),
+    [(200, [{"Id": "c1"}], ""), (200, [], REMEDY), (500, {"message": "the listing has failed"}, "")],
 )
 async def test_a_restart_is_suggested_only_if_no_container_runs_on_the_network(
-    running: list[dict[str, str]], remedy: str
+    status: int, listing: object, remedy: str
 ) -> None:
     async def answer(request: web.BaseRequest) -> web.Response:
         if request.method == "DELETE":
             return web.json_response({"message": REFUSAL}, status=403)
         if request.path.endswith("/containers/json"):
-            return web.json_response(running)
+            return web.json_response(listing, status=status)
         return web.json_response([NETWORK] if request.path.endswith("/networks") else NETWORK)
 
     async with RawTestServer(answer) as server:
