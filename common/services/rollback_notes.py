@@ -20,3 +20,9 @@ def split_note(message: str) -> tuple[str, str]:
     """Returns a status message without its note, and the note, which is empty if the message has none."""
     cause, marker, kept = message.partition(_STAYS)
     return cause, marker + kept
+
+
+def quotes_error(note: str, task_error: str) -> bool:
+    """Returns whether a note has a task's error already, as that on a version of a secret or config may."""
+    error = task_error.removeprefix("task: ")
+    return f": {error}" in note

@@ -222,15 +222,18 @@ def test_an_action_cannot_be_confirmed_once_it_would_be_another_one(swarm: Clust
 
 def test_an_automatic_rollback_disables_the_dialog_of_a_manual_one(swarm: Cluster, page: Page) -> None:
     options = ("--no-resolve-image", "--init", "--update-failure-action=rollback", "--update-monitor=10m")
-    pyswarm(swarm, "service", "create", "-d", "--name=fragile", *options, "busybox:latest", "sleep", "3600")
+    wide, narrow = "--label=pyswarm.ports.allow=10.0.0.0/8", "--label-add=pyswarm.ports.allow=10.1.0.0/16"
+    pyswarm(swarm, "service", "create", "-d", "--name=fragile", wide, *options, "busybox:latest", "sleep", "3600")
     (old,) = swarm.wait_running("fragile", 1)
-    pyswarm(swarm, "service", "update", "-d", "--args=sh -c 'until [ -e /x ]; do sleep 1; done; false'", "fragile")
+    failing = "--args=sh -c 'until [ -e /x ]; do sleep 1; done; false'"
+    pyswarm(swarm, "service", "update", "-d", failing, narrow, "fragile")
     visit(page, "/services/fragile")
     button(page, "Roll back").click()
     wait_until(lambda: swarm.wait_running("fragile", 1)[0].id != old.id, 60, "the new task runs")
     swarm.lab.sh("h1", "pyswarm", "service", "exec", "fragile", "touch", "/x", check=False)
     expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("This has changed")
     expect(button(page.get_by_role("dialog"), "Roll back")).to_be_disabled()
+    expect(page.locator("main")).to_contain_text("stays with the new restrictions in pyswarm.ports.allow")
     pyswarm(swarm, "service", "rm", "fragile")
 
 

@@ -63,7 +63,7 @@ from pyswarm.common.services.readiness import (
     readiness_of,
     wanted_global_slots,
 )
-from pyswarm.common.services.rollback_notes import ROLLED_BACK, split_note
+from pyswarm.common.services.rollback_notes import ROLLED_BACK, quotes_error, split_note
 from pyswarm.common.services.start_waits import AWAITS_HEALTH, AWAITS_PORT, is_overdue
 from pyswarm.common.services.stop_reasons import HELD, NOT_RESTARTED
 
@@ -282,7 +282,8 @@ class _ServiceHealth:
         """Returns the progress of a service that has failed, or None if the service may still come up.
 
         If an update has failed and no failed task is known yet, the first result is RESTARTING, so that the next
-        snapshot can name the task.
+        snapshot can name the task. The same goes for a failed task whose update is still under way, so that the
+        next snapshot can show whether the update is rolled back.
         """
         update, task = _update_of(service), self._last_failed
         state = update.get("State", "")
@@ -293,9 +294,13 @@ class _ServiceHealth:
                 # Tasks are read before services, so the one that failed may be only in the next snapshot.
                 self._has_update_failed = True
                 return ServiceProgress(Phase.RESTARTING, "its update has failed")
-            return ServiceProgress(
-                Phase.FAILED, f"{_PAUSED.get(state, 'its update was rolled back')}: {cause}{note}", task
-            )
+            outcome = _PAUSED.get(state, "its update was rolled back")
+            if task is not None and quotes_error(note, _error(task)):
+                return ServiceProgress(Phase.FAILED, f"{outcome}{note}", task)
+            return ServiceProgress(Phase.FAILED, f"{outcome}: {cause}{note}", task)
+        if self._is_hopeless and state == "updating" and not self._has_update_failed:
+            self._has_update_failed = True
+            return ServiceProgress(Phase.RESTARTING, "its update has failed", task)
         if last := _given_up(service, snapshot.current_tasks(service)):
             text = f"{_name(last, snapshot)}: {_error(last)}; {NOT_RESTARTED}{reason_to_stay_ended(last)}"
             return ServiceProgress(Phase.FAILED, text, last)

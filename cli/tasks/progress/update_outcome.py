@@ -9,7 +9,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.tasks.progress.tasks import Lines
 from pyswarm.cli.tasks.states import has_failed, name_of, one_line
-from pyswarm.common.services.rollback_notes import ROLLED_BACK, split_note
+from pyswarm.common.services.rollback_notes import ROLLED_BACK, quotes_error, split_note
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
@@ -88,11 +88,12 @@ class UpdateOutcome:
     def _explained(self, message: str) -> str:
         """Returns the manager's ``message`` with the failed task's error, before its note on what stays."""
         cause, note = split_note(message)
-        return f"{cause}{self._reason(cause)}{note}"
+        return f"{cause}{self._reason(cause, note)}{note}"
 
-    def _reason(self, message: str) -> str:
+    def _reason(self, message: str, note: str = "") -> str:
         """Returns ``: web.2: REASON`` for the task that the manager's ``message`` names or, if the message is
-        empty, for the last task that failed. The result is empty if there is no such task.
+        empty, for the last task that failed. The result is empty if there is no such task, or if the rollback's
+        ``note`` has the task's error.
         """
         culprit = _CULPRIT.search(message)
         if message and culprit is None:
@@ -106,4 +107,6 @@ class UpdateOutcome:
             return ""
         last = max(failed, key=lambda task: (task.get("CreatedAt", ""), task["ID"]))
         error = last["Status"].get("Err") or last["Status"].get("Message") or last["Status"]["State"]
+        if quotes_error(note, error):
+            return ""
         return f": {name_of(last)}: {one_line(error)}"

@@ -193,10 +193,11 @@ def completed(service: Service, at: datetime, failing: int = 0) -> UpdateStatus:
     back = _state(service) == ROLLBACK_STARTED
     message = "rollback completed" if back else "update completed"
     if back and service.update_status is not None:
-        # The message keeps what no task records: why the update made no progress, and what the service stays with.
+        # The message keeps what no task records: a cause other than a failed task, and what the service keeps.
         cause, note = split_note(service.update_status.message)
-        _, marker, details = cause.partition(NO_PROGRESS)
-        message += marker + details + note
+        if cause.startswith(f"{ROLLED_BACK}: "):
+            message += cause.removeprefix(ROLLED_BACK)
+        message += note
     if failing:
         message += f"; {failing} {'task fails' if failing == 1 else 'tasks fail'}"
     return UpdateStatus(

@@ -45,7 +45,7 @@ function reasonOf({ Status: { State, Message = "" }, Slots }) {
   const failed = /^rollback|paused/.test(State) ? Slots.flatMap(({ Old, New }) => [New, Old]).filter((task) => task?.Error) : [];
   const task = failed.find(({ ID }) => Message.includes(ID)) ?? failed[0];
   const isPlain = /^(update|rollback) (in progress|completed)$/.test(Message) || (task && Message.includes("early termination"));
-  const kept = Message.match(/; (stays with .*)/)?.[1];
+  const kept = Message.match(/; (stays with .*)/s)?.[1];
   const message = isPlain ? kept && `The service ${kept}.` : `${capitalized(Message)}.`;
   return [message, task && `${taskName(task.Name)} failed: ${taskError(task.Error)}`].filter(Boolean).join(" ");
 }

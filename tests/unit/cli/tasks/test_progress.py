@@ -246,7 +246,8 @@ def test_an_automatic_rollback_is_an_error_even_if_only_its_end_was_seen(
 
 
 RESTRICTIONS = "; stays with the new restrictions in pyswarm.domain.allow"
-VERSION = "; stays with tok@1: with tok@2, task x failed: it failed"
+VERSION = "; stays with tok@1: with tok@2, task x failed: non-zero exit (3)"
+DEPENDENCY = ": its dependency db went back"
 STUCK = ": no task came up for 1m0s; web.1: pending"
 
 
@@ -256,7 +257,9 @@ STUCK = ": no task came up for 1m0s; web.1: pending"
         (f" {EARLY}{RESTRICTIONS}", RESTRICTIONS, f" {EARLY}: web.2: task: non-zero exit (3){RESTRICTIONS}"),
         (None, RESTRICTIONS, f": web.2: task: non-zero exit (3){RESTRICTIONS}"),
         (None, f"{RESTRICTIONS}; 1 task fails", f": web.2: task: non-zero exit (3){RESTRICTIONS}"),
-        (f" {EARLY}{VERSION}", VERSION, f" {EARLY}: web.2: task: non-zero exit (3){VERSION}"),
+        (f" {EARLY}{VERSION}", VERSION, f" {EARLY}{VERSION}"),
+        (None, VERSION, VERSION),
+        (None, DEPENDENCY, DEPENDENCY),
         (STUCK, STUCK, STUCK),
         (None, STUCK, STUCK),
     ],

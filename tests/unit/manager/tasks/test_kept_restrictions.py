@@ -56,3 +56,17 @@ def test_the_status_names_what_stays_after_a_rollback_was_paused_and_resumed() -
     assert pause.status.message == f"rollback paused: no task came up for 1m0s{note}"
     resumed = plan_rollback.with_new_deadline(replace(service, update_status=pause.status), now)
     assert plan_rollback.completed(resumed, now).message == f"rollback completed{note}"
+
+
+@pytest.mark.parametrize(
+    ("cause", "kept"),
+    [
+        (": its dependency db went back", ": its dependency db went back"),
+        (" due to failure or early termination of task x", ""),
+    ],
+)
+def test_a_completed_rollback_names_its_cause_unless_a_task_records_it(cause: str, kept: str) -> None:
+    now = datetime(2024, 1, 1, tzinfo=UTC)
+    status = plan_rollback.rolling_back(now, f"update rolled back{cause}")
+    service = Service(id="s1", spec=ServiceSpec(), update_status=status)
+    assert plan_rollback.completed(service, now).message == f"rollback completed{kept}"

@@ -119,6 +119,24 @@ def test_an_unhealthy_task_gets_no_second_attempt() -> None:
     assert phase(ProjectHealth(["web"], snapshot(), START), 90, sick) is Phase.FAILED
 
 
+@pytest.mark.parametrize(
+    ("state", "note", "text"),
+    [
+        ("updating", "", "task web.1 on h1: unhealthy"),
+        ("rollback_started", "; stays with a label", "its update was rolled back: task web.1 on h1: unhealthy"),
+        ("rollback_started", "; stays with tok@1: task x failed: unhealthy", "its update was rolled back"),
+    ],
+)
+def test_the_outcome_of_an_update_is_awaited_once_after_its_task_has_failed(
+    state: str, note: str, text: str
+) -> None:
+    health, sick = ProjectHealth(["web"], snapshot(), START), task("web", "failed", Err="unhealthy")
+    assert phase(health, 90, sick, UpdateStatus={"State": "updating"}) is Phase.RESTARTING
+    update = {"State": state, "StartedAt": "now", "Message": f"a cause{note}"}
+    assert phase(health, 91, sick, UpdateStatus=update) is Phase.FAILED
+    assert health.statuses["web"].text == text + note
+
+
 @pytest.mark.parametrize(("has_timeout", "last"), [(False, Phase.FAILED), (True, Phase.STARTING)])
 def test_a_task_that_does_not_listen_gets_three_minutes_or_the_users_timeout(
     has_timeout: bool, last: Phase
