@@ -133,6 +133,8 @@ def test_a_clock_that_was_behind_costs_no_backup_and_no_date(shop: Shop, monkeyp
     before = three_days_of_backups(shop)
     dates = [shop.world.store.view.backups.find(each).started_at for each in before]
     shop.world.loop.offset_s = -30 * DAY_S
+    # After only one more backup, the rules for a volume's first and latest backups would keep all of them anyway.
+    shop.write_and_wait()
     shop.write_and_wait()
     assert len(shop.backup_ids()) > len(before)
     assert [shop.world.store.view.backups.find(each).started_at for each in before] == dates
