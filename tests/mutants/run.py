@@ -104,7 +104,10 @@ def _run_pytest(tests: tuple[str, ...], path: Path, limit_s: float, options: lis
 def first_failed_test(tests: tuple[str, ...], path: Path) -> str:
     """Runs the tests on the package in ``path``. Returns the first test that failed, or an empty string."""
     passed, output = _run_pytest(tests, path, TIME_LIMIT_S, ["-x"])
-    failed = [line.split()[1] for line in output.splitlines() if line.startswith(("FAILED ", "ERROR "))]
+    # A captured log line may begin with ERROR too.
+    failed = [
+        line.split()[1] for line in output.splitlines() if line.startswith(("FAILED tests/", "ERROR tests/"))
+    ]
     if not failed and not passed:
         raise InconclusiveError(output.strip().rpartition("\n")[2])
     return failed[0].removeprefix("tests/") if failed else ""
