@@ -41,7 +41,8 @@ def install_pyswarm() -> Path:
     (libraries,) = _VENV.glob("lib/python3.*/site-packages")
     shutil.copy(Path(__file__).with_name("missing_calls.py"), libraries / "sitecustomize.py")
     options = ("--quiet", "--disable-pip-version-check", "--constraint", "deploy/constraints.txt")
-    subprocess.run([python, "-m", "pip", "install", *options, "--editable", ".[dev]"], cwd=ROOT, check=True)
+    # The extra "e2e" has Playwright, with which a test of the proxy's retries drives a browser.
+    subprocess.run([python, "-m", "pip", "install", *options, "--editable", ".[dev,e2e]"], cwd=ROOT, check=True)
     subprocess.run([python, "--version"], check=True)
     return python
 
