@@ -22,7 +22,8 @@ def split_note(message: str) -> tuple[str, str]:
     return cause, marker + kept
 
 
-def quotes_error(note: str, task_error: str) -> bool:
-    """Returns whether a note has a task's error already, as that on a version of a secret or config may."""
-    error = task_error.removeprefix("task: ")
-    return f": {error}" in note
+def describes_task(note: str, task_id: str) -> bool:
+    """Returns whether a note says how a task has ended. A note about the version of a secret or config does so for
+    the task that has failed with the newer version.
+    """
+    return f"task {task_id} " in note

@@ -63,7 +63,7 @@ from pyswarm.common.services.readiness import (
     readiness_of,
     wanted_global_slots,
 )
-from pyswarm.common.services.rollback_notes import ROLLED_BACK, quotes_error, split_note
+from pyswarm.common.services.rollback_notes import ROLLED_BACK, describes_task, split_note
 from pyswarm.common.services.start_waits import AWAITS_HEALTH, AWAITS_PORT, is_overdue
 from pyswarm.common.services.stop_reasons import HELD, NOT_RESTARTED
 
@@ -295,7 +295,7 @@ class _ServiceHealth:
                 self._has_update_failed = True
                 return ServiceProgress(Phase.RESTARTING, "its update has failed")
             outcome = _PAUSED.get(state, "its update was rolled back")
-            if task is not None and quotes_error(note, _error(task)):
+            if task is not None and describes_task(note, task["ID"]):
                 return ServiceProgress(Phase.FAILED, f"{outcome}{note}", task)
             return ServiceProgress(Phase.FAILED, f"{outcome}: {cause}{note}", task)
         if self._is_hopeless and state == "updating" and not self._has_update_failed:

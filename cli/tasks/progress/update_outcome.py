@@ -9,7 +9,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.tasks.progress.tasks import Lines
 from pyswarm.cli.tasks.states import has_failed, name_of, one_line
-from pyswarm.common.services.rollback_notes import ROLLED_BACK, quotes_error, split_note
+from pyswarm.common.services.rollback_notes import ROLLED_BACK, describes_task, split_note
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
@@ -93,7 +93,7 @@ class UpdateOutcome:
     def _reason(self, message: str, note: str = "") -> str:
         """Returns ``: web.2: REASON`` for the task that the manager's ``message`` names or, if the message is
         empty, for the last task that failed. The result is empty if there is no such task, or if the rollback's
-        ``note`` has the task's error.
+        ``note`` describes the task already.
         """
         culprit = _CULPRIT.search(message)
         if message and culprit is None:
@@ -106,7 +106,7 @@ class UpdateOutcome:
         if not failed:
             return ""
         last = max(failed, key=lambda task: (task.get("CreatedAt", ""), task["ID"]))
-        error = last["Status"].get("Err") or last["Status"].get("Message") or last["Status"]["State"]
-        if quotes_error(note, error):
+        if describes_task(note, last["ID"]):
             return ""
+        error = last["Status"].get("Err") or last["Status"].get("Message") or last["Status"]["State"]
         return f": {name_of(last)}: {one_line(error)}"

@@ -47,7 +47,8 @@ function reasonOf({ Status: { State, Message = "" }, Slots }) {
   const isPlain = /^(update|rollback) (in progress|completed)$/.test(Message) || (task && Message.includes("early termination"));
   const kept = Message.match(/; (stays with .*)/s)?.[1];
   const message = isPlain ? kept && `The service ${kept}.` : `${capitalized(Message)}.`;
-  return [message, task && `${taskName(task.Name)} failed: ${taskError(task.Error)}`].filter(Boolean).join(" ");
+  const isDescribed = task && kept?.includes(`task ${task.ID} `);
+  return [message, task && !isDescribed && `${taskName(task.Name)} failed: ${taskError(task.Error)}`].filter(Boolean).join(" ");
 }
 
 function Bar({ slots }) {

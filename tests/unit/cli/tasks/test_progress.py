@@ -247,6 +247,7 @@ def test_an_automatic_rollback_is_an_error_even_if_only_its_end_was_seen(
 
 RESTRICTIONS = "; stays with the new restrictions in pyswarm.domain.allow"
 VERSION = "; stays with tok@1: with tok@2, task x failed: non-zero exit (3)"
+OTHER_TASK = "; stays with tok@1: with tok@2, task y failed: non-zero exit (3)"
 DEPENDENCY = ": its dependency db went back"
 STUCK = ": no task came up for 1m0s; web.1: pending"
 
@@ -289,6 +290,11 @@ def test_a_rollback_that_another_user_asked_for_is_named_as_the_cause(quick: Non
             "rollback_paused",
             f"rollback paused {EARLY}{RESTRICTIONS}",
             f"rollback paused: rollback paused {EARLY}: web.2: task: non-zero exit (3){RESTRICTIONS}",
+        ),
+        (
+            "rollback_paused",
+            f"rollback paused {EARLY}{OTHER_TASK}",
+            f"rollback paused: rollback paused {EARLY}: web.2: task: non-zero exit (3){OTHER_TASK}",
         ),
         (
             "paused",

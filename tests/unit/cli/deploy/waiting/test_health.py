@@ -124,7 +124,13 @@ def test_an_unhealthy_task_gets_no_second_attempt() -> None:
     [
         ("updating", "", "task web.1 on h1: unhealthy"),
         ("rollback_started", "; stays with a label", "its update was rolled back: task web.1 on h1: unhealthy"),
-        ("rollback_started", "; stays with tok@1: task x failed: unhealthy", "its update was rolled back"),
+        ("rollback_started", "; stays with tok@1: task web0 failed: unhealthy", "its update was rolled back"),
+        ("rollback_started", "; stays with tok@1: task web0 failed: unhea", "its update was rolled back"),
+        (
+            "rollback_paused",
+            "; stays with tok@1: task web9 failed: unhealthy",
+            "its rollback is paused: task web.1 on h1: unhealthy",
+        ),
     ],
 )
 def test_the_outcome_of_an_update_is_awaited_once_after_its_task_has_failed(
