@@ -184,7 +184,7 @@ def _refuse_hidden_restrictions(spec: Spec, container_labels: dict[str, str]) ->
         if value is not None and spec["Labels"].get(label, value) != value:
             raise CliError(
                 f"the container label {label} would have no effect, because service {spec['Name']} has that label "
-                f"too: add --label-rm {label} to the command"
+                f"too: add --label-rm {label} to the command, and leave out any other option that sets the label"
             )
 
 
@@ -199,11 +199,11 @@ def _apply(client: Client, spec: Spec, given: dict[str, Any]) -> None:
     if given["force"]:
         template["ForceUpdate"] = template.get("ForceUpdate", 0) + 1
     spec["Labels"] = changed_labels(spec.get("Labels"), given["label_add"], given["label_rm"])
-    _refuse_hidden_restrictions(spec, pairs(given["container_label_add"]))
     own = changed_labels(container.get("Labels"), given["container_label_add"], given["container_label_rm"])
     if own or container.get("Labels"):
         container["Labels"] = own
     apply_domains(spec, given, given["domain_add"], given["domain_rm"])
+    _refuse_hidden_restrictions(spec, pairs(given["container_label_add"]))
     apply_schedule(spec, given, is_new=False)
     if given["env_add"] or given["env_rm"]:
         container["Env"] = changed_environment(container.get("Env") or [], given["env_add"], given["env_rm"])

@@ -293,6 +293,18 @@ async def test_a_restriction_that_a_label_of_the_service_would_hide_is_refused(
     assert labels_of(swarm.store.view.services.find("app_web").spec)[label] == "10.1.2.3"
 
 
+async def test_a_restriction_that_another_option_would_hide_is_refused(swarm: ComposeSwarm) -> None:
+    await swarm.pyswarm(*CREATE, "--domain=shop.test", "web")
+    restrict = ("service", "update", "-d", "--container-label-add=pyswarm.domain.allow=10.1.2.3")
+
+    error = await swarm.pyswarm(*restrict, "--domain-allow=10.0.0.0/8", "app_web", code=1)
+    assert "leave out any other option that sets the label" in error
+    await swarm.pyswarm("service", "update", "-d", "--domain-allow=10.0.0.0/8", "app_web")
+    await swarm.pyswarm(*restrict, "--domain-allow=10.1.2.3", "app_web")
+
+    assert labels_of(swarm.store.view.services.find("app_web").spec)["pyswarm.domain.allow"] == "10.1.2.3"
+
+
 async def test_the_status_says_where_options_are_not_applied(swarm: ComposeSwarm) -> None:
     await swarm.pyswarm(*CREATE, "--domain=shop.test", "--domain-allow=192.0.2.1", "web")
     await swarm.pyswarm(*CREATE, "--name=open", "--domain=app.test", "web")
