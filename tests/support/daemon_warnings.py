@@ -28,7 +28,9 @@ def pytest_runtest_makereport(
 
 
 def warnings_in(folder: Path, since_s: float) -> Iterator[str]:
-    """Yields a line for each warning and error of a lab's daemons, which begins with its time."""
+    """Yields a text for each warning and error of a lab's daemons: a line that begins with the time, and the
+    traceback if there is one.
+    """
     for log in folder.glob("*/pyswarmd.log"):
         for line in log.read_text(errors="replace").splitlines():
             with suppress(ValueError, KeyError, TypeError):  # libraries write lines of their own
@@ -36,4 +38,5 @@ def warnings_in(folder: Path, since_s: float) -> Iterator[str]:
                 at = datetime.fromisoformat(said["timestamp"])
                 if said["level"] not in ("debug", "info") and at.timestamp() >= since_s:
                     text = f"{at:%T.%f} {log.parent.name} {said['event']} {said.get('reason', '')}"
-                    yield text.rstrip()[:MOST_CHARACTERS]
+                    traceback = said.get("exception", "")
+                    yield f"{text[:MOST_CHARACTERS]}\n{traceback}".rstrip()
