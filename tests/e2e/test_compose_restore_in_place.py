@@ -54,6 +54,9 @@ def project(request: pytest.FixtureRequest, swarm: Cluster, tmp_path: Path) -> I
 
 
 def restore_and_bring_back(project: PostgresProject) -> None:
+    # The first scheduled backup must not follow the manual backup, because the restore takes the newest.
+    listing = ("backup", "ls", "-q", f"{HOME}:{project.path}")
+    wait_until(lambda: pyswarm(project.cluster, *listing), 240, "the first backup is made", interval_s=2.0)
     project.mark("saved")
     project.compose("backup")
     project.mark("later")
