@@ -164,6 +164,7 @@ class Cluster(Object, frozen=True):
         Since(6, when=lambda number: number >= 6),
         Since(7, when=lambda number: number >= 7),
         Since(8, when=lambda number: number >= 8),
+        Since(9, when=lambda number: number >= 9),
     ] = 0
     #: The S3 stores of backups, and the recovery key.
     backup_stores: Annotated[BackupStores, Since(3)] = BackupStores()
