@@ -102,7 +102,7 @@ def parse(saved: str) -> Rules:
         elif line.startswith(":"):
             chains.setdefault(line[1:].partition(" ")[0], [])
         elif line.startswith("-A "):
-            _, chain, rule = line.split(" ", 2)
+            chain, _, rule = line.removeprefix("-A ").partition(" ")
             chains.setdefault(chain, []).append(rule)
     return tables
 
