@@ -4,6 +4,8 @@ import asyncio
 import os
 from pathlib import Path
 
+from pyswarm.common.runtime.readable import until_readable
+
 
 async def watch_process(container_id: str, pid: int) -> bool:
     """Waits until a container's process has ended, and returns True.
@@ -18,10 +20,8 @@ async def watch_process(container_id: str, pid: int) -> bool:
         descriptor = os.pidfd_open(pid)
     except (ProcessLookupError, FileNotFoundError):
         return False
-    loop, ended = asyncio.get_running_loop(), asyncio.Event()
     try:
-        loop.add_reader(descriptor, ended.set)
-        return await ended.wait()
+        await until_readable(descriptor)
     finally:
-        loop.remove_reader(descriptor)
         os.close(descriptor)
+    return True

@@ -5,7 +5,7 @@ import socket
 import struct
 from collections import Counter
 
-from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, uninterrupted
 from pyswarm.common.runtime.connection_limit import ConnectionLimit
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.dns import messages
@@ -67,6 +67,10 @@ class QueryHandler:
         for listener in (udp, tcp):
             listener.setblocking(False)
         self._addr = udp.getsockname()[0]
+        # If this were cancelled half-way, uvloop would keep a socket open that `stop` knows nothing of.
+        await uninterrupted(self._serve(udp, tcp))
+
+    async def _serve(self, udp: socket.socket, tcp: socket.socket) -> None:
         self._tcp = await asyncio.start_server(self._connected, sock=tcp)
         self._udp, _ = await asyncio.get_running_loop().create_datagram_endpoint(
             lambda: _Datagrams(self), sock=udp

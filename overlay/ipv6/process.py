@@ -14,10 +14,12 @@ import signal
 import socket
 import subprocess
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import NamedTuple
+from typing import IO, NamedTuple, cast
 
+from pyswarm.common.runtime.asyncio_tasks import uninterrupted
+from pyswarm.common.runtime.readable import until_readable
 from pyswarm.common.system.programs import find_program
 from pyswarm.common.text import one_line
 from pyswarm.overlay.errors import OverlayError
@@ -39,6 +41,7 @@ _ENGINE_DIRECTORIES = "/usr/local/libexec/docker:/usr/libexec/docker:/usr/local/
 _LAUNCHER = 'echo $$ >&0; ulimit -n 1048576 2>/dev/null; exec "$@" 3>&1 >/dev/null 2>&1'
 _LISTENS = b"0\n"
 _START_TIMEOUT_S = 20.0
+_READ_BYTES = 4096
 _MAX_REASON_CHARS = 200
 _IN_USE = "another program listens there"
 _SOCKET_KINDS = {"tcp": socket.SOCK_STREAM, "udp": socket.SOCK_DGRAM}
@@ -157,9 +160,9 @@ class RelayProcesses:
         relays = {port: relay for port, relay in self._relays.items() if port.protocol == "tcp"}
         if not relays:
             return {}
-        # A relay's own pidfd is closed when the relay ends, which may be while the thread works.
-        processes = {port: (relay.pid, os.dup(relay.pidfd)) for port, relay in relays.items()}
-        return await asyncio.to_thread(_end_idle_connections, processes, max_connections)
+        with ExitStack() as opened:
+            processes = {port: (relay.pid, _duplicate_pidfd(relay, opened)) for port, relay in relays.items()}
+            return await uninterrupted(asyncio.to_thread(_end_idle_connections, processes, max_connections))
 
     async def stop(self, ports: Iterable[RelayPort]) -> None:
         """Stops relaying these ports, which cuts their connections, and returns once the ports are free."""
@@ -185,7 +188,7 @@ class RelayProcesses:
                 self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
                 with self._udp.new_relay(RELAY_TARGET, RELAY_UID) as (command, control_fd):
                     await self._run(_ALL_UDP, command, "the UDP relay", [control_fd])
-            await self._udp.ask("open", [listener.fileno()])
+            await self._udp.ask("open", listener)
         self._is_restricted[port] = is_restricted
 
     async def _tell_udp_relay(self, request: str) -> None:
@@ -204,16 +207,19 @@ class RelayProcesses:
         relay, plain, filtered = self._relays[port], self._path(port), self._path(port, _FILTERED)
         with suppress(FileNotFoundError):
             plain.rename(filtered)
-        # The relay's own pidfd is closed when the relay ends, which may be while the thread works.
-        await asyncio.to_thread(_restrict_and_close, relay.pid, os.dup(relay.pidfd), is_restricted=is_restricted)
+        with ExitStack() as opened:
+            pidfd = _duplicate_pidfd(relay, opened)
+            await uninterrupted(
+                asyncio.to_thread(tcp_relay.restrict_sockets, relay.pid, pidfd, is_restricted=is_restricted)
+            )
         if not is_restricted:
             filtered.rename(plain)
 
     async def _restrict_udp_port(self, port: RelayPort, *, is_restricted: bool) -> None:
-        lent_fds = await self._udp.ask(f"lend {port.number}") if port.number in self._udp.numbers else []
-        if not lent_fds:
+        listener = await self._udp.ask(f"lend {port.number}") if port.number in self._udp.numbers else None
+        if listener is None:
             raise OSError(errno.ENOTCONN, "its socket was not found")
-        with socket.socket(fileno=lent_fds[0]) as listener:
+        with listener:
             set_admission(listener, is_restricted=is_restricted)
 
     async def _run(self, port: RelayPort, command: list[str], name: str, pass_fds: Sequence[int] = ()) -> None:
@@ -251,7 +257,14 @@ class RelayProcesses:
                 env={},
                 start_new_session=True,
             )
-        self._watch(port, child.pid, os.pidfd_open(child.pid), child)
+        try:
+            pidfd = os.pidfd_open(child.pid)
+        except OSError:
+            # A relay that nobody watches would keep its port, and never be restricted or stopped.
+            with child:
+                child.kill()
+            raise
+        self._watch(port, child.pid, pidfd, child)
         return child
 
     def _watch(self, port: RelayPort, pid: int, pidfd: int, child: subprocess.Popen[bytes] | None) -> None:
@@ -270,8 +283,9 @@ class RelayProcesses:
         relay = self._unwatch(port)
         if relay.child is not None:
             relay.child.poll()
-        self._path(port).unlink(missing_ok=True)
-        self._path(port, _FILTERED).unlink(missing_ok=True)
+        for path in (self._path(port), self._path(port, _FILTERED)):
+            with suppress(OSError):  # a file that is left has no lock, and so stands for no relay
+                path.unlink()
         relay.ended.set()
         if port in self._stopping:
             self._stopping.remove(port)
@@ -317,25 +331,26 @@ def _bound_socket(port: RelayPort, *, is_restricted: bool) -> socket.socket:
     return sock
 
 
-def _restrict_and_close(pid: int, pidfd: int, *, is_restricted: bool) -> None:
-    try:
-        tcp_relay.restrict_sockets(pid, pidfd, is_restricted=is_restricted)
-    finally:
-        os.close(pidfd)
+def _duplicate_pidfd(relay: _Relay, opened: ExitStack) -> int:
+    """Returns a duplicate of the relay's pidfd for a thread, which ``opened`` closes. The relay's own pidfd is
+    closed when the relay ends, which may be while the thread works.
+    """
+    pidfd = os.dup(relay.pidfd)
+    opened.callback(os.close, pidfd)
+    return pidfd
 
 
 def _end_idle_connections(
     processes: dict[RelayPort, tuple[int, int]], max_connections: int
 ) -> dict[RelayPort, int]:
-    """Limits the connections of the TCP relays with these ids and pidfds, and closes the pidfds. Returns how many
-    connections were ended, for each port that had too many. Blocking.
+    """Limits the connections of the TCP relays with these ids and pidfds. Returns how many connections were
+    ended, for each port that had too many. Blocking.
     """
     ended = {}
     for port, (pid, pidfd) in processes.items():
         with suppress(OSError):  # the relay has ended
             if count := tcp_relay.end_idle_connections(pid, pidfd, max_connections):
                 ended[port] = count
-        os.close(pidfd)
     return ended
 
 
@@ -343,17 +358,15 @@ async def _read_report(child: subprocess.Popen[bytes]) -> bytes:
     """Returns the status that a starting relay writes to its pipe: a line with ``0`` if it listens, or
     a line with ``1`` and then the error. Returns empty bytes if the process ends without a status, or hangs.
     """
-    reader = asyncio.StreamReader()
-    pipe, _ = await asyncio.get_running_loop().connect_read_pipe(
-        lambda: asyncio.StreamReaderProtocol(reader), child.stdout
-    )
-    try:
+    report = b""
+    with cast(IO[bytes], child.stdout) as pipe, suppress(TimeoutError):
         async with asyncio.timeout(_START_TIMEOUT_S):
-            return await reader.read()
-    except TimeoutError:
-        return b""
-    finally:
-        pipe.close()
+            while True:
+                await until_readable(pipe.fileno())
+                if not (data := os.read(pipe.fileno(), _READ_BYTES)):
+                    return report
+                report += data
+    return b""
 
 
 def _open_owner(path: Path) -> tuple[int, int] | None:

@@ -5,7 +5,7 @@ import os
 import socket
 import sys
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from pyswarm.overlay.ipv6 import udp_relay
@@ -33,21 +33,29 @@ class UdpControl:
             fd = control.fileno()
             yield [sys.executable, "-I", "-S", udp_relay.__file__, target, str(uid), str(fd)], fd
 
-    async def ask(self, request: str, fds: Sequence[int] = ()) -> list[int]:
-        """Sends a request with the descriptors ``fds``, and returns the descriptors of the reply."""
-        reply, lent_fds = await asyncio.to_thread(self._exchange, request, fds)
+    async def ask(self, request: str, sock: socket.socket | None = None) -> socket.socket | None:
+        """Sends a request, with the socket ``sock`` if one is given. Returns the socket that comes with the reply,
+        or None.
+        """
+        # A caller that is cancelled closes its socket while the thread goes on. The thread would then send the
+        # relay whichever file has got that descriptor, so it gets a duplicate of its own.
+        sent = [] if sock is None else [sock.dup()]
+        reply, lent = await asyncio.to_thread(self._exchange, request, sent)
         if not reply:
             raise ConnectionError("the relay has ended")
         self.numbers = frozenset(int(number) for number in reply.split()[1:])
-        return lent_fds
+        return lent
 
-    def _exchange(self, request: str, fds: Sequence[int]) -> tuple[bytes, list[int]]:
-        with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as connection, self._socket_path() as path:
+    def _exchange(self, request: str, sent: Sequence[socket.socket]) -> tuple[bytes, socket.socket | None]:
+        """Sends a request with the sockets ``sent``, closes these sockets, and returns the reply. Blocking."""
+        with ExitStack() as opened:
+            fds = [opened.enter_context(sock).fileno() for sock in sent]
+            connection = opened.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET))
             connection.settimeout(_TIMEOUT_S)
-            connection.connect(path)
+            connection.connect(opened.enter_context(self._socket_path()))
             socket.send_fds(connection, [request.encode()], fds)
             reply, lent_fds, _, _ = socket.recv_fds(connection, _MAX_REPLY_BYTES, 1)
-            return reply, lent_fds
+        return reply, socket.socket(fileno=lent_fds[0]) if lent_fds else None
 
     @contextmanager
     def _socket_path(self) -> Iterator[str]:

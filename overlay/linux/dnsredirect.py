@@ -7,6 +7,7 @@ The flag ``owner`` ties the table to the netlink socket that made it. Nobody els
 removes it when that socket is closed, and then the engine's resolver answers again.
 """
 
+import errno
 import fcntl
 import os
 import secrets
@@ -62,6 +63,7 @@ _PRIORITY = -106
 _PORT_IDS = range(1 << 30, 1 << 31)
 _SIOCGSKNS = 0x894C
 _BACKLOG = 32
+_CLOSED = "the container's DNS sockets are closed"
 
 
 class DnsRedirect(NamedTuple):
@@ -124,15 +126,20 @@ class DnsRedirect(NamedTuple):
     @contextmanager
     def _entered(self) -> Iterator[None]:
         """Runs the block in the container's network namespace. Raises OSError."""
-        namespace = fcntl.ioctl(self.udp.fileno(), _SIOCGSKNS) if self.udp.fileno() >= 0 else -1
+        if (descriptor := self.udp.fileno()) < 0:
+            raise OSError(errno.EBADF, _CLOSED)
+        namespace = fcntl.ioctl(descriptor, _SIOCGSKNS)
         try:
+            # The event loop may have closed the socket meanwhile, and a socket of the host or of another container
+            # may have got its descriptor.
+            if self.udp.fileno() < 0:
+                raise OSError(errno.EBADF, _CLOSED)
             with entered(f"/proc/self/fd/{namespace}"):
                 yield
         except OverlayError as exc:
             raise OSError(str(exc)) from exc
         finally:
-            if namespace >= 0:
-                os.close(namespace)
+            os.close(namespace)
 
 
 def namespace_at(path: str) -> int:

@@ -78,8 +78,11 @@ class Nft:
             raise OverlayError("libnftables gives no context")
         library.nft_ctx_buffer_output(self._context)
         library.nft_ctx_buffer_error(self._context)
-        if self._socket is None and _next_descriptor() >= _HIGHEST_DESCRIPTOR:
-            self.close()  # other threads have opened many files meanwhile
+        with contextlib.ExitStack() as undo:
+            undo.callback(self.close)
+            # Other threads may have opened many files meanwhile.
+            if self._socket is not None or _next_descriptor() < _HIGHEST_DESCRIPTOR:
+                undo.pop_all()
 
     def __enter__(self) -> Self:
         return self

@@ -11,6 +11,7 @@ import select
 import socket
 import struct
 from collections.abc import Iterator
+from contextlib import ExitStack
 
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux import nsid, rtnetlink
@@ -36,39 +37,40 @@ class Sandboxes:
         self._folder = ""
         #: Namespaces that had no number here when last asked. Most never get one.
         self._unnumbered: set[str] = set()
-        self._wake = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
-        self._socket = socket.socket(
-            socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK, socket.NETLINK_ROUTE
-        )
         try:
-            self._socket.bind((0, rtnetlink.RTMGRP_IPV4_IFADDR))
-            nsid.listen_to_all_namespaces(self._socket)
+            with ExitStack() as opened:
+                # Each end belongs to one thread, so that neither uses a descriptor that the other has closed.
+                self._stopper, self._stopped = map(opened.enter_context, socket.socketpair())
+                kind = socket.SOCK_RAW | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK
+                self._socket = opened.enter_context(socket.socket(socket.AF_NETLINK, kind, socket.NETLINK_ROUTE))
+                self._socket.bind((0, rtnetlink.RTMGRP_IPV4_IFADDR))
+                nsid.listen_to_all_namespaces(self._socket)
+                opened.pop_all()
         except OSError as exc:
-            self.free()
             raise OverlayError(f"cannot hear of containers' addresses: {exc.strerror}") from exc
 
     def close(self) -> None:
         """Stops the listening for containers' new addresses: the generator `given`, which yields them, returns. It
-        may be called from any thread.
+        may be called from any thread, and also after `free`.
         """
-        os.eventfd_write(self._wake, 1)
+        self._stopper.close()
 
     def free(self) -> None:
-        """Closes the netlink socket, and the eventfd through which `close` stops the listening. Call it after the
+        """Closes the netlink socket, and the socket through which `close` stops the listening. Call it after the
         generator `given`, which reads both, has ended.
         """
         self._socket.close()
-        os.close(self._wake)
+        self._stopped.close()
 
     def given(self) -> Iterator[tuple[str, int]]:
         """Yields each IPv4 address that is added in another network namespace, with that namespace's ID, until
         `close` is called. Notifications for which the kernel had no room are lost.
         """
         poller = select.poll()
-        for descriptor in (self._socket.fileno(), self._wake):
-            poller.register(descriptor, select.POLLIN)
+        for sock in (self._socket, self._stopped):
+            poller.register(sock, select.POLLIN)
         while True:
-            if self._wake in dict(poller.poll()):
+            if self._stopped.fileno() in dict(poller.poll()):
                 return
             try:
                 data, ancillary, _, _ = self._socket.recvmsg(1 << 16, nsid.ANCILLARY_BYTES)

@@ -8,6 +8,7 @@ from pathlib import Path
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.runtime.readable import until_readable
 from pyswarm.overlay.proxy.access_log import AccessLog
 from pyswarm.overlay.proxy.log_format import parse_summary
 from pyswarm.overlay.proxy.metrics import RequestMetrics
@@ -44,7 +45,7 @@ class RequestLog:
 
     async def _read(self, fd: int) -> None:
         while True:
-            await _readable(fd)
+            await until_readable(fd)
             # This empties the pipe, and haproxy writes each line at once, so no line is cut.
             self._handle(os.read(fd, PIPE_BYTES).split(b"\n"))
             await self._clock.sleep(_BATCH_S)
@@ -72,12 +73,3 @@ class RequestLog:
                 is_failing = True
             else:
                 is_failing = False
-
-
-async def _readable(fd: int) -> None:
-    loop, readable = asyncio.get_running_loop(), asyncio.Event()
-    loop.add_reader(fd, readable.set)
-    try:
-        await readable.wait()
-    finally:
-        loop.remove_reader(fd)

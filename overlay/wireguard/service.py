@@ -282,9 +282,9 @@ class WireGuard:
         if self._watched is not None:
             if self._watched[0] == pid:
                 return
-            loop.remove_reader(self._watched[1])
-            os.close(self._watched[1])
-            self._watched = None
+            (_, pidfd), self._watched = self._watched, None
+            loop.remove_reader(pidfd)
+            os.close(pidfd)
         if pid is not None:
             try:
                 self._watched = (pid, os.pidfd_open(pid))

@@ -1,6 +1,7 @@
 """The IPv6 relays with the engine's real docker-proxy, in a namespace. Servers take the place of the mesh."""
 
 import asyncio
+import errno
 import os
 import re
 import signal
@@ -11,11 +12,13 @@ from pathlib import Path
 
 import pytest
 from support.agents import until
+from support.descriptors import only_free_descriptors, open_descriptors
 from support.env import require_binary
 from support.overlay_net import run
 
 from pyswarm.agent.host.listening import read_sockets
 from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState, PublishedPort, ServiceEntry
 from pyswarm.overlay.host.leftovers import remove_leftover_relays
 from pyswarm.overlay.ipv6 import process
@@ -253,3 +256,36 @@ async def test_the_file_of_an_ended_relay_never_leads_to_another_process(run_dir
     bystander.terminate()
     assert await bystander.wait() == -signal.SIGTERM
     assert list(run_dir.iterdir()) == []
+
+
+async def test_a_relay_that_cannot_be_watched_does_not_keep_its_port(
+    run_dir: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    launched = []
+
+    def no_descriptor(pid: int) -> int:
+        launched.append(pid)
+        raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
+
+    with monkeypatch.context() as patched:
+        patched.setattr(os, "pidfd_open", no_descriptor)
+        with pytest.raises(OverlayError, match="Too many open files"):
+            await process.RelayProcesses(run_dir).start(RelayPort("tcp", WEB.published))
+    assert [Path(f"/proc/{pid}").exists() for pid in launched] == [False]
+
+
+async def test_relays_outlast_a_lack_of_descriptors_and_a_pid_file_that_cannot_be_removed(run_dir: Path) -> None:
+    processes, ports = process.RelayProcesses(run_dir), [RelayPort("tcp", 8000), RelayPort("tcp", 8001)]
+    for port in ports:
+        await processes.start(port)
+    before = open_descriptors()
+    with only_free_descriptors(1), pytest.raises(OSError, match="Too many open files"):
+        await processes.end_idle_connections(1)
+    assert open_descriptors() <= before
+    obstacle = run_dir / "ipv6" / "filtered_tcp-8000.pid"
+    obstacle.mkdir()
+    try:
+        await asyncio.wait_for(processes.stop(ports), 30)
+    finally:
+        obstacle.rmdir()
+    assert (processes.running, relay_pids()) == (frozenset(), {})

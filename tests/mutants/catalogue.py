@@ -18,6 +18,7 @@ import of_daemon
 import of_data_kinds
 import of_data_path
 import of_data_walks
+import of_descriptors
 import of_domain_options
 import of_domain_status
 import of_domains
@@ -128,6 +129,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_mounts.MUTANTS,
     *of_image_volumes.MUTANTS,
     *of_data_walks.MUTANTS,
+    *of_descriptors.MUTANTS,
     *of_path_files.MUTANTS,
     *of_projects.MUTANTS,
     *of_compose_keys.MUTANTS,

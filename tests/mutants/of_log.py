@@ -206,7 +206,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "folder-not-locked",
         "two processes never share a data folder",
         "DirectoryLock.__init__",
-        "            fcntl.flock(self._fd, fcntl.LOCK_EX | fcntl.LOCK_NB)\n",
+        "            fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)\n",
         "            pass\n",
         f"{JOURNAL}::test_a_folder_that_is_in_use_or_of_another_node_or_cluster_is_refused",
     ),

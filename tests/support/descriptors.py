@@ -1,9 +1,10 @@
-"""A process that has so many open files that select() fails for all new ones."""
+"""Processes that have many open files, or may open only a few more."""
 
+import gc
 import os
 import resource
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 
 #: FD_SETSIZE, see select(2).
 SELECT_LIMIT = 1024
@@ -23,3 +24,28 @@ def low_descriptors_taken() -> Iterator[None]:
             descriptor = os.open(os.devnull, os.O_RDONLY)
             stack.callback(os.close, descriptor)
         yield
+
+
+@contextmanager
+def only_free_descriptors(count: int) -> Iterator[None]:
+    """Lets this process open only ``count`` more files during the block."""
+    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+    gc.disable()  # A collection could close files of earlier tests.
+    probes = [os.open(os.devnull, os.O_RDONLY) for _ in range(count + 1)]
+    for probe in probes:
+        os.close(probe)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (probes[-1], limits[1]))
+    try:
+        yield
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, limits)
+        gc.enable()
+
+
+def open_descriptors() -> set[tuple[str, str]]:
+    """Returns the number and the file of each open descriptor of this process."""
+    found = set()
+    for number in os.listdir("/proc/self/fd"):
+        with suppress(FileNotFoundError):  # that of the listing itself
+            found.add((number, os.readlink(f"/proc/self/fd/{number}")))
+    return found

@@ -94,7 +94,8 @@ class SharedLogin:
         """Unlocks the directory. With ``keep``, an open connection is left for the next command."""
         if not (keep and self._socket.exists()):
             self.end()
-        os.close(self._lock_fd)
+        fd, self._lock_fd = self._lock_fd, -1
+        os.close(fd)
 
 
 def _claim_directory(prefix: str) -> tuple[Path, int]:

@@ -173,13 +173,13 @@ class DirectoryLock:
     """An exclusive file lock that keeps other processes out of a data folder. The lock ends with the process."""
 
     def __init__(self, path: Path) -> None:
-        self._fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        self._file = os.fdopen(os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600), "rb", buffering=0)
         try:
-            fcntl.flock(self._fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError as exc:
-            os.close(self._fd)
+            self._file.close()
             raise RaftStorageError(f"{path.parent} is in use by another manager process") from exc
 
     def release(self) -> None:
-        """Releases the lock, so that another process can use the folder."""
-        os.close(self._fd)
+        """Releases the lock, so that another process can use the folder. A second call does nothing."""
+        self._file.close()

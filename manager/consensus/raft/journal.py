@@ -397,11 +397,11 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
         try:
             self._disk.sync_dir(self._folder)
         except OSError as exc:
+            self._disk.close(fd)
             # It is unknown whether the new segment will exist after a restart, so neither it nor the old segment
             # can be continued.
             raise RaftStorageError(f"cannot write to {self._folder}: {exc.strerror}") from exc
-        if self._fd >= 0:
-            self._disk.close(self._fd)
+        self.close()
         self._fd, self._end, self._cipher = fd, len(data), cipher
         segment.max_index = max((item[1] for item in first), default=0)
         self._segments.append(segment)
@@ -468,6 +468,7 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
 
     def close(self) -> None:
         """Closes the segment file to which the log is being written."""
-        if self._fd >= 0:
-            self._disk.close(self._fd)
-            self._fd = -1
+        # Linux frees the descriptor also if the close fails.
+        fd, self._fd = self._fd, -1
+        if fd >= 0:
+            self._disk.close(fd)

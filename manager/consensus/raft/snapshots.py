@@ -102,7 +102,8 @@ class SnapshotReader:
             return bytes(min(PART_BYTES, self.size - number * PART_BYTES))
 
     def close(self) -> None:
-        self._disk.close(self._fd)
+        fd, self._fd = self._fd, -1
+        self._disk.close(fd)
 
 
 class SnapshotStore:
@@ -252,10 +253,10 @@ class SnapshotStore:
 
     def drop_incoming(self) -> None:
         """Closes and deletes the temporary file of the snapshot that is being received, if there is one."""
-        if self._incoming is not None:
-            self._incoming.close()
-            self._disk.unlink(self._incoming.path)
-            self._incoming = None
+        incoming, self._incoming = self._incoming, None
+        if incoming is not None:
+            incoming.close()
+            self._disk.unlink(incoming.path)
 
 
 class IncomingSnapshot:
@@ -322,4 +323,5 @@ class IncomingSnapshot:
         return self.received == self.size
 
     def close(self) -> None:
-        self._disk.close(self._fd)
+        fd, self._fd = self._fd, -1
+        self._disk.close(fd)

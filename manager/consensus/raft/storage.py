@@ -4,6 +4,7 @@
 
 import random
 from collections.abc import Callable
+from contextlib import ExitStack
 from pathlib import Path
 
 import msgspec
@@ -59,11 +60,14 @@ class RaftStorage:
             self.keys.forget_old()
 
     def close(self) -> None:
-        """Closes all files, and then releases the folder's lock."""
-        self.witness.close()
-        self.snapshots.drop_incoming()
-        self.journal.close()
-        self._lock.release()
+        """Closes all files, and then releases the folder's lock. An error in one step does not keep the later
+        steps from running.
+        """
+        with ExitStack() as afterwards:
+            afterwards.callback(self._lock.release)
+            afterwards.callback(self.journal.close)
+            afterwards.callback(self.snapshots.drop_incoming)
+            self.witness.close()
 
 
 def open_storage(

@@ -165,8 +165,8 @@ class LiveTree:
     def _enter(self, directory: bytes) -> int:
         if directory != self._current_path:
             opened = _descend(os.dup(self._top), directory)
-            os.close(self._current)
-            self._current_path, self._current = directory, opened
+            previous, self._current, self._current_path = self._current, opened, directory
+            os.close(previous)
         return self._current
 
 

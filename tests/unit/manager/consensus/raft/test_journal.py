@@ -443,3 +443,35 @@ def test_files_of_a_newer_release_are_not_called_damaged(tmp_path: Path, name: s
     path.write_bytes(content)
     with pytest.raises(RaftStorageError, match=r"has format 9, .* newer release of pyswarm; start that one again"):
         opened(tmp_path)
+
+
+@pytest.mark.parametrize("failing", ["close", "unlink"])
+def test_each_file_is_closed_once_although_the_disk_fails(tmp_path: Path, failing: str) -> None:
+    closed: list[int] = []
+
+    class Broken(Disk):
+        fails = ""
+
+        def close(self, fd: int) -> None:
+            closed.append(fd)
+            super().close(fd)
+            self.fail_at("close")
+
+        def unlink(self, path: Path) -> None:
+            self.fail_at("unlink")
+            super().unlink(path)
+
+        def fail_at(self, step: str) -> None:
+            if step == self.fails:
+                raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    disk = Broken()
+    storage = opened(tmp_path, disk)
+    storage.snapshots.receive(10, 3, 1000)
+    closed.clear()
+    disk.fails = failing
+    with pytest.raises(OSError, match="Input/output error"):
+        storage.close()
+    opened(tmp_path).close()  # The lock was released.
+    storage.close()
+    assert len(closed) == len(set(closed)) == 2
