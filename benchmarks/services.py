@@ -76,7 +76,7 @@ def _arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     for option, choices, default in (
         ("--only", (*ON_SHARED_CLUSTERS, *ON_OWN_LABS), "idle,update,rotate,traffic,lost"),
-        ("--systems", tuple(PREFIXES), "pyswarm,0.7,swarm"),
+        ("--systems", tuple(PREFIXES), "pyswarm,0.8,swarm"),
     ):
         parser.add_argument(
             option, type=some_of(choices), default=default, help=f"some of {','.join(choices)} [{default}]"

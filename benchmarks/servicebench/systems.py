@@ -17,7 +17,15 @@ from servicebench.operations import create_service, make_network, remove_service
 
 MANAGERS = 3
 #: The lab's prefix for each system that can be measured: this checkout, Docker Swarm, and earlier releases.
-PREFIXES = {"pyswarm": "bserv", "swarm": "bswarm", "0.4": "bold", "0.5": "blast", "0.6": "bsix", "0.7": "bseven"}
+PREFIXES = {
+    "pyswarm": "bserv",
+    "swarm": "bswarm",
+    "0.4": "bold",
+    "0.5": "blast",
+    "0.6": "bsix",
+    "0.7": "bseven",
+    "0.8": "beight",
+}
 _STARTED_AT_ONCE = 6
 
 #: The compared clusters, by system.

@@ -255,6 +255,6 @@ class Scenario:
 
 
 if __name__ == "__main__":
-    chosen = RELEASES[sys.argv[1] if len(sys.argv) > 1 else "0.7"]
+    chosen = RELEASES[sys.argv[1] if len(sys.argv) > 1 else "0.8"]
     chosen.install()
     sys.exit(int(upgrade_volumes(chosen) > 0))

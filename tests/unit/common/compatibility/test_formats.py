@@ -136,7 +136,7 @@ def test_every_field_newer_than_the_first_release_is_marked_with_its_format() ->
     assert dict(fields_of_format(1)) == first_release
 
 
-@pytest.mark.parametrize("number", [2, 3, 4, 5, 6, 7])
+@pytest.mark.parametrize("number", [2, 3, 4, 5, 6, 7, 8])
 def test_every_field_newer_than_a_later_release_is_marked_with_its_format(number: int) -> None:
     assert dict(fields_of_format(number)) == released_fields(number)
 
