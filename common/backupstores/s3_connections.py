@@ -13,6 +13,7 @@ from urllib3.connection import HTTPConnection, HTTPSConnection
 
 from pyswarm.common.backups.swarm_file import MAX_BACKUP_BYTES
 from pyswarm.common.runtime.limited_response import LimitedResponse
+from pyswarm.common.security.private_cas import accept_private_cas
 
 #: A transfer may take any time, as long as ``PIECE_BYTES`` of it move in each such period.
 STALL_TIMEOUT_S = 60.0
@@ -75,6 +76,7 @@ class S3Connections(urllib3.PoolManager):
     """
 
     def __init__(self, *, uses_tls: bool) -> None:
+        accept_private_cas()
         super().__init__(
             maxsize=_MAX_CONNECTIONS,
             timeout=urllib3.Timeout(connect=_CONNECT_TIMEOUT_S, read=STALL_TIMEOUT_S),

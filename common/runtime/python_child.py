@@ -15,6 +15,7 @@ import msgspec
 
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.runtime.core_dumps import forbid_core_dumps
+from pyswarm.common.security.private_cas import accept_private_cas
 from pyswarm.common.system.programs import ISOLATED, ProgramFailed, started
 
 Request = TypeVar("Request")
@@ -57,6 +58,7 @@ def serve(request_type: type[Request], handle: Callable[[Request], object]) -> N
     an exception.
     """
     forbid_core_dumps()
+    accept_private_cas()
     with os.fdopen(os.dup(sys.stdout.fileno()), "wb") as output:
         os.dup2(sys.stderr.fileno(), sys.stdout.fileno())
         try:

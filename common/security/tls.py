@@ -21,6 +21,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import NameOID
 
 from pyswarm.common.errors import FailedPrecondition, PermissionDenied
+from pyswarm.common.security.private_cas import accept_private_cas
 from pyswarm.common.system.durable import link_durably, write_durably
 
 MANAGER_OU = "swarm-manager"
@@ -241,11 +242,8 @@ class TLSIdentity:
 
 def client_context(roots: Iterable[x509.Certificate]) -> ssl.SSLContext:
     """Returns the TLS context for a client that trusts only servers with a certificate from these roots."""
-    context = ssl.create_default_context(cadata=b"".join(root.public_bytes(Encoding.DER) for root in roots))
-    # Python 3.13 and later refuse certificates that do not name their issuer's key. Those of the first release do
-    # not, and roots of other people may lack more.
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-    return context
+    accept_private_cas()
+    return ssl.create_default_context(cadata=b"".join(root.public_bytes(Encoding.DER) for root in roots))
 
 
 def load_certificate(context: ssl.SSLContext, cert_pem: bytes, key_pem: bytes) -> None:

@@ -19,8 +19,9 @@ from support import conda_forge
 from support.haproxy_releases import copy_on_path
 from support.repository import ROOT
 
-#: The main job, a move in, a backup with its restore, and the proxy's retries.
+#: The main job, a move in, a backup with its restore, the proxy's retries, and what newer Pythons have changed.
 TESTS = (
+    "tests/component/common/test_private_cas.py",
     "tests/e2e/test_main_job.py",
     "tests/e2e/test_faults.py::test_when_the_leader_is_killed_commands_work_again_and_no_acknowledged_write_is_lost",
     "tests/e2e/test_faults.py::test_tasks_of_a_worker_that_is_cut_off_move_and_no_address_is_used_twice",

@@ -54,4 +54,12 @@ MUTANTS: tuple[Mutant, ...] = (
         "        return ReturningNode(node, peer.is_locked)\n",
         f"{_RETURNING}::test_the_key_of_a_locked_managers_host_does_not_make_it_a_manager",
     ),
+    safeguard(
+        "private-ca-refused",
+        "a CA without a key usage is accepted on every Python, so that backups go on",
+        "_without_strict_mode",
+        "context.verify_flags &= ~ssl.VERIFY_X509_STRICT",
+        "pass",
+        "component/common/test_private_cas.py::test_a_private_ca_is_accepted",
+    ),
 )

@@ -29,6 +29,7 @@ from requests.adapters import HTTPAdapter
 
 from pyswarm.common.runtime.limited_response import LimitedResponse
 from pyswarm.common.security.own_certificate import MAX_CHAIN_BYTES
+from pyswarm.common.security.private_cas import accept_private_cas
 from pyswarm.common.security.roots import extension_of
 from pyswarm.common.types.domain_certificate import AcmeOrder, AcmeStep, CertifiedKey
 from pyswarm.common.version import VERSION
@@ -82,6 +83,7 @@ class AcmeClient:
     _client: client.ClientV2
 
     def __init__(self, server: AcmeServer, account_key: bytes, name: str) -> None:
+        accept_private_cas()
         self._server = server
         self._name = name
         self._key = JWKEC(key=load_key(account_key))
