@@ -93,6 +93,32 @@ services:
     healthcheck: {test: ["CMD", "true"], interval: 1s}
 volumes: {data: {}}
 """
+#: A project with what format 8 added: a fixed address, a disk inside a path, a release that must listen, a task
+#: that has failed before, and a notice.
+ADDRESSED_PROJECT = """
+name: photos
+services:
+  web:
+    image: busybox
+    command: httpd -f
+    stop_grace_period: 1s
+    restart: always
+    environment: {RELEASE: "${RELEASE:-1}"}
+    ports: ["8091:80"]
+    volumes: ["/srv/photos:/photos"]
+    networks: {default: {ipv4_address: 172.29.80.9}}
+  import:
+    image: busybox
+    container_name: importer
+    command: sh -c 'test -e /state/tried && exec sleep 9999; touch /state/tried; exit 3'
+    stop_grace_period: 1s
+    restart: always
+    volumes: ["state:/state"]
+volumes: {state: {}}
+networks:
+  default:
+    ipam: {config: [{subnet: 172.29.80.0/24}]}
+"""
 #: Snapshots are frequent at first, so that the later changes are only in the journal.
 COMMANDS = """
 pyswarm swarm init --snapshot-interval 10
@@ -140,6 +166,12 @@ pyswarm compose -f drilled.yaml backup
 pyswarm compose -f drilled.yaml drill
 pyswarm swarm update --large-backups hosts --volume-trash 3d --drill-every 7d
 """,
+    8: """
+truncate -s 32M disk.img; mkfs.ext4 -q disk.img
+mkdir -p /srv/photos/disk; mount -o loop disk.img /srv/photos/disk
+pyswarm compose -f addressed.yaml up
+RELEASE=2 pyswarm compose -f addressed.yaml up
+""",
 }
 BACKUP = "pyswarm swarm backup --passphrase-file passphrase data/swarm.backup"
 #: The files that the commands read.
@@ -148,6 +180,7 @@ FILES = {
     "compose.yaml": PROJECT,
     "moved.yaml": MOVED_PROJECT,
     "drilled.yaml": DRILLED_PROJECT,
+    "addressed.yaml": ADDRESSED_PROJECT,
     "first": "one",
     "second": "two",
     "dns.key": KEY,
