@@ -284,7 +284,10 @@ def main() -> int:
         sys.stdout = None
         return 141
     except Exception as exc:  # noqa: BLE001 - the last resort: users get one line, never a traceback
-        _complain(f"Error: internal error of this command: {type(exc).__name__}: {exc}"[:400])
+        if isinstance(exc, OSError) and exc.filename:
+            _complain(f"Error: cannot use {escaped(str(exc.filename))}: {exc.strerror}")
+        else:
+            _complain(f"Error: internal error of this command: {type(exc).__name__}: {exc}"[:400])
         return 1
     return 0
 

@@ -12,6 +12,7 @@ from pyswarm.agent.engine import DockerEngine, EngineUnavailable
 from pyswarm.agent.leftovers import remove_leftovers
 from pyswarm.agent.secrets.files import remove_leftover_files
 from pyswarm.common.errors import FailedPrecondition, Unavailable
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.file_lock import take_lock
 from pyswarm.daemon.containersocket import end_keeper
 from pyswarm.daemon.state import Folders, load_membership
@@ -64,7 +65,7 @@ async def _stopped_daemons_lock(folders: Folders) -> int:
 def _refuse_manager(folders: Folders) -> None:
     membership = load_membership(folders)
     # A manager's folder on a host in no swarm was put there by an operator who wants to recover the swarm.
-    if folders.raft.exists() or (membership is not None and membership.role == "manager"):
+    if strict_path.exists(folders.raft) or (membership is not None and membership.role == "manager"):
         raise FailedPrecondition(
             "this host is a manager of a swarm, whose state may be lost with it: run 'pyswarm swarm leave' while "
             "pyswarmd runs, or add --force"

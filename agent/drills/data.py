@@ -16,6 +16,7 @@ from pyswarm.agent.volumes.stores import Repositories
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.asyncio_tasks import uninterrupted
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.mount_table import read_mounts
 from pyswarm.common.system.programs import output_of, require_program
 from pyswarm.common.system.tmpfs import unmount
@@ -96,9 +97,9 @@ class CopiedData:
         if not part.is_relative_to(top):
             raise FailedPrecondition(f'"{shown}" leads out of the backup of {wanted.data}')
         point = self._directory / new_id()
-        if part.is_dir():
+        if strict_path.is_dir(part):
             point.mkdir()
-        elif part.is_file():
+        elif strict_path.is_file(part):
             point.touch()
         else:
             raise FailedPrecondition(f'the backup of {wanted.data} has no "{shown}"')
@@ -111,19 +112,19 @@ def _checked(target: Path, order: ReadOrder, *, is_file: bool) -> Path:
     directory's content cannot be that of the backup.
     """
     with os.scandir(target) as entries:
-        first, second = next(entries, None), next(entries, None)
-    if first is None and order.backup.snapshot.size_bytes:
+        entry, second = next(entries, None), next(entries, None)
+    if entry is None and order.backup.snapshot.size_bytes:
         raise FailedPrecondition("it has no files, although the volume had some")
     if not is_file:
         return target
-    if first is None or second is not None or not first.is_file(follow_symlinks=False):
+    if entry is None or second is not None or not entry.is_file(follow_symlinks=False):
         raise FailedPrecondition("it is not a single file")
-    return Path(first.path)
+    return Path(entry.path)
 
 
 async def remove_directory(directory: Path) -> None:
     """Removes a drill's directory, if it exists, with the mounts below it."""
-    if directory.exists():
+    if strict_path.exists(directory):
         for mount in reversed(read_mounts()):
             if Path(mount.point).parent == directory:
                 unmount(Path(mount.point))

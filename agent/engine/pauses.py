@@ -21,6 +21,7 @@ from pyswarm.common.docker.host_paths import why_left_out
 from pyswarm.common.docker.recorded_paths import is_within
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.ids import new_id
+from pyswarm.common.system import strict_path
 from pyswarm.common.text import abridged, one_line
 from pyswarm.common.values.durations import go_duration
 from pyswarm.common.volumes.names import is_path
@@ -145,7 +146,7 @@ class EnginePauses:
         runs the pause. That happens if the helper process that had to unpause them (``pause_guard.py``) was killed
         or gave up.
         """
-        for record in set(self._records.glob("*")) - self._active:
+        for record in set(strict_path.children(self._records)) - self._active:
             await (await self._start_guard(record, 0)).communicate()
 
     async def _start_guard(self, record: Path, max_s: float) -> Process:

@@ -22,6 +22,7 @@ from pyswarm.common.docker.image import source_tags_in
 from pyswarm.common.errors import FailedPrecondition, PyswarmError
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.durable import make_directory_durably, read_struct, rename_durably, write_durably
 from pyswarm.common.volumes.floor import default_floor_bytes, kept_free_by_trash_bytes
 
@@ -71,7 +72,7 @@ class SavedImages:
         self._loading = asyncio.Lock()
         self._writing = asyncio.Lock()
         self._saved: dict[str, _SavedImage] = {}
-        for path in folder.glob("*.image"):
+        for path in strict_path.children(folder, "*.image"):
             # An image whose description is unreadable is saved again.
             with suppress(FailedPrecondition, OSError):
                 if saved := read_struct(path, _SavedImage, ""):
@@ -97,7 +98,7 @@ class SavedImages:
         """Returns how many bytes further images may take."""
         if self._clock.monotonic() < self._failed_until_s:
             return 0
-        usage = shutil.disk_usage(next(path for path in (self._folder, *self._folder.parents) if path.exists()))
+        usage = shutil.disk_usage(strict_path.nearest_existing(self._folder))
         return max(usage.free - kept_free_bytes(usage.total), 0)
 
     async def keep(self, keys: Iterable[str]) -> None:
@@ -186,7 +187,7 @@ class SavedImages:
         """Writes the layers of an image that are not saved yet, and its description if that has changed."""
         key, before = image.content.key, self._saved.get(image.content.key)
         configuration = before.configuration if before is not None else b""
-        lacking = {digest for digest in image.content.layers if not self._layer_path(digest).exists()}
+        lacking = {digest for digest in image.content.layers if not strict_path.exists(self._layer_path(digest))}
         if lacking or not configuration:
             make_directory_durably(self._folder)
             async with aclosing(self._store.parts(image, frozenset(lacking), self._folder)) as parts:
@@ -247,7 +248,7 @@ class SavedImages:
         """Deletes the files that belong to no saved image, the descriptions first."""
         used = set(map(self._image_path, self._saved))
         used.update(self._layer_path(digest) for image in self.images.values() for digest in image.content.layers)
-        for path in sorted(set(self._folder.glob("*")) - used, key=lambda path: path.suffix):
+        for path in sorted(set(strict_path.children(self._folder)) - used, key=lambda path: path.suffix):
             path.unlink()
 
     def _image_path(self, key: str) -> Path:

@@ -14,6 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from pyswarm.common.docker.secret_archives import FileInMemory
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.tmpfs import mount_tmpfs, unmount
 
 _COMPLETE = "complete"
@@ -41,7 +42,7 @@ class TmpfsDirectories:
         """Returns whether the tmpfs of the task with the ID ``name`` is mounted, and all its secrets and configs
         were written.
         """
-        return os.path.ismount(self.path(name)) and (self.path(name) / _COMPLETE).exists()
+        return strict_path.is_mount(self.path(name)) and strict_path.exists(self.path(name) / _COMPLETE)
 
     def build(self, name: str, files: Sequence[FileInMemory], *, can_execute: bool = False) -> None:
         """Mounts a new tmpfs for the task with the ID ``name``, in place of an existing directory, and writes the
@@ -71,8 +72,10 @@ class TmpfsDirectories:
         opened: a container that is started again by hand must not read an empty password.
         """
         placeholders = [self.path(name) / path for path in paths]
-        directories = set(filter(Path.is_dir, placeholders))
-        if not os.path.ismount(self.path(name)) and all(p.is_socket() or p in directories for p in placeholders):
+        directories = set(filter(strict_path.is_dir, placeholders))
+        if not strict_path.is_mount(self.path(name)) and all(
+            strict_path.is_socket(p) or p in directories for p in placeholders
+        ):
             return
         self.remove(name)
         self._root.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -89,7 +92,7 @@ class TmpfsDirectories:
         """
         folder = self.path(name)
         for _ in range(_MAX_STACKED):
-            if not folder.is_dir():
+            if not strict_path.is_dir(folder):
                 return
             _empty(folder)
             if not unmount(folder):

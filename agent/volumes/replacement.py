@@ -31,6 +31,7 @@ from pyswarm.agent.volumes.replication.records import Records, ReplicaRecord
 from pyswarm.common.docker.labels import RESTORE_LABEL
 from pyswarm.common.errors import FailedPrecondition, NotFound, PyswarmError, VolumeInUse
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.durable import exchange_durably
 from pyswarm.common.types.copies import SetAside, SetAsideReason
 from pyswarm.common.types.replacement import FormerData, Swap
@@ -155,7 +156,7 @@ class Replacements:
         that was meant for the old data.
         """
         directory = await self._directory(swap, name)
-        if directory is not None and directory.exists():
+        if directory is not None and strict_path.exists(directory):
             data = VolumeData(name, directory, swap.is_sized)
             if (mark := data.mark()).set_aside is not None:
                 data.write_mark(replace(mark, set_aside=None, is_incoming=True))
@@ -215,7 +216,7 @@ class Replacements:
     async def _inode(self, swap: Swap, name: str) -> int:
         """Returns the inode number of the volume's directory, or 0 if the volume is missing."""
         directory = await self._directory(swap, name)
-        return directory.stat().st_ino if directory is not None and directory.exists() else 0
+        return directory.stat().st_ino if directory is not None and strict_path.exists(directory) else 0
 
     async def _require_swappable(self, swap: Swap, *, tasks_may_run: bool) -> None:
         """Raises an error if the volume to replace, or the volume with the new data, is of the wrong kind or is

@@ -25,6 +25,7 @@ from pyswarm.cli.api.endpoint import (
     used_context,
 )
 from pyswarm.cli.shared.errors import UsageError
+from pyswarm.cli.shared.input_files import is_visible
 
 _TLS_FILE_FLAGS = ("tlscacert", "tlscert", "tlskey")
 
@@ -60,7 +61,7 @@ def chosen_context(flags: Mapping[str, Any]) -> str:
     if name := os.environ.get("DOCKER_CONTEXT") or used_context():
         return name
     # These directories outlast the socket. While the daemon is stopped, commands must not go to another swarm.
-    if os.path.exists(os.path.dirname(DEFAULT_SOCKET)) or os.path.exists(DAEMON_DATA_DIRECTORY):
+    if is_visible(os.path.dirname(DEFAULT_SOCKET)) or is_visible(DAEMON_DATA_DIRECTORY):
         return DEFAULT_CONTEXT
     from pyswarm.cli.api.context_store import dockers_current_context
 

@@ -24,7 +24,8 @@ from pyswarm.cli.api.endpoint import (
     docker_directory,
 )
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, MAX_SETTINGS_BYTES, read_file
+from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, MAX_SETTINGS_BYTES, is_visible, read_file
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.text_files import text_of
 
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.+-]+")
@@ -67,7 +68,7 @@ class StoredContext(NamedTuple):
 def dockers_current_context() -> str:
     """Returns the name of the context that ``docker context use`` has selected; empty if there is none."""
     path = Path(docker_directory(), "config.json")
-    return str(_read(path).get("currentContext") or "") if os.path.exists(path) else ""
+    return str(_read(path).get("currentContext") or "") if is_visible(path) else ""
 
 
 def load_context(name: str) -> StoredContext:
@@ -80,9 +81,13 @@ def load_context(name: str) -> StoredContext:
 def all_contexts() -> tuple[list[StoredContext], list[str]]:
     """Returns the stored contexts sorted by name, and an error message for each context that cannot be read."""
     found, errors = [], []
-    for path in Path(docker_directory(), "contexts", "meta").glob("*/meta.json"):
+    directory = Path(docker_directory(), "contexts", "meta")
+    if not is_visible(directory):
+        return [], []
+    for folder in strict_path.children(directory):
         try:
-            found.append(_parse(path))
+            if is_visible(path := folder / "meta.json"):
+                found.append(_parse(path))
         except CliError as exc:
             errors.append(str(exc))
     return sorted(found, key=lambda context: context.endpoint.context), errors
@@ -104,7 +109,7 @@ def create_context(context: StoredContext) -> None:
     _, tls, name = context.endpoint
     check_context_name(name)
     path = _directory("meta", name) / "meta.json"
-    if os.path.exists(path):
+    if is_visible(path):
         raise CliError(f'context "{name}" already exists')
     tls = tls or TlsFiles()
     meta = {
@@ -173,7 +178,7 @@ def _directory(kind: str, name: str) -> Path:
 def _existing_meta_path(name: str) -> Path:
     """Returns the path of a context's ``meta.json``. Raises CliError if the context does not exist."""
     path = _directory("meta", name) / "meta.json"
-    if not os.path.exists(path):
+    if not is_visible(path):
         raise CliError(f"context \"{name}\" does not exist: 'pyswarm context ls' lists the contexts")
     return path
 
@@ -182,7 +187,11 @@ def _parse(path: Path) -> StoredContext:
     match meta := _read(path):
         case {"Name": str(name), "Endpoints": {"docker": {"Host": str(url)} as docker}}:
             paths = [_directory("tls", name) / "docker" / file_name for file_name in _TLS_NAMES]
-            ca, cert, key = (str(file) if os.path.exists(file) else "" for file in paths)
+            try:
+                # Without its files, the context would trust other CAs, or use no TLS at all.
+                ca, cert, key = (str(file) if strict_path.exists(file) else "" for file in paths)
+            except OSError as exc:
+                raise CliError(f"cannot read {exc.filename}: {exc.strerror}") from exc
             tls = TlsFiles(ca, cert, key, verify=docker.get("SkipTLSVerify") is not True)
             about = _metadata(meta)
             endpoint = DaemonEndpoint(url, None if tls == TlsFiles() else tls, name)

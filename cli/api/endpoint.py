@@ -6,6 +6,7 @@ import os
 from typing import NamedTuple
 
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.input_files import is_visible
 
 DEFAULT_SOCKET = "/run/pyswarm/docker.sock"
 DEFAULT_HOST = f"unix://{DEFAULT_SOCKET}"
@@ -75,8 +76,7 @@ def used_context_path() -> str:
 def used_context() -> str:
     """Returns the name of the context that ``pyswarm context use`` has selected; empty if there is none."""
     path = used_context_path()
-    # ``exists`` is also false in another user's home directory, as under sudo or in a system service.
-    if not os.path.exists(path):
+    if not is_visible(path):
         return ""
     try:
         with open(path, encoding="utf-8-sig", errors="replace") as file:

@@ -11,6 +11,7 @@ from pyswarm.cli.api.ssh_host import SshHost
 from pyswarm.cli.provision.facts import CONFIG_FILE, METRICS_TOKEN_SETTING, ServerFacts, parse_config
 from pyswarm.cli.provision.hosts import report
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.text_files import text_of
 
 TOKEN_FILE = "/etc/pyswarm/metrics-token"  # noqa: S105 - a path
@@ -49,7 +50,7 @@ def read_local_token() -> str:
     """
     config = Path(CONFIG_FILE)
     try:
-        path = parse_config(config.read_bytes()).get(METRICS_TOKEN_SETTING) if config.exists() else None
+        path = parse_config(config.read_bytes()).get(METRICS_TOKEN_SETTING) if strict_path.exists(config) else None
         return text_of(Path(path).read_bytes()).strip() if path else ""
     except (OSError, ValueError) as exc:
         raise CliError(str(exc)) from exc

@@ -1,7 +1,7 @@
 """Reads input files and standard input, up to a size limit.
 
-The limit is needed because a wrong path may name a disk image or ``/dev/zero``. Every error is an OSError whose
-``strerror`` gives the cause.
+The limit is needed because a wrong path may name a disk image or ``/dev/zero``. Every error of reading is an
+OSError whose ``strerror`` gives the cause.
 """
 
 import errno
@@ -10,6 +10,9 @@ import os
 import stat
 import sys
 from typing import BinaryIO
+
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.common.system import strict_path
 
 KIB = 1024
 MIB = 1024 * KIB
@@ -38,6 +41,18 @@ def read_file(path: str | os.PathLike[str], max_bytes: int) -> bytes:
         if stat.S_ISREG(status.st_mode) and status.st_size > max_bytes:
             raise InputTooLarge(max_bytes)
         return _read(file, max_bytes)
+
+
+def is_visible(path: str | os.PathLike[str]) -> bool:
+    """Returns whether a path exists for this user. It does not in a directory that the user may not enter, as in
+    another user's home under sudo. Raises CliError for any other error, such as that of a failing disk.
+    """
+    try:
+        return "\0" not in os.fspath(path) and strict_path.exists(path)
+    except PermissionError:
+        return False
+    except OSError as exc:
+        raise CliError(f"cannot read {path}: {exc.strerror}") from exc
 
 
 def read_input(path: str, max_bytes: int) -> bytes:

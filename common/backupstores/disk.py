@@ -9,6 +9,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from pyswarm.common.errors import FailedPrecondition, NotFound
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.durable import make_directory_durably, sync_folder
 
 #: Files are written here and then renamed, so that restic never sees a part of one.
@@ -72,10 +73,11 @@ class DiskStore:
     def sizes(self, directory: str) -> dict[str, int]:
         found = {}
         with self._errors():
-            for path in (self._directory / directory).rglob("*"):
-                with suppress(FileNotFoundError):  # a lock that was just released
-                    if path.is_file():
-                        found[str(path.relative_to(self._directory))] = path.stat().st_size
+            for parent, _, names in strict_path.walk(self._directory / directory):
+                for path in (Path(parent, name) for name in names):
+                    with suppress(FileNotFoundError):  # a lock that was just released
+                        if strict_path.is_file(path):
+                            found[str(path.relative_to(self._directory))] = path.stat().st_size
         return found
 
     def delete(self, key: str) -> None:

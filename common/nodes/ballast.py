@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from pyswarm.common.nodes.disk_space import has_no_inodes, is_full
+from pyswarm.common.system import strict_path
 
 T = TypeVar("T")
 
@@ -51,8 +52,8 @@ def remove_ballast(home: Path) -> None:
 def release_ballast(home: Path) -> bool:
     """Deletes one file of the ballast. Returns False if there is none, or if it cannot be deleted."""
     with suppress(OSError):
-        if (file := next(home.glob(f"{_FOLDER}/*"), None)) is not None:
-            file.unlink(missing_ok=True)
+        if files := strict_path.children(home / _FOLDER):
+            files[0].unlink(missing_ok=True)
             return True
     return False
 

@@ -22,6 +22,7 @@ from cryptography.x509.oid import NameOID
 
 from pyswarm.common.errors import FailedPrecondition, PermissionDenied
 from pyswarm.common.security.private_cas import accept_private_cas
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.durable import link_durably, write_durably
 
 MANAGER_OU = "swarm-manager"
@@ -208,8 +209,12 @@ class TLSIdentity:
         base = Path(folder)
         base.mkdir(mode=0o700, parents=True, exist_ok=True)
         write_durably(base / "ca.crt", self.ca_pem)
-        write_durably((base / CERTIFICATE).resolve(), self.cert_pem + self.key_pem)
-        if not (base / _KEY).is_symlink():
+        certificate = base / CERTIFICATE
+        # ``resolve`` alone would ignore a link that it cannot read, and put a locked manager's key on the disk.
+        if strict_path.is_symlink(certificate):
+            certificate = (base / certificate.readlink()).resolve()
+        write_durably(certificate, self.cert_pem + self.key_pem)
+        if not strict_path.is_symlink(base / _KEY):
             link_durably(base / _KEY, CERTIFICATE)
 
     def server_credentials(self) -> grpc.ServerCredentials:

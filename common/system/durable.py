@@ -11,6 +11,7 @@ import msgspec
 
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.system import strict_path
 
 T = TypeVar("T")
 
@@ -67,7 +68,7 @@ def link_durably(path: Path, target: str) -> None:
 
 def make_directory_durably(path: Path) -> None:
     """Makes a directory and its missing parents, which only their owner may enter, so that a crash keeps them."""
-    if not path.is_dir():
+    if not strict_path.is_dir(path):
         make_directory_durably(path.parent)
         path.mkdir(mode=0o700, exist_ok=True)
         sync_folder(path.parent)

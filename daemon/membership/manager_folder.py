@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.system import strict_path
 from pyswarm.daemon.state import Folders
 from pyswarm.manager.consensus.raft.disk import Disk
 from pyswarm.manager.consensus.raft.meta import is_set_up
@@ -46,7 +47,7 @@ def finish_put_aside(folder: Path, *, done: bool) -> None:
     Does nothing if ``NAME.before`` does not exist.
     """
     aside = _aside(folder)
-    if not aside.exists():
+    if not strict_path.exists(aside):
         return
     shutil.rmtree(aside if done else folder, ignore_errors=True)
     if not done:

@@ -17,6 +17,7 @@ from pathlib import Path
 from pyroute2.iproute import IPRoute
 from pyroute2.netlink.exceptions import NetlinkError
 
+from pyswarm.common.system import strict_path
 from pyswarm.overlay.linux.links import index_of
 from pyswarm.overlay.linux.netns import entered
 from pyswarm.overlay.linux.rtnetlink import RouteSocket, attr, request
@@ -36,7 +37,7 @@ def ensure_namespace(path: Path) -> bool:
     """Creates the WireGuard tunnel's network namespace at ``path`` unless it exists, and gives it its fixed ID
     (nsid). Returns whether the namespace or its ID was missing.
     """
-    if not os.path.ismount(path):
+    if not strict_path.is_mount(path):
         path.touch()
         with entered(_OWN):  # returns the thread to the host's namespace
             _check(_LIBC.unshare(_CLONE_NEWNET))
@@ -54,7 +55,7 @@ def remove_namespace(path: Path, device: str) -> None:
     """Removes the WireGuard tunnel's network namespace at ``path``, if it exists. The WireGuard ``device`` is
     deleted first, so that its UDP port is free on return.
     """
-    if os.path.ismount(path):
+    if strict_path.is_mount(path):
         with entered(str(path)):
             if (index := index_of(device)) is not None:
                 with _iproute() as ipr:

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.held_sockets import start_detached
 from pyswarm.common.system.programs import command, find_program
 from pyswarm.common.system.tmpfs import mount_tmpfs, unmount
@@ -90,7 +91,7 @@ class HaproxyProcess:
         path = self.directory / name
         with _translated(f"cannot write the proxy's file {name}"):
             self._mount()
-            if not path.parent.exists():
+            if not strict_path.exists(path.parent):
                 path.parent.mkdir()
                 path.parent.chmod(0o2750)
             aside = self.directory / ".new"
@@ -111,7 +112,7 @@ class HaproxyProcess:
 
     def names(self, subdirectory: str) -> list[str]:
         """Returns the sorted names of the files in a subdirectory of haproxy's directory, without any path."""
-        return sorted(path.name for path in (self.directory / subdirectory).glob("*"))
+        return [path.name for path in strict_path.children(self.directory / subdirectory)]
 
     @property
     def running(self) -> bool:
@@ -178,7 +179,7 @@ class HaproxyProcess:
             self.directory.rmdir()
 
     def _mount(self) -> None:
-        if not os.path.ismount(self.directory):
+        if not strict_path.is_mount(self.directory):
             self.directory.mkdir(parents=True, exist_ok=True)
             # The directory gives its group to new files: haproxy reads them, and cannot change them.
             mount_tmpfs(self.directory, f"mode=2750,gid={PROXY_UID}")

@@ -10,6 +10,7 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.held_sockets import start_detached
 from pyswarm.common.system.programs import find_program
 from pyswarm.overlay.errors import OverlayError
@@ -30,7 +31,7 @@ def why_unavailable() -> str:
         return ""
     if find_program(_PROGRAM) is None:
         return "its kernel has no WireGuard: install the package wireguard-go"
-    if not os.path.exists(tunnel.TUN_CLONE_DEVICE):
+    if not strict_path.exists(tunnel.TUN_CLONE_DEVICE):
         return f"its kernel has neither WireGuard nor {tunnel.TUN_CLONE_DEVICE}: use another kernel"
     return ""
 
@@ -51,7 +52,7 @@ class Device:
     @property
     def exists(self) -> bool:
         """Whether the tunnel's network namespace exists. An earlier daemon may have created it."""
-        return self.namespace.exists()
+        return strict_path.exists(self.namespace)
 
     def ensure(self) -> bool:
         """Creates the WireGuard device, or starts wireguard-go, unless the device works already. Returns whether

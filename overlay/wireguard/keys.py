@@ -7,6 +7,7 @@ from pathlib import Path
 
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.durable import write_durably
 
 _KEY_BYTES = 32
@@ -29,7 +30,7 @@ class WireguardKeys:
     def __init__(self, path: Path) -> None:
         """Reads the keys, or makes one if the file is missing or too short to hold a key."""
         self._path = path
-        data = path.read_bytes() if path.exists() else b""
+        data = path.read_bytes() if strict_path.exists(path) else b""
         starts = range(0, len(data) - _KEY_BYTES + 1, _KEY_BYTES)
         self._private = [data[start : start + _KEY_BYTES] for start in starts]
         if not self._private:

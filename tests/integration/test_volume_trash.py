@@ -9,12 +9,14 @@ from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
+from support.disk_errors import failing_lookups
 from support.dockerd import Dockerd, real_engine
 from support.trash_host import LABELS, TrashHost, trash_host
 
 from pyswarm.agent.engine import EngineUnavailable
 from pyswarm.agent.volumes.local.deletion_plan import Why
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument, NotFound, VolumeInUse
+from pyswarm.common.system.mount_table import read_mounts
 from pyswarm.common.system.programs import run_program
 from pyswarm.common.types import VolumeInfo, VolumePrune
 from pyswarm.common.types.copies import DEFAULT_TRASH_S, Undeletion
@@ -180,6 +182,48 @@ async def test_a_kill_at_any_step_loses_nothing(host: TrashHost, size_bytes: int
         if not is_killed:
             break
     assert step >= 4
+
+
+@pytest.mark.parametrize("command", ["remove", "undelete"])
+async def test_a_disk_error_at_any_step_loses_nothing(host: TrashHost, command: str) -> None:
+    await host.make("data", "kept")
+    await host.volumes.all()
+    for step in itertools.count():
+        if command == "undelete":
+            await host.volumes.remove("data")
+        work = host.undelete if command == "undelete" else lambda: host.volumes.remove("data")
+        has_failed = await host.meets_disk_error_at(step, work)
+        if await host.deleted():
+            try:
+                await host.undelete()
+            except AlreadyExists:
+                # The new volume could not be seen to be empty, so it has stayed.
+                host.docker("volume", "rm", "data")
+                await host.undelete()
+        assert (await host.rows(), await host.deleted()) == ({"data": "kept"}, []), f"step {step}"
+        if not has_failed:
+            break
+    assert step >= 4
+
+
+async def test_a_volume_on_a_failing_disk_hides_no_other_and_is_not_removed(host: TrashHost) -> None:
+    files = await host.make("bad", "kept")
+    await host.make("good", "kept")
+    with failing_lookups(lambda path: path.startswith(str(files))):
+        assert sorted(volume.name for volume in await host.volumes.all()) == ["bad", "good"]
+        with pytest.raises(FailedPrecondition, match=r"volume bad cannot be removed: .*: Input/output error"):
+            await host.volumes.remove("bad")
+    assert await host.rows() == {"bad": "kept", "good": "kept"}
+
+
+async def test_a_volume_whose_own_file_system_fails_can_be_removed(host: TrashHost) -> None:
+    await host.make("data", "kept", 256 * MIB)
+    mount_point = host.volumes.store.paths("data").mount_point
+    with failing_lookups(lambda path: path.startswith(str(mount_point))):
+        await host.volumes.remove("data")
+    assert not [mount for mount in read_mounts() if mount.point.startswith(str(host.volumes.store.directory))]
+    await host.undelete()
+    assert await host.rows() == {"data": "kept"}
 
 
 @both_kinds

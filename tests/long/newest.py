@@ -22,6 +22,8 @@ from support.repository import ROOT
 #: The main job, a move in, a backup with its restore, the proxy's retries, and what newer Pythons have changed.
 TESTS = (
     "tests/component/common/test_private_cas.py",
+    "tests/unit/common/test_strict_path.py",
+    "tests/integration/test_volume_trash.py::test_a_disk_error_at_any_step_loses_nothing",
     "tests/e2e/test_main_job.py",
     "tests/e2e/test_faults.py::test_when_the_leader_is_killed_commands_work_again_and_no_acknowledged_write_is_lost",
     "tests/e2e/test_faults.py::test_tasks_of_a_worker_that_is_cut_off_move_and_no_address_is_used_twice",

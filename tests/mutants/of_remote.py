@@ -59,8 +59,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "stopped-daemon-means-another-swarm",
         "commands on a host whose daemon is stopped do not go to Docker's current context",
         "chosen_context",
-        "os.path.exists(os.path.dirname(DEFAULT_SOCKET))",
-        "os.path.exists(DEFAULT_SOCKET)",
+        "is_visible(os.path.dirname(DEFAULT_SOCKET))",
+        "is_visible(DEFAULT_SOCKET)",
         f"{_ENDPOINT}::test_each_way_to_choose_a_daemon_takes_precedence_over_those_before",
     ),
     safeguard(

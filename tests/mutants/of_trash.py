@@ -110,4 +110,28 @@ MUTANTS: tuple[Mutant, ...] = (
         "if False]",
         f"{ROOM}::test_the_oldest_entries_go_well_before_the_floor_is_reached",
     ),
+    safeguard(
+        "disk-error-means-missing",
+        "data that cannot be looked at does not count as missing",
+        "_MISSING",
+        "(FileNotFoundError, NotADirectoryError)",
+        "(OSError,)",
+        f"{TRASH}::test_a_disk_error_at_any_step_loses_nothing",
+    ),
+    safeguard(
+        "failing-volume-hides-the-others",
+        "the other volumes are listed while the disk of one volume fails",
+        "Shelter._can_take",
+        "except OSError:",
+        "except FileNotFoundError:",
+        f"{TRASH}::test_a_volume_on_a_failing_disk_hides_no_other_and_is_not_removed",
+    ),
+    safeguard(
+        "failed-undelete-counts-as-done",
+        "an undeletion that fails leaves no empty volume that claims to have the data",
+        "Transit._fill",
+        "if strict_path.lexists(parcel.data):",
+        "if False:",
+        f"{TRASH}::test_a_disk_error_at_any_step_loses_nothing",
+    ),
 )

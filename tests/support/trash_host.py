@@ -4,7 +4,7 @@ import itertools
 import os
 import shutil
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -16,10 +16,12 @@ from pyswarm.agent.volumes.local.store import VolumeStore
 from pyswarm.agent.volumes.replication.outdated import Outdated
 from pyswarm.agent.volumes.replication.records import Records
 from pyswarm.agent.volumes.replication.source import ReplicationSource
+from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types.copies import SetAside, Undeletion
 from pyswarm.common.types.replication import ReplicaOrder
 from pyswarm.common.types.volume import VolumeSettings
+from support.disk_errors import failing_lookups
 from support.dockerd import Dockerd
 from support.sized_volumes import volume_store
 
@@ -101,6 +103,17 @@ class TrashHost:
                 self.restart()
                 return True
         return False
+
+    async def meets_disk_error_at(self, step: int, work: Callable[[], Awaitable[object]]) -> bool:
+        """Runs ``work``, whose look number ``step`` at a path of the host's volumes fails, and starts another
+        daemon. Returns False if ``work`` has ended before that look.
+        """
+        steps, homes = itertools.count(), (self.engine.root_dir, str(self._directory))
+        failing = failing_lookups(lambda path: path.startswith(homes) and next(steps) == step)
+        with failing, suppress(OSError, PyswarmError):
+            await work()
+        self.restart()
+        return next(steps) > step
 
     async def clear(self) -> None:
         """Deletes all volumes and the trash."""

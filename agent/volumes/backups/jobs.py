@@ -35,6 +35,7 @@ from pyswarm.common.docker.labels import RESTORE_LABEL
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PyswarmError, Unavailable
 from pyswarm.common.runtime.asyncio_tasks import both, until_first_ends
 from pyswarm.common.security.tls import TLSIdentity
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.programs import PIECE_BYTES, require_program, started
 from pyswarm.common.text import excerpt
 from pyswarm.common.types.backup import (
@@ -419,7 +420,8 @@ async def pack(
     if packed.parent.resolve() != packed.parent:
         raise InvalidArgument(f'"{excerpt(path)}" leads through a symbolic link: give the path of its target')
     # The client passes the content of a single file on as it comes.
-    options = ["--no-unquote", *(["--sparse"] if packed.is_dir() else [])]
+    is_directory = not strict_path.is_symlink(packed) and strict_path.is_dir(packed)
+    options = ["--no-unquote", *(["--sparse"] if is_directory else [])]
     async with started([*_TAR, *options, "--file=-", f"./{path}" if path else "."], cwd=directory) as tar:
         data = header(volume)
         while data:

@@ -21,6 +21,7 @@ from pyswarm.common.backupstores.rest import LIST_TYPE
 from pyswarm.common.backupstores.restic import Restic
 from pyswarm.common.errors import FailedPrecondition, NotFound
 from pyswarm.common.ids import new_id
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.attributes import copy_attributes, remove_acls
 from pyswarm.common.system.priority import lowest_priority
 from pyswarm.common.system.programs import NO_DEVICES, PIECE_BYTES, ProgramFailed, output_of
@@ -299,7 +300,7 @@ class VolumeRepository:
             progress(done_bytes, 0)
 
         await holes.write(self._restic, snapshot.id, dumped, root / "restored", on_bytes)
-        if path and not any(os.path.lexists(top / path) for top in (root / "restored").iterdir()):
+        if path and not any(strict_path.lexists(top / path) for top in (root / "restored").iterdir()):
             raise NotFound(f'the backup has no "{excerpt(path)}": give a path from the top of the volume')
         await asyncio.to_thread(_move_up, root, target)
 
@@ -399,7 +400,7 @@ def _move_up(root: Path, target: Path) -> None:
     ``target`` the attributes of that directory, and deletes ``root``.
     """
     found = list((root / "restored").iterdir())
-    if len(found) != 1 or found[0].is_symlink() or not found[0].is_dir():
+    if len(found) != 1 or strict_path.is_symlink(found[0]) or not strict_path.is_dir(found[0]):
         raise FailedPrecondition("the snapshot is not the backup of a volume")
     restored = found[0]
     status = restored.stat()

@@ -11,6 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from pyswarm.common.ids import new_id
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.durable import write_durably
 
 
@@ -33,12 +34,13 @@ def read_note(note: Path) -> list[bytes]:
 def pending_notes(followed_list: Path, volume: str) -> list[Path]:
     """Returns the notes about the volume that are beside a repository's list, and that this list lacks."""
     followed = _names_in(followed_list)
-    return [note for note in followed_list.parent.glob(f"{_prefix(volume)}-*.reread") if note.name not in followed]
+    notes = strict_path.children(followed_list.parent, f"{_prefix(volume)}-*.reread")
+    return [note for note in notes if note.name not in followed]
 
 
 def mark_followed(followed_list: Path, notes: Iterable[Path]) -> None:
     """Adds notes to a repository's list, once a backup there has read their files."""
-    kept = [name for name in _names_in(followed_list) if followed_list.with_name(name).exists()]
+    kept = [name for name in _names_in(followed_list) if strict_path.exists(followed_list.with_name(name))]
     write_durably(followed_list, "\n".join([*kept, *(note.name for note in notes)]).encode())
 
 

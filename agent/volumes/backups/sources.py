@@ -23,6 +23,7 @@ from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.threads import run_in_own_thread
+from pyswarm.common.system import strict_path
 from pyswarm.common.types.backup import BackupSetOrder, Survey
 from pyswarm.common.volumes.names import is_path
 from pyswarm.common.volumes.settings import BTRFS
@@ -68,7 +69,7 @@ class BackupSources:
         async with self._cleaning:
             if not self._is_clean:
                 await self._pauses.end_abandoned()
-                if self._scratch.exists():
+                if strict_path.exists(self._scratch):
                     with _logging_cleanup_errors():
                         await copies.remove_tree(self._scratch)
                 for name in self._store.names():
@@ -85,7 +86,7 @@ class BackupSources:
         """
         if self._store.has(name) and self._store.get(name).is_complete:
             copy = (await self._volumes.mount(name)).with_name(TOP_NAME)
-            if await run_in_own_thread(copy.exists, "backups"):
+            if await run_in_own_thread(lambda: strict_path.exists(copy), "backups"):
                 await copies.remove_tree(copy)
             async with self._store.lock(name):
                 await self._volumes.snapshots.delete(name, TOP_NAME)

@@ -20,6 +20,7 @@ from pyswarm.agent.volumes.local.store import VolumeStore
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.errors import AlreadyExists, VolumeInUse
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.durable import remove_durably, write_durably
 from pyswarm.common.types.synchronous import DrbdCopy, Roles, SyncOrder
 from pyswarm.common.volumes.names import on_host
@@ -49,7 +50,7 @@ def saved_volumes(store: VolumeStore) -> dict[str, Saved]:
                 found[record.uid] = Saved(name=name)
         except OSError as exc:
             log.error("a volume cannot be read", volume=name, reason=str(exc))
-    for path in _roles_dir(store).glob("*.json"):
+    for path in strict_path.children(_roles_dir(store), "*.json"):
         try:
             found[path.stem] = msgspec.json.decode(path.read_bytes(), type=Saved)
         except (OSError, msgspec.DecodeError, UnicodeError) as exc:
@@ -95,7 +96,7 @@ class CopyFiles:
         record = self.record()
         if record is None and not self.is_adoptable():
             return DrbdCopy(roles=self.roles)
-        mounts, has_image = mounts_of(self.paths.mount_point), self.paths.image.exists()
+        mounts, has_image = mounts_of(self.paths.mount_point), strict_path.exists(self.paths.image)
         image_bytes = self.paths.image.stat().st_size if has_image else 0
         return DrbdCopy(
             roles=self.roles,
@@ -124,7 +125,7 @@ class CopyFiles:
         """Deletes the file in which this host has saved which node is the volume's DRBD primary and which its
         standby. Call it for a volume that the swarm no longer has.
         """
-        if self._roles_file.exists():
+        if strict_path.exists(self._roles_file):
             remove_durably(self._roles_file)
         self.roles = Roles()
 

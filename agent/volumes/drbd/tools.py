@@ -12,6 +12,7 @@ from pyswarm.agent.volumes.drbd.events import Resource, resource_in, resource_na
 from pyswarm.common.drbd.kernel_module import load_drbd
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.runtime.threads import run_in_own_thread
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.programs import UNCONFINED, ProgramFailed, require_program, run_program, started
 from pyswarm.common.volumes.settings import GIB, MIB
 
@@ -47,7 +48,7 @@ def metadata_bytes(size_bytes: int) -> int:
 
 
 def _is_fencing(name: str) -> bool:
-    for process in Path("/proc").glob("[0-9]*"):
+    for process in strict_path.children(Path("/proc"), "[0-9]*"):
         with suppress(OSError):
             # The name is read first, because reading the arguments of a process that hangs can hang too.
             is_drbdadm = (process / "comm").read_bytes().startswith(b"drbdadm")
@@ -69,7 +70,7 @@ class Drbd:
 
     def is_loaded(self) -> bool:
         """Returns whether DRBD's kernel module is loaded. Without it, there are no resources."""
-        return Path("/proc/drbd").exists()
+        return strict_path.exists(Path("/proc/drbd"))
 
     def device_path(self, minor: int) -> str:
         """Returns the path of the DRBD block device with this minor number."""

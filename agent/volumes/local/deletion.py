@@ -25,6 +25,7 @@ from pyswarm.agent.volumes.local.store import VolumeDamaged, VolumeStore, as_fai
 from pyswarm.agent.volumes.local.transit import Transit
 from pyswarm.agent.volumes.local.trash import discard
 from pyswarm.common.errors import FailedPrecondition, NotFound, VolumeInUse
+from pyswarm.common.system import strict_path
 from pyswarm.common.types import VolumeInfo
 from pyswarm.common.types.copies import TrashEntry
 from pyswarm.common.volumes.removal_messages import name_taken_by_other, trash_cannot_keep
@@ -59,10 +60,11 @@ class Deletions:
 
     def trash_s(self, volume: VolumeInfo) -> int:
         """Returns for how long the trash would keep a volume that is described as users see it."""
-        if volume.usage is not None:
-            return self._trash_s(self._store.data(volume.name))
-        data = plain_data(volume)
-        return 0 if data is None else self._trash_s(data)
+        data = self._store.data(volume.name) if volume.usage is not None else plain_data(volume)
+        try:
+            return 0 if data is None else self._trash_s(data)
+        except OSError:
+            return 0  # The other volumes are still listed, and ``delete`` raises the error.
 
     def _trash_s(self, data: VolumeData) -> int:
         return self._store.trash.would_keep_s(data, self.transit.home_of(data))
@@ -84,8 +86,9 @@ class Deletions:
         Raises VolumeInUse if a container uses the volume, or if DRBD has it and ``is_released`` does not say that
         its resource is down. Without ``force``, raises NotFound for a missing volume.
         """
-        found = await self._find(name, parts)
-        plan = plan_deletion(why, parts, self._facts(found, why))
+        with as_failed_precondition(f"volume {name} cannot be removed"):
+            found = await self._find(name, parts)
+            plan = plan_deletion(why, parts, self._facts(found, why))
         if isinstance(plan, DeletionRefusal):
             raise _error_for(plan, name, found.listed)
         send = partial(self.transit.send, deletion_id=deletion_id)
@@ -111,7 +114,7 @@ class Deletions:
     async def _find(self, name: str, parts: Part) -> _FoundParts:
         listed = next(iter(await self._engine.volumes(name)), None) if Part.ENGINE in parts else None
         plain = plain_data(listed) if listed is not None else None
-        if plain is not None and not plain.directory.exists():
+        if plain is not None and not strict_path.exists(plain.directory):
             plain = None
         sheltered = self._shelter.data(name) if Part.SHELTERED in parts and self._shelter.has(name) else None
         has_image = Part.IMAGE in parts and self._store.has(name)
@@ -125,7 +128,7 @@ class Deletions:
             sheltered=self._files(found.sheltered, why),
             image=self._files(found.image, why),
             has_image=found.has_image,
-            is_mount_point=found.plain is not None and os.path.ismount(found.plain.directory),
+            is_mount_point=found.plain is not None and strict_path.is_mount(found.plain.directory),
             is_used=listed is not None and bool(listed.used_by),
             is_name_taken=found.sheltered is not None
             and listed is not None
@@ -141,7 +144,7 @@ class Deletions:
     async def _clear_shelter(self, name: str) -> None:
         """Deletes the shelter's directory for the name, with whatever is left in it."""
         folder = self._shelter.data(name).directory.parent
-        if VOLUME_NAME.fullmatch(name) and folder.exists():
+        if VOLUME_NAME.fullmatch(name) and strict_path.exists(folder):
             await discard(folder, self._shelter.home)
 
     def _with_size(self, entry: TrashEntry) -> TrashEntry:

@@ -1,10 +1,10 @@
 """Mounts a file system that is in a file, through a loop device."""
 
-import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
+from pyswarm.agent.volumes.local.mounts import mounts_of
 from pyswarm.common.system.programs import ProgramFailed, run_program
 
 SECTOR_BYTES = 4096
@@ -41,7 +41,8 @@ async def unmount(image: Path, target: Path) -> None:
     """Unmounts an image file if it is mounted, and frees its loop device. Raises ProgramFailed while the file
     system is in use.
     """
-    while os.path.ismount(target):
+    # The mount table is asked, because a file system that has failed may refuse a look at its mount point.
+    while mounts_of(target):
         await run_program("umount", target)
     # A daemon that was killed between attaching and mounting leaves a device.
     for device in await _devices(image):

@@ -3,6 +3,7 @@
 The mark of a plain volume lies in the engine's directory for that volume, and so is deleted with the volume.
 """
 
+import errno
 import os
 from pathlib import Path
 from typing import NamedTuple
@@ -11,6 +12,7 @@ import msgspec
 
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.ids import new_id
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.durable import rename_durably, write_durably
 from pyswarm.common.types import VolumeInfo
 from pyswarm.common.types.copies import SetAside
@@ -58,19 +60,20 @@ class VolumeData(NamedTuple):
 
     def can_move_into(self, directory: Path) -> bool:
         """Returns whether the data can be renamed into ``directory``, which need not exist yet. Of data
-        behind a symbolic link, only the link is renamed.
+        behind a symbolic link, only the link is renamed. Raises OSError if a disk cannot tell.
         """
-        if not os.path.isdir(self.directory) or os.path.ismount(self.directory):
+        if not strict_path.is_dir(self.directory) or strict_path.is_mount(self.directory):
             return False
         # Two mounts of one file system have the same device. But the kernel refuses a rename between mounts before
         # it looks for the file, so renaming a file that does not exist is an exact test.
         missing = new_id()
         try:
-            os.rename(self.directory.parent / missing, nearest_existing(directory) / missing)
+            os.rename(self.directory.parent / missing, strict_path.nearest_existing(directory) / missing)
         except FileNotFoundError:
             return True
-        except OSError:
-            pass
+        except OSError as exc:
+            if exc.errno != errno.EXDEV:
+                raise
         return False
 
 
@@ -83,7 +86,7 @@ def plain_data(volume: VolumeInfo) -> VolumeData | None:
 
 def make_link_absolute(directory: Path) -> None:
     """Rewrites a relative symbolic link that stands for a volume's directory, so that the link can be moved."""
-    if directory.is_symlink() and not directory.readlink().is_absolute():
+    if strict_path.is_symlink(directory) and not directory.readlink().is_absolute():
         absolute = directory.with_name(new_id())
         absolute.symlink_to(directory.resolve())
         rename_durably(absolute, directory)
@@ -92,7 +95,7 @@ def make_link_absolute(directory: Path) -> None:
 def rename_data(source: Path, target: Path) -> None:
     """Renames a volume's directory, or the link that stands for it, to a place that is missing or empty."""
     make_link_absolute(source)
-    if source.is_symlink() and target.is_dir():
+    if strict_path.is_symlink(source) and strict_path.is_dir(target):
         target.rmdir()  # Only a directory can be renamed over a directory.
     rename_durably(source, target)
 
@@ -104,8 +107,3 @@ def is_empty(directory: Path) -> bool:
             return next(entries, None) is None
     except OSError:
         return False
-
-
-def nearest_existing(path: Path) -> Path:
-    """Returns ``path`` or, if that is missing, the nearest directory above it that exists."""
-    return next(each for each in (path, *path.parents) if each.exists())

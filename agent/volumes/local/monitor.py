@@ -11,7 +11,6 @@ from prometheus_client.registry import Collector
 
 from pyswarm.agent.volumes.local.file_systems import FILE_SYSTEMS
 from pyswarm.agent.volumes.local.host import HostVolumes
-from pyswarm.agent.volumes.local.marks import nearest_existing
 from pyswarm.agent.volumes.local.space import has_room_for_snapshots, is_nearly_full, is_news
 from pyswarm.agent.volumes.local.store import SizedVolume
 from pyswarm.common.errors import PyswarmError
@@ -19,6 +18,7 @@ from pyswarm.common.runtime.asyncio_tasks import until_first_ends
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.threads import run_in_own_thread
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.programs import find_program
 from pyswarm.common.types.node import MAX_REPORTED_VOLUMES, VolumeSpace
 
@@ -114,7 +114,7 @@ class VolumeMonitor(Collector):
             file_systems=tuple(name for name, kind in FILE_SYSTEMS.items() if find_program(kind.make[0])),
             sizes=dict(list(sizes.items())[:MAX_REPORTED_VOLUMES]),
             nearly_full=tuple(full)[:MAX_REPORTED_VOLUMES],
-            disk_bytes=shutil.disk_usage(nearest_existing(self._store.directory)).total,
+            disk_bytes=shutil.disk_usage(strict_path.nearest_existing(self._store.directory)).total,
             reserve_bytes=self._store.floor_bytes(self._store.directory),
             trash_margin_bytes=self._store.trash.margin_bytes(self._store.directory),
             trash_losses=self._store.trash.losses(),

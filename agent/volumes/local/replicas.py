@@ -10,6 +10,7 @@ import msgspec
 
 from pyswarm.agent.volumes.local.file_systems import VolumePaths
 from pyswarm.common.errors import Unavailable
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.durable import remove_durably
 
 
@@ -58,7 +59,7 @@ def remove_drbd_files(paths: VolumePaths) -> None:
     """Deletes DRBD's metadata and the file that marks a volume's disk image as DRBD's, which leaves a volume
     without DRBD. The volume's DRBD resource must be down.
     """
-    if paths.drbd_record.exists() or paths.drbd_metadata.exists():
+    if strict_path.exists(paths.drbd_record) or strict_path.exists(paths.drbd_metadata):
         remove_durably(paths.drbd_record)
         remove_durably(paths.drbd_metadata)
 

@@ -18,6 +18,7 @@ from pyswarm.agent.volumes.local.shelter import Shelter
 from pyswarm.agent.volumes.local.store import VolumeStore, as_failed_precondition
 from pyswarm.common.docker.labels import STACK_LABEL, VOLUME_LABEL
 from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.system import strict_path
 from pyswarm.common.types import VolumeInfo, timestamp
 from pyswarm.common.types.copies import SetAside, SetAsideReason, TrashEntry, Undeletion
 from pyswarm.common.volumes.removal_messages import name_taken_by_other
@@ -81,7 +82,7 @@ class SetAsideCopies:
         kept_labels = {key: value for key, value in labels.items() if key == STACK_LABEL} | {VOLUME_LABEL: ""}
         new_name = await self._unfilled(data.name) or await self.free_name(data.name, suffix)
         async with self._store.lock(data.name), self._store.lock(new_name):
-            if not data.directory.exists():
+            if not strict_path.exists(data.directory):
                 await self._deletions.delete(data.name, Why.REDUNDANT, Part.PLAIN)
                 return ""
             with as_failed_precondition(f"cannot rename volume {data.name} to {new_name}"):

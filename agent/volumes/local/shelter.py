@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from pyswarm.agent.engine import DockerEngine, Engine
 from pyswarm.agent.volumes.local.marks import VolumeData, is_empty, plain_data
 from pyswarm.common.docker.labels import VOLUME_LABEL
+from pyswarm.common.system import strict_path
 from pyswarm.common.types import VolumeInfo
 from pyswarm.common.volumes.settings import VOLUME_NAME
 
@@ -46,7 +47,7 @@ class Shelter:
 
     def has(self, name: str) -> bool:
         """Returns whether the shelter has the files of a copy of this name."""
-        return VOLUME_NAME.fullmatch(name) is not None and os.path.isdir(self.data(name).directory)
+        return VOLUME_NAME.fullmatch(name) is not None and strict_path.is_dir(self.data(name).directory)
 
     def names(self) -> list[str]:
         """Returns the sorted names of the sheltered copies."""
@@ -90,6 +91,12 @@ class Shelter:
             )
         for volume in list(found.values()):
             if (plain := plain_data(volume)) is not None and (mark := plain.mark().set_aside) is not None:
-                is_unsheltered = not self.has(volume.name) and not plain.can_move_into(self.home)
+                is_unsheltered = not self.has(volume.name) and not self._can_take(plain)
                 found[volume.name] = replace(volume, set_aside=mark, is_unsheltered=is_unsheltered)
         return found
+
+    def _can_take(self, data: VolumeData) -> bool:
+        try:
+            return data.can_move_into(self.home)
+        except OSError:
+            return False  # One volume on a failing disk must not hide the others.

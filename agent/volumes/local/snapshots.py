@@ -13,6 +13,7 @@ from pyswarm.agent.volumes.local.store import VolumeStore
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.runtime.threads import run_in_own_thread
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.programs import run_program
 from pyswarm.common.text import excerpt
 from pyswarm.common.volumes.names import on_host
@@ -74,7 +75,7 @@ class Snapshots:
     async def delete(self, volume: str, snapshot: str) -> None:
         """Deletes a snapshot if it exists. Its space comes back a little later."""
         path = self.path(volume, snapshot)
-        if await run_in_own_thread(path.exists, "snapshots"):
+        if await run_in_own_thread(lambda: strict_path.exists(path), "snapshots"):
             await run_program("btrfs", "subvolume", "delete", "--commit-after", path)
 
     @asynccontextmanager

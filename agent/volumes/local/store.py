@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from pyswarm.agent.volumes.local import loop
 from pyswarm.agent.volumes.local.file_systems import FILE_SYSTEMS, VolumePaths, uncommitted_bytes
-from pyswarm.agent.volumes.local.marks import VolumeData, nearest_existing
+from pyswarm.agent.volumes.local.marks import VolumeData
 from pyswarm.agent.volumes.local.replicas import DrbdRecord, NotPrimary, Replicas, drbd_record
 from pyswarm.agent.volumes.local.space import floor_bytes_of
 from pyswarm.agent.volumes.local.trash import Trash
@@ -28,6 +28,7 @@ from pyswarm.common.ids import new_id
 from pyswarm.common.nodes.ballast import fill_ballast
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.durable import rename_durably, write_durably
 from pyswarm.common.system.programs import ProgramFailed, require_program, run_program
 from pyswarm.common.text import excerpt
@@ -123,7 +124,7 @@ class VolumeStore:
         """Returns whether this host has the directory of a fixed-size volume with this name, even if the volume is
         damaged or not ready for tasks.
         """
-        return VOLUME_NAME.fullmatch(name) is not None and self.paths(name).directory.exists()
+        return VOLUME_NAME.fullmatch(name) is not None and strict_path.exists(self.paths(name).directory)
 
     def get(self, name: str) -> SizedVolume:
         """Returns the volume's description, such as its size and file system, from its ``volume.json``. Raises
@@ -159,14 +160,17 @@ class VolumeStore:
             return True
 
     def used_bytes(self, volume: SizedVolume) -> int | None:
-        """Returns how many bytes of the volume's size are not free. Returns None if the volume is not mounted, or
-        if DRBD has it and it is not writable.
+        """Returns how many bytes of the volume's size are not free. Returns None if the volume is not mounted or
+        cannot be read, or if DRBD has it and it is not writable.
         """
         paths = self.paths(volume.name)
         # A frozen file system could keep the caller waiting.
         is_frozen = self.is_replicated(volume.name) and not self.replicas.is_writable(volume.name)
-        if is_frozen or not os.path.ismount(paths.mount_point):
-            return None
+        try:
+            if is_frozen or not strict_path.is_mount(paths.mount_point):
+                return None
+        except OSError:
+            return None  # One failed file system must not hide the other volumes.
         pending = uncommitted_bytes(paths.image) if volume.file_system == BTRFS else 0
         free = shutil.disk_usage(paths.mount_point).free - pending
         return volume.size_bytes - min(max(free, 0), volume.size_bytes)
@@ -182,14 +186,18 @@ class VolumeStore:
         """Returns how many bytes must stay free on the disk that has ``directory``. That need not be the disk with
         the volumes' image files.
         """
-        disk, own_disk = (shutil.disk_usage(nearest_existing(path)) for path in (directory, self.directory))
+        disk, own_disk = (
+            shutil.disk_usage(strict_path.nearest_existing(path)) for path in (directory, self.directory)
+        )
         return floor_bytes_of(disk.total, own_disk.total, self._floor_bytes)
 
     def free_and_floor_bytes(self, directory: Path) -> tuple[int, int]:
         """Returns the bytes that are free or that the trash would give up on the disk that has ``directory``, and
         how many bytes must stay free there.
         """
-        free_bytes = shutil.disk_usage(nearest_existing(directory)).free + self.trash.held_bytes(directory)
+        free_bytes = shutil.disk_usage(strict_path.nearest_existing(directory)).free + self.trash.held_bytes(
+            directory
+        )
         return free_bytes, self.floor_bytes(directory)
 
     # --- changing ---
@@ -290,7 +298,7 @@ class VolumeStore:
             length = paths.image.stat().st_size
             if length < volume.size_bytes:
                 raise VolumeDamaged(name, f"{paths.image} is cut off at {human_bytes(length)}")
-            if not os.path.ismount(paths.mount_point):
+            if not strict_path.is_mount(paths.mount_point):
                 paths.mount_point.mkdir(exist_ok=True)
                 options = FILE_SYSTEMS[volume.file_system].mount_options
                 await loop.mount(paths.image, paths.mount_point, volume.file_system, options)
@@ -301,7 +309,7 @@ class VolumeStore:
             raise VolumeDamaged(name, f"{exc.filename or paths.image}: {exc.strerror}") from exc
         except ProgramFailed as exc:
             raise VolumeDamaged(name, f"{paths.image} cannot be mounted ({exc})") from exc
-        if volume.is_complete and not paths.live.is_dir():
+        if volume.is_complete and not strict_path.is_dir(paths.live):
             raise VolumeDamaged(name, f"{paths.live} is missing")
         return paths
 
@@ -425,7 +433,7 @@ class VolumeStore:
         async with self._recovering:
             if self._is_recovered:
                 return
-            for directory in list(self.directory.glob("tmp/*")):
+            for directory in strict_path.children(self.directory / "tmp"):
                 try:
                     await _delete(VolumePaths(directory))
                 except (OSError, FailedPrecondition) as exc:
@@ -457,7 +465,7 @@ def as_failed_precondition(what: str) -> Iterator[None]:
 
 
 def _lacking_bytes(file: Path, size_bytes: int) -> int:
-    return size_bytes - (file.stat().st_size if file.exists() else 0)
+    return size_bytes - (file.stat().st_size if strict_path.exists(file) else 0)
 
 
 def _allocate(image: Path, size_bytes: int) -> None:
@@ -482,6 +490,6 @@ def _write_record(paths: VolumePaths, volume: SizedVolume) -> None:
 
 
 async def _delete(paths: VolumePaths) -> None:
-    if paths.directory.exists():
+    if strict_path.exists(paths.directory):
         await loop.unmount(paths.image, paths.mount_point)
         await asyncio.to_thread(shutil.rmtree, paths.directory)

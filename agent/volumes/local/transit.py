@@ -35,6 +35,7 @@ from pyswarm.agent.volumes.local.store import VolumeStore
 from pyswarm.agent.volumes.local.trash import Parcel, Record, read_parcel
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound, PyswarmError
 from pyswarm.common.nodes.ballast import NO_ROOM, with_room
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.durable import make_directory_durably, remove_durably, rename_durably
 from pyswarm.common.types import timestamp
 from pyswarm.common.types.copies import TrashEntry, Undeletion
@@ -66,7 +67,8 @@ class Transit:
 
     def unsettled(self) -> list[Path]:
         """Returns the directories of the parcels that are in transit."""
-        return [path for home in {self._store.directory, self._shelter.home} for path in home.glob(f"{FOLDER}/*")]
+        homes = {self._store.directory, self._shelter.home}
+        return [path for home in homes for path in strict_path.children(home / FOLDER)]
 
     async def send(
         self,
@@ -118,7 +120,7 @@ class Transit:
 
     async def settle(self, directory: Path) -> None:
         """Completes the move of the parcel in ``directory``, or undoes the move and raises the reason."""
-        if not os.path.lexists(directory / "data"):
+        if not strict_path.lexists(directory / "data"):
             shutil.rmtree(directory, ignore_errors=True)
             return
         if (parcel := read_parcel(directory)) is None:
@@ -137,7 +139,7 @@ class Transit:
 
     def _clear(self, parcel: Parcel) -> None:
         """Deletes a parcel whose data has left, and puts any other parcel of deleted data into the trash."""
-        if not os.path.lexists(parcel.data):
+        if not strict_path.lexists(parcel.data):
             shutil.rmtree(parcel.directory)
         elif not parcel.record.is_set_aside and not _is_hollow(parcel.record.origin):
             self._store.trash.add(parcel)
@@ -172,9 +174,21 @@ class Transit:
             make_directory_durably(target.directory.parent)
             target.write_mark(replace(mark, labels=labels))
         else:
-            target = await self._empty_volume(name, parcel.record.options, labels)
-            target.write_mark(mark)
+            await self._fill(await self._empty_volume(name, parcel.record.options, labels), parcel, mark)
+            return
         rename_data(parcel.data, target.directory)
+
+    async def _fill(self, empty: VolumeData, parcel: Parcel, mark: Mark) -> None:
+        """Moves a parcel's data into an empty plain volume. If the data cannot move, the volume is removed,
+        because its mark would say that the data is back.
+        """
+        try:
+            empty.write_mark(mark)
+            rename_data(parcel.data, empty.directory)
+        except OSError:
+            if strict_path.lexists(parcel.data):
+                await self._remove_hollow(empty.name)
+            raise
 
     async def _empty_volume(self, name: str, options: dict[str, str], labels: dict[str, str]) -> VolumeData:
         """Creates a plain volume, unless an interrupted attempt has, and returns the place for its files."""
@@ -193,4 +207,4 @@ def name_taken(name: str) -> AlreadyExists:
 
 def _is_hollow(origin: str) -> bool:
     """Returns whether the engine still has the volume whose files were in ``origin``, without any files."""
-    return bool(origin) and os.path.isdir(os.path.dirname(origin)) and not os.path.lexists(origin)
+    return bool(origin) and strict_path.is_dir(os.path.dirname(origin)) and not strict_path.lexists(origin)

@@ -26,7 +26,7 @@ import msgspec
 from msgspec.structs import replace
 
 from pyswarm.agent.volumes.local.directories import used_bytes, used_inodes
-from pyswarm.agent.volumes.local.marks import VolumeData, nearest_existing
+from pyswarm.agent.volumes.local.marks import VolumeData
 from pyswarm.agent.volumes.local.space import kept_free_by_trash_inodes
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import PyswarmError
@@ -37,6 +37,7 @@ from pyswarm.common.nodes.early_deletion import enough_for, expendable, noticeab
 from pyswarm.common.runtime.asyncio_tasks import wait_at_most
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.durable import make_directory_durably, rename_durably, write_durably
 from pyswarm.common.system.mount_table import containing_mount, read_mounts
 from pyswarm.common.system.programs import run_blocking
@@ -151,10 +152,10 @@ class Trash:
 
     def open(self, home: Path) -> None:
         """Reads the entries below a home."""
-        found = [parcel for parcel in map(read_parcel, home.glob("trash/*")) if parcel is not None]
+        found = [parcel for parcel in map(read_parcel, strict_path.children(home / "trash")) if parcel is not None]
         with self._changing:
             self._parcels |= {parcel.record.entry.id: parcel for parcel in found}
-            self._leftovers += home.glob("discarded/*")
+            self._leftovers += strict_path.children(home / "discarded")
         newest_s = max((parcel.record.running_s for parcel in found), default=0.0)
         self._offset_s = max(self._offset_s, newest_s - self._clock.monotonic())
         self._changed.set()
@@ -241,7 +242,7 @@ class Trash:
         with self._changing:
             if (parcel := self._parcels.get(entry_id)) is None:
                 return None
-            taken = parcel.moved(folder) if parcel.directory.exists() else None
+            taken = parcel.moved(folder) if strict_path.exists(parcel.directory) else None
             del self._parcels[entry_id]
             return taken
 
@@ -314,7 +315,7 @@ class Trash:
         """
         parcels = _on_disk_of(directory, self._oldest_first())
         inodes = {parcel.record.entry.id: parcel.record.inodes for parcel in parcels}
-        path = nearest_existing(directory)
+        path = strict_path.nearest_existing(directory)
         for_bytes = enough_for(self._lacking_bytes(path), _sizes_bytes(parcels), _noticeable_bytes(path))
         for_inodes = enough_for(_lacking_inodes(path), inodes, noticeable_inodes(os.statvfs(path).f_files))
         disk, now_s = shutil.disk_usage(path), self._running_s()
@@ -338,7 +339,7 @@ class Trash:
             self._save()
 
     def _lacking_bytes(self, home: Path) -> int:
-        disk = shutil.disk_usage(nearest_existing(home))
+        disk = shutil.disk_usage(strict_path.nearest_existing(home))
         return kept_free_by_trash_bytes(disk.total, self._floor_bytes(home)) - disk.free
 
     # --- upkeep ---
@@ -415,15 +416,15 @@ def _delete_tree(directory: Path) -> None:
 
 
 def _free_bytes(directory: Path) -> int:
-    return shutil.disk_usage(nearest_existing(directory)).free
+    return shutil.disk_usage(strict_path.nearest_existing(directory)).free
 
 
 def _noticeable_bytes(directory: Path) -> int:
-    return noticeable_bytes(shutil.disk_usage(nearest_existing(directory)).total)
+    return noticeable_bytes(shutil.disk_usage(strict_path.nearest_existing(directory)).total)
 
 
 def _lacking_inodes(directory: Path) -> int:
-    found = os.statvfs(nearest_existing(directory))
+    found = os.statvfs(strict_path.nearest_existing(directory))
     return kept_free_by_trash_inodes(found.f_files) - found.f_favail
 
 

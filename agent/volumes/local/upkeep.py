@@ -16,6 +16,7 @@ from pyswarm.common.errors import PyswarmError
 from pyswarm.common.nodes.ballast import fill_ballast, remove_ballast
 from pyswarm.common.runtime.asyncio_tasks import wait_at_most
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.system import strict_path
 from pyswarm.common.types import VolumeInfo
 
 log = get_logger("volumes")
@@ -72,16 +73,17 @@ class Upkeep:
     def _migrate(self, volumes: Sequence[VolumeInfo]) -> None:
         for volume in volumes:
             data = self._store.data(volume.name) if volume.usage is not None else plain_data(volume)
-            if data is not None and data.directory.exists():
+            if data is not None:
                 self.unmarked.add(volume.name)
                 with _logged(volume.name):
-                    migrate(volume, data, self._store)
+                    if strict_path.exists(data.directory):
+                        migrate(volume, data, self._store)
                     self.unmarked.remove(volume.name)
 
     async def settle(self) -> None:
         """Completes the moves that were cancelled, or in which the engine did not answer."""
         for directory in self._transit.unsettled():
-            if not (directory / "data").exists() or (parcel := read_parcel(directory)) is None:
+            if not strict_path.exists(directory / "data") or (parcel := read_parcel(directory)) is None:
                 continue
             entry, destination = parcel.record.entry, parcel.record.destination
             async with AsyncExitStack() as locks:

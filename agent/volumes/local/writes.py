@@ -9,6 +9,9 @@ import os
 import posixpath
 import stat
 from collections.abc import Collection
+from contextlib import suppress
+
+from pyswarm.common.system import strict_path
 
 
 def was_written(directory: str, created_s: float, started_s: float, mount_points: Collection[str]) -> bool:
@@ -37,7 +40,10 @@ def was_written(directory: str, created_s: float, started_s: float, mount_points
             if is_changed and not is_empty:
                 return True
     except FileNotFoundError:
-        return os.path.isdir(directory)  # the container has just removed or renamed a file
+        # The container has just removed or renamed a file, unless the whole volume is missing.
+        with suppress(OSError):
+            return strict_path.is_dir(directory)
+        return True
     except OSError:
         return True
     return False

@@ -30,6 +30,7 @@ from pyswarm.common.docker.labels import MOVE_LABEL, VOLUME_LABEL
 from pyswarm.common.docker.recorded_paths import FILE_LABEL
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.durable import rename_durably
 from pyswarm.common.system.programs import require_program
 from pyswarm.common.types import VolumeInfo
@@ -187,7 +188,7 @@ class Mover:
                 for container_id in info.used_by:
                     await self._engine.remove(container_id)
                 # The engine refuses to delete files behind a link, but the trash takes the link.
-                why = Why.NAMED if os.path.islink(info.mountpoint) else Why.after_copy(info)
+                why = Why.NAMED if strict_path.is_symlink(info.mountpoint) else Why.after_copy(info)
                 await self._volumes.remove(moved.name, force=True, why=why)
 
     # --- the target ---
@@ -264,7 +265,7 @@ class Mover:
             if volume.labels.get(MOVE_LABEL) != job.operation_id or volume.used_by:
                 raise _name_taken_error(moved.name)
             # The directory is gone already if a daemon was killed after this step.
-            if directory.exists():
+            if strict_path.exists(directory):
                 await asyncio.to_thread(rename_durably, directory, Path(volume.mountpoint))
             if moved.set_aside is not None:
                 VolumeData(moved.name, Path(volume.mountpoint)).write_mark(Mark(set_aside=moved.set_aside))

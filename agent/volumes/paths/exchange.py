@@ -26,6 +26,7 @@ from pathlib import Path
 from pyswarm.agent.volumes.paths.names import EXCHANGE_DIRECTORY, LOST_AND_FOUND, is_data
 from pyswarm.agent.volumes.paths.staging import opened, opened_in
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.attributes import copy_attributes, remove_acls
 from pyswarm.common.system.durable import rename_durably, sync_folder
 from pyswarm.common.types.replacement import KEPT_DIRECTORY
@@ -68,7 +69,7 @@ class Exchange:
         are put back. Does nothing if there is no such work directory.
         """
         with opened(self._path) as top:
-            if not os.path.lexists(top / EXCHANGE_DIRECTORY):
+            if not strict_path.lexists(top / EXCHANGE_DIRECTORY):
                 return
             with opened_in(top, EXCHANGE_DIRECTORY) as work:
                 if work.stat().st_uid != os.geteuid():
@@ -76,7 +77,7 @@ class Exchange:
                         f"{self._path / EXCHANGE_DIRECTORY} does not belong to root: if a restore was "
                         "interrupted, give it back to root, and otherwise rename it"
                     )
-                if os.path.lexists(work / _NEW):
+                if strict_path.lexists(work / _NEW):
                     self._keep_old(top, work)
                     self._install_new(top, work)
                 else:
@@ -91,7 +92,9 @@ class Exchange:
         needs there.
         """
         kept = top / KEPT_DIRECTORY / kept_name
-        if os.path.lexists(kept) and not (source is not None and os.path.samestat(kept.lstat(), source.lstat())):
+        if strict_path.lexists(kept) and not (
+            source is not None and os.path.samestat(kept.lstat(), source.lstat())
+        ):
             raise AlreadyExists(f"{self._path / KEPT_DIRECTORY / kept_name} exists already: move it away")
         if source is not None and not stat.S_ISDIR(source.lstat().st_mode):
             raise FailedPrecondition(f"{self._path} is a mount point, but the new data is not a directory")
@@ -150,7 +153,7 @@ class Exchange:
         after the return does not undo the move. Raises FailedPrecondition instead of overwriting an entry.
         """
         for name in names:
-            if os.path.lexists(target / name):
+            if strict_path.lexists(target / name):
                 raise FailedPrecondition(f"something else has written {self._path / name} meanwhile: move it away")
             try:
                 os.rename(source / name, target / name)

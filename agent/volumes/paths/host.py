@@ -5,7 +5,6 @@ directory is copied or filled.
 
 import asyncio
 import itertools
-import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -22,6 +21,7 @@ from pyswarm.common.docker.recorded_paths import FILE_LABEL, is_within
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument, NotFound, VolumeInUse
 from pyswarm.common.runtime.asyncio_tasks import uninterrupted
 from pyswarm.common.runtime.threads import run_in_own_thread
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.durable import exchange_durably, rename_durably, write_durably
 from pyswarm.common.system.programs import output_of
 from pyswarm.common.text import escaped
@@ -164,7 +164,9 @@ class HostPaths:
         Raises FailedPrecondition for such a link if ``is_recorded`` says that the swarm tracks ``source`` like a
         volume, or if the link leads to a path that the swarm refuses to back up, such as a system directory.
         """
-        received = {str(above) for above in Path(source).parents if (self._notes / key_of(str(above))).exists()}
+        received = {
+            str(above) for above in Path(source).parents if strict_path.exists(self._notes / key_of(str(above)))
+        }
         if received:
             seen = await self._seen(source)
             if (is_recorded or seen.info.left_out) and received.intersection(seen.info.outside_of):
@@ -249,7 +251,7 @@ class HostPaths:
 
         def look() -> bool:
             with suppress(NotFound), self.staged(path) as data:
-                return data.exists()
+                return strict_path.exists(data)
             return False
 
         return await run_in_own_thread(look, "paths")
@@ -317,7 +319,7 @@ class HostPaths:
 
         def work() -> None:
             with entry_of(path) as source, entry_of(new_path) as target:
-                if os.path.lexists(target):
+                if strict_path.lexists(target):
                     raise AlreadyExists(f"{new_path} exists already: move it away")
                 rename_durably(source, target)
 
@@ -375,7 +377,9 @@ class HostPaths:
                 raise VolumeInUse(f"container {user.container_name} uses the outdated copy of {path}: remove it")
         first = f"{kept_stem(path, is_mount_point=seen.is_mount_point)}-{suffix}"
         names = itertools.chain([first], (f"{first}-{number}" for number in itertools.count(2)))
-        free = await run_in_own_thread(lambda: next(name for name in names if not os.path.lexists(name)), "paths")
+        free = await run_in_own_thread(
+            lambda: next(name for name in names if not strict_path.lexists(name)), "paths"
+        )
         if seen.is_mount_point:
             async with self._exchanging:
                 await _uninterrupted(partial(Exchange(path).run, None, Path(free).name))

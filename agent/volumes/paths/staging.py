@@ -13,6 +13,7 @@ from pathlib import Path
 
 from pyswarm.agent.volumes.paths.names import LOST_AND_FOUND, staging_name
 from pyswarm.common.errors import FailedPrecondition, NotFound
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.attributes import copy_attributes, remove_xattr
 from pyswarm.common.system.durable import rename_durably
 
@@ -79,7 +80,7 @@ class Staging:
                     found = stack.enter_context(opened(directory))
                 except (FileNotFoundError, NotADirectoryError):
                     continue
-                if os.path.lexists(found / self.name):
+                if strict_path.lexists(found / self.name):
                     yield found
                     return
         yield None
@@ -132,13 +133,13 @@ class Staging:
         directory with entries is in the way of a single file or of ``lost+found``.
         """
         with suppress(NotFound), self.data() as data, entry_of(self._path) as target:
-            if not data.exists():
+            if not strict_path.exists(data):
                 return
             if is_file:
                 for file in data.iterdir():
                     _remove_if_empty(target)
                     self._rename(file, target)
-            elif os.path.lexists(target):
+            elif strict_path.lexists(target):
                 self._fill(data)
             else:
                 self._rename(data, target)
@@ -159,7 +160,7 @@ class Staging:
         rename_durably(source, target)
 
     def _require_free(self, target: Path) -> None:
-        if os.path.lexists(target):
+        if strict_path.lexists(target):
             raise FailedPrecondition(f"something else has written to {self._path} meanwhile: move it away")
 
 

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from pyswarm.agent.volumes.replication.default_acl import with_default_acl_last
 from pyswarm.common.errors import FailedPrecondition, Unavailable
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.attributes import DEFAULT_ACL, read_xattr
 from pyswarm.common.system.programs import (
     MAX_ERROR_CHARS,
@@ -126,7 +127,7 @@ async def delete(path: Path) -> None:
     """Deletes a subvolume, or whatever else is at the path."""
     if is_subvolume(path):
         await run_program("btrfs", "subvolume", "delete", "--commit-after", path)
-    elif path.is_symlink() or not path.is_dir():
+    elif strict_path.is_symlink(path) or not strict_path.is_dir(path):
         path.unlink(missing_ok=True)
     else:
         await asyncio.to_thread(shutil.rmtree, path)

@@ -23,6 +23,7 @@ import sys
 from typing import BinaryIO
 
 from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.system import strict_path
 from pyswarm.common.text import excerpt
 from pyswarm.common.volumes.file_digests import (
     ABSENT,
@@ -82,7 +83,7 @@ def _status(path: bytes) -> os.stat_result | None:
 
 def _is_empty(path: bytes) -> bool:
     """Returns whether a directory's tree has no files but placeholders such as ``.gitkeep``."""
-    return all(PLACEHOLDERS.issuperset(files) for _, _, files in os.walk(path))
+    return all(PLACEHOLDERS.issuperset(files) for _, _, files in strict_path.walk(path))
 
 
 def _opened(name: str, received: int) -> BinaryIO:

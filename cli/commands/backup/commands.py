@@ -2,7 +2,6 @@
 restore``.
 """
 
-import os
 import re
 import sys
 from contextlib import nullcontext, redirect_stdout
@@ -19,11 +18,13 @@ from pyswarm.cli.deploy.storage import transfer
 from pyswarm.cli.parsing.base import command, is_confirmed, may_be_stale, pass_client
 from pyswarm.cli.parsing.spellings import DURATION_TEXT
 from pyswarm.cli.shared.errors import CliError, UsageError
+from pyswarm.cli.shared.input_files import is_visible
 from pyswarm.cli.shared.output import Row, each, emit, emit_lines, list_rows, warn
 from pyswarm.cli.shared.units import ago, parse_time
 from pyswarm.cli.tasks.progress.operation import follow
 from pyswarm.common.command_lines import command_line
 from pyswarm.common.security.command_rights import Rights
+from pyswarm.common.system import strict_path
 from pyswarm.common.text import escaped
 from pyswarm.common.values.sizes import human_bytes
 from pyswarm.common.volumes.archive import HEADER_BYTES, read_header
@@ -94,8 +95,8 @@ def restore(client: Client, source: str, name: str, node: str, replace: bool, de
         _confirm_if_in_set(client, node or prefix, name, force=force)
     query = {"node": node or prefix, "replace": "1" if replace else ""}
     settings = {flag: text for flag, text in flags.items() if text is not None}
-    is_id = _ID.fullmatch(source) and not os.path.isfile(source)
-    if is_id or (replace and source not in ("", "-") and not os.path.exists(source)):
+    is_id = _ID.fullmatch(source) and not (is_visible(source) and strict_path.is_file(source))
+    if is_id or (replace and source not in ("", "-") and not is_visible(source)):
         operation = client.post(path, settings, backup=source, **query)
         if replace and is_id:
             _warn_if_foreign(client, source, name)

@@ -23,6 +23,7 @@ from pyswarm.common.backups.swarm_file import ENCRYPTED_MAGIC, MAX_BACKUP_BYTES,
 from pyswarm.common.backupstores.keys import parse_recovery_key
 from pyswarm.common.backupstores.s3_settings import is_s3_url
 from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.text_files import is_utf16
 
 _PASSPHRASE = click.option("--passphrase-file", metavar="FILE", help="File with a passphrase for the backup")
@@ -65,7 +66,7 @@ def backup(client: Client, path: str, passphrase_file: str | None, keep: int | N
     the unlock key of this moment opens the file. Data in volumes is not in it.
     """
     target = Path(path)
-    in_folder = path != "-" and target.is_dir()
+    in_folder = path != "-" and strict_path.is_dir(target)
     if keep is not None and not in_folder:
         raise UsageError(f"--keep needs a directory, and {path} is not one")
     if path == "-" and sys.stdout.isatty():

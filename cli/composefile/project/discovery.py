@@ -10,6 +10,8 @@ from pyswarm.cli.composefile.project.model import ProjectOptions
 from pyswarm.cli.composefile.syntax.budget import SizeBudget
 from pyswarm.cli.composefile.syntax.dotenv import EnvFiles
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.input_files import is_visible
+from pyswarm.common.system import strict_path
 
 #: The default names of a Compose file and of its override file, each in Compose's order of preference.
 FILE_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
@@ -73,7 +75,7 @@ def dotenv_in(directory: Path) -> list[str]:
     ignored, because it is often a Python environment.
     """
     path = directory / ".env"
-    return [str(path)] if os.path.exists(path) and not os.path.isdir(path) else []
+    return [str(path)] if is_visible(path) and not strict_path.is_dir(path) else []
 
 
 def listed(text: str) -> list[str]:
@@ -135,7 +137,7 @@ def _first_existing(directory: Path, names: Sequence[str], warnings: list[str]) 
     """Returns a list with the path of the first of the ``names`` that exists in the directory, or an empty list.
     Adds a warning if several exist.
     """
-    found = [name for name in names if os.path.exists(directory / name)]
+    found = [name for name in names if is_visible(directory / name)]
     if len(found) > 1:
         warnings.append(f"found {' and '.join(found)} in {directory}; using {found[0]}")
     return [str(directory / found[0])] if found else []

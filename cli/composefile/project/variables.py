@@ -1,6 +1,5 @@
 """Completes services' variables, build arguments and labels from their files and from the environment."""
 
-import os
 from collections import ChainMap
 from collections.abc import Mapping
 from typing import Any
@@ -9,6 +8,7 @@ from pyswarm.cli.composefile.project.discovery import shown
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.syntax.budget import SizeBudget
 from pyswarm.cli.composefile.syntax.dotenv import EnvFiles
+from pyswarm.cli.shared.input_files import is_visible
 
 
 def resolve_variables(project: Project, name: str, budget: SizeBudget) -> set[str]:
@@ -23,7 +23,7 @@ def resolve_variables(project: Project, name: str, budget: SizeBudget) -> set[st
     variables = EnvFiles(ChainMap(project.environment, _with_value(own)), budget)  # type: ignore[arg-type]
     for index, file in enumerate(service.pop("env_file", ())):
         path = file.get("path", "")
-        if os.path.exists(path):
+        if is_visible(path):
             variables.read(shown(path), raw="format" in file)
         elif file["required"]:
             advice = "create it, or mark it with required: false"
@@ -31,7 +31,7 @@ def resolve_variables(project: Project, name: str, budget: SizeBudget) -> set[st
     _store(service, "environment", variables.variables | own)
     labels = EnvFiles({}, budget)
     for index, path in enumerate(service.get("label_file", ())):
-        if not os.path.exists(path):
+        if not is_visible(path):
             raise project.error("services", name, "label_file", index, message=f"{shown(path)} not found")
         labels.read(shown(path))
     _store(service, "labels", labels.variables | service.get("labels", {}))

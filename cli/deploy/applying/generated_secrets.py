@@ -25,6 +25,7 @@ from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, read_file
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.recorded_paths import is_within, normalized
+from pyswarm.common.system import strict_path
 from pyswarm.common.text import escaped
 from pyswarm.common.volumes.names import is_path, on_host
 
@@ -49,7 +50,9 @@ def generate_secrets(client: Client, project: Project) -> None:
     """
     unused = _still_unused(client, project)
     missing = {
-        key: secret for key, secret in _generated(project).items() if not os.path.lexists(secret.get("file", ""))
+        key: secret
+        for key, secret in _generated(project).items()
+        if not strict_path.lexists(secret.get("file", ""))
     }
     if not missing and not unused:
         return

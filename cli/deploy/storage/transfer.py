@@ -18,6 +18,7 @@ from pyswarm.cli.shared.errors import CliError, DaemonError, Detached, NoDaemon,
 from pyswarm.cli.shared.output import note
 from pyswarm.cli.tasks.progress.operation import follow
 from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.system import strict_path
 from pyswarm.common.volumes.archive import TRUNCATED, Checksum
 
 _UPLOAD_ATTEMPTS = 3
@@ -66,7 +67,7 @@ def archive_writer(path: str) -> Iterator[Callable[[bytes], None]]:
     if path == "-" and sys.stdout.isatty():
         raise UsageError("an archive cannot be written to a terminal: use -o FILE, or '|'")
     target = Path(path)
-    is_file = path != "-" and (target.is_file() or not target.exists())
+    is_file = path != "-" and (strict_path.is_file(target) or not strict_path.exists(target))
     partial = target.resolve().with_name(f".pyswarm-{os.getpid()}.part") if is_file else target
     with _writing(path):
         flags = os.O_WRONLY | (os.O_CREAT | os.O_EXCL if is_file else 0)

@@ -15,6 +15,7 @@ from pathlib import Path
 from pyswarm.common.errors import FailedPrecondition, PyswarmError
 from pyswarm.common.security.cipher import WrongKeyError
 from pyswarm.common.security.tls import CERTIFICATE, TLSIdentity
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.durable import link_durably, remove_durably, write_durably
 from pyswarm.manager.consensus.raft.keys import Keyring
 
@@ -36,7 +37,7 @@ class HostIdentity:
 
     @property
     def _is_locked(self) -> bool:
-        return self._file.is_symlink() and self._file.readlink().name == self._worker.name
+        return strict_path.is_symlink(self._file) and self._file.readlink().name == self._worker.name
 
     def hide(self, manager: TLSIdentity, worker: TLSIdentity, keys: Keyring) -> None:
         """Turns autolock on for the manager's certificate: keeps it encrypted on disk and in plain only in memory.
@@ -56,10 +57,10 @@ class HostIdentity:
         Also removes the files that ``hide`` has made: the manager's certificate in memory, its encrypted copy on
         disk, and the worker's certificate. Raises OSError.
         """
-        if self._file.is_symlink():
+        if strict_path.is_symlink(self._file):
             write_durably(self._file, self._file.read_bytes())
         for path in (self._in_memory, self._worker, self._encrypted):
-            if path.exists():
+            if strict_path.exists(path):
                 remove_durably(path)
 
     def lock(self) -> None:
@@ -67,7 +68,7 @@ class HostIdentity:
         deletes the decrypted manager's certificate from memory. Call it before any of the host's processes is
         started.
         """
-        if self._file.is_symlink():
+        if strict_path.is_symlink(self._file):
             link_durably(self._file, self._worker.name)
             self._in_memory.unlink(missing_ok=True)
 
@@ -90,5 +91,5 @@ class HostIdentity:
     def _use_from_memory(self, content: bytes) -> None:
         self._in_memory.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         write_durably(self._in_memory, content)
-        if not self._file.is_symlink() or self._is_locked:
+        if not strict_path.is_symlink(self._file) or self._is_locked:
             link_durably(self._file, str(self._in_memory))

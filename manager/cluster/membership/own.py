@@ -12,6 +12,7 @@ from pyswarm.common.errors import FailedPrecondition, PyswarmError
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.tls import TLSIdentity
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.durable import write_durably
 from pyswarm.manager.consensus.raft import Keyring, Member, RaftGeneration, RaftNode, parse_raft_generation
 from pyswarm.manager.consensus.raft.disk import Disk
@@ -49,7 +50,7 @@ class OwnMembership:
     @property
     def counted_in(self) -> bool:
         """Whether this manager has completed joining the Raft group, in this process or an earlier one."""
-        return self._counted_in.exists()
+        return strict_path.exists(self._counted_in)
 
     async def initial_members(self, peers: Sequence[str], *, founds: bool) -> Sequence[Member] | None:
         """Returns the list of members with which Raft should set up its log, or None if this manager has joined

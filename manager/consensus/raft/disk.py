@@ -9,6 +9,7 @@ import zlib
 from pathlib import Path
 
 from pyswarm.common.nodes.ballast import NO_ROOM, release_ballast
+from pyswarm.common.system import strict_path
 from pyswarm.manager.consensus.raft.types import RaftStorageError, StorageFullError
 
 #: The remedy for a data folder that cannot be trusted.
@@ -55,7 +56,7 @@ class Disk:
         return path.read_bytes()
 
     def exists(self, path: Path) -> bool:
-        return path.exists()
+        return strict_path.exists(path)
 
     def size(self, path: Path) -> int:
         """Returns the size of a file in bytes."""

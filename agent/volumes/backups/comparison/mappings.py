@@ -8,6 +8,8 @@ import re
 from contextlib import suppress
 from pathlib import Path
 
+from pyswarm.common.system import strict_path
+
 #: The device in a line of proc_pid_mountinfo(5), for a file system that sets the times at a mapped write.
 _TIMED_MOUNT = re.compile(rb"^\d+ \d+ (\d+):(\d+) .* - (?:ext[234]|xfs|btrfs) ", re.MULTILINE)
 #: The device and the inode in a line of proc_pid_maps(5), for a mapping that is writable and shared.
@@ -19,7 +21,7 @@ def untimed_files() -> set[tuple[int, int]]:
     mounts = _TIMED_MOUNT.findall(Path("/proc/self/mountinfo").read_bytes())
     timed_devices = {os.makedev(int(major), int(minor)) for major, minor in mounts}
     files = set()
-    for process in Path("/proc").glob("[0-9]*"):
+    for process in strict_path.children(Path("/proc"), "[0-9]*"):
         # A process may end meanwhile.
         with suppress(OSError):
             for major, minor, inode in _WRITABLE_MAPPING.findall((process / "maps").read_bytes()):

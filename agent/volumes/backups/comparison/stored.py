@@ -23,6 +23,7 @@ from cryptography.hazmat.primitives.poly1305 import Poly1305
 
 from pyswarm.common.backupstores.requests import listed_names
 from pyswarm.common.backupstores.rest import LIST_TYPE
+from pyswarm.common.system import strict_path
 
 _IV_BYTES = _MAC_BYTES = 16
 #: The first byte of an index or a snapshot that is compressed.
@@ -111,7 +112,7 @@ class StoredSnapshot:
         """Returns the files in a directory, by name."""
         pack_id, blob = self._listings[listing_id]
         cached = self._cache / bytes.fromhex(pack_id).hex()
-        if not cached.exists():
+        if not strict_path.exists(cached):
             cached.write_bytes(self._get(f"data/{cached.name}"))
         with cached.open("rb") as pack:
             pack.seek(blob.offset)

@@ -23,6 +23,7 @@ from pyswarm.agent.volumes.paths.files import Files
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.runtime.asyncio_tasks import both
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.programs import PIECE_BYTES, Program, ProgramFailed, started
 from pyswarm.common.types.backup import Snapshot
 from pyswarm.common.values.sizes import human_bytes, human_size
@@ -203,7 +204,7 @@ class IncrementalCopy:
     async def _read_live(self, changes: Changes, takes_busy: bool, restic: VolumeRepository) -> None:
         """Has restic read the files that the parent lacks, slice by slice. Each slice becomes the parent."""
         view = self._scratch / "view"
-        if not view.exists():
+        if not strict_path.exists(view):
             view.mkdir()
             (view / TOP_NAME).symlink_to(live_view.PATH)
         directory = os.fsdecode(self._workspace.source.directory)

@@ -31,6 +31,7 @@ from pyswarm.cli.tasks.progress.operation import wait_ended
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.escaped_braces import unescaped
 from pyswarm.common.errors import InvalidArgument, UpdateOutOfSequence
+from pyswarm.common.system import strict_path
 from pyswarm.common.text import abridged, escaped
 from pyswarm.common.types.baseline import MAX_BASELINE_BYTES, BaselineInfo
 from pyswarm.common.volumes.file_digests import ABSENT, DIRECTORY, Differences, Expected, packed, unpacked
@@ -110,7 +111,7 @@ class Editor:
         ``is_new`` says that the volume was just filled, and that no container has seen it. If edits cannot be
         sent, the result usually has only a warning that says why.
         """
-        if not is_new and not os.path.isdir(directory.path):
+        if not is_new and not strict_path.is_dir(directory.path):
             return Edits(directory, [])
         try:
             info = self._baseline_info(directory)

@@ -5,6 +5,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from support.disk_errors import failing_lookups
 from support.env import wait_until
 
 from pyswarm.agent.volumes.local.writes import was_written
@@ -56,3 +57,11 @@ def test_a_write_counts_although_the_engine_notes_the_start_later(tmp_path: Path
     (tmp_path / "volume/row").write_text("early")
     assert was_written(str(tmp_path / "volume"), created_s, next_moment(tmp_path), ())
     assert not was_written(str(tmp_path / "removed"), created_s, created_s, ())
+
+
+def test_a_volume_that_fails_after_a_file_has_vanished_counts_as_written(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(os, "listdir", lambda _path: ["vanished"])
+    with failing_lookups(lambda path: path == str(tmp_path)):
+        assert was_written(str(tmp_path), 0, 0, ())

@@ -7,6 +7,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from support.disk_errors import failing_lookups
 from support.pages import ROOT
 
 from pyswarm.cli.api import choice
@@ -153,3 +154,13 @@ for name in ("silent", "missing"):
         print(type(exc).__name__)
 """
     assert output_of(script).split() == ["NoAnswer", "NoDaemon"]
+
+
+@pytest.mark.parametrize("unreadable", ["ca.pem", "meta.json", "selection"])
+def test_a_disk_error_selects_no_other_daemon_or_ca(unreadable: str, tmp_path: Path) -> None:
+    (ca := tmp_path / "private.crt").write_text("a certificate")
+    create_context(StoredContext(DaemonEndpoint("tcp://127.0.0.1:9", TlsFiles(str(ca)), "used")))
+    Path(used_context_path()).write_text("used")
+    ending = used_context_path() if unreadable == "selection" else unreadable
+    with failing_lookups(lambda path: path.endswith(ending)), pytest.raises(CliError, match="Input/output error"):
+        chosen_endpoint({})
