@@ -264,19 +264,21 @@ def run_blocking(
     Bytes that are not UTF-8 are replaced. With ``keeps_bytes``, they are decoded so that they are the same bytes
     again when the text is given to a program as ``stdin``.
     """
+    errors = "surrogateescape" if keeps_bytes else "replace"
     try:
-        return subprocess.run(
+        # In text mode, each carriage return would become a line break.
+        done = subprocess.run(
             list(argv),
-            input=stdin,
+            input=stdin.encode(errors=errors),
             capture_output=True,
-            encoding="utf-8",
-            errors="surrogateescape" if keeps_bytes else "replace",
             env=UNCONFINED.environment(),
             timeout=timeout_s,
             check=check,
         )
     except subprocess.SubprocessError as exc:
         raise RunFailed(str(exc)) from exc
+    output, complaint = done.stdout.decode(errors=errors), done.stderr.decode(errors=errors)
+    return subprocess.CompletedProcess(done.args, done.returncode, output, complaint)
 
 
 def _first_error_line(program: str, stderr: str) -> str:

@@ -205,7 +205,7 @@ def _left_ports() -> dict[str, list[str]] | None:
     addresses are checked. Returns None if the table cannot be listed, as when there is none.
     """
     with suppress(OverlayError), Nft() as nft:
-        sets = [entry["set"] for entry in nft.listing(f"list table {plan.FAMILY} {plan.TABLE}") if "set" in entry]
-        found = {named["name"]: named.get("elem", []) for named in sets}
-        return {name: found.get(name, []) for name in (plan.PORTS, plan.CHECKED)}
+        if listed := nft.listing("table", plan.FAMILY, plan.TABLE):
+            found = {entry["set"]["name"]: entry["set"].get("elem", []) for entry in listed if "set" in entry}
+            return {name: found.get(name, []) for name in (plan.PORTS, plan.CHECKED)}
     return None

@@ -26,6 +26,8 @@ _ONLY_OF_NFT: Final = re.compile("-m (conntrack|addrtype|connmark)|-j (MASQUERAD
 _ORIGINAL_TO_HOST: Final = f"? -j {plan.ENGINE_CHAIN}"
 #: The order in which iptables-save prints the matches of a rule.
 _ORDER: Final = ("-s", "-d", "-i", "-o", "-p", "-m", "?")
+#: A name with ``@`` is that of a set.
+_DEVICE_NAME: Final = re.compile(r'[^\s"@]+')
 _FLAGS: Final = {"saddr": "-s", "daddr": "-d", "iifname": "-i", "oifname": "-o"}
 
 
@@ -70,11 +72,13 @@ def _not_of_owner(listing: Listing) -> list[tuple[Any, str]]:
     for rule, text in listed:
         rules.setdefault(rule["table"], {}).setdefault(rule["chain"], []).append(text)
     engines = plan.engines(rules)
-    return [
-        (rule, text)
-        for rule, text in listed
-        if text in _OURS or (rule["chain"] != plan.USER_CHAIN and text in engines[rule["table"]][rule["chain"]])
-    ]
+    found = []
+    for rule, text in listed:
+        # The engine's own jump to DOCKER-USER has no condition.
+        is_owners = rule["chain"] == plan.USER_CHAIN or text.endswith(f" -j {plan.USER_CHAIN}")
+        if text in _OURS or (not is_owners and text in engines[rule["table"]][rule["chain"]]):
+            found.append((rule, text))
+    return found
 
 
 def _copies_among(rules: list[tuple[Any, str]]) -> list[tuple[Any, str]]:
@@ -124,14 +128,12 @@ def as_iptables(statements: Sequence[Any]) -> str:
 def _match(left: Any, right: Any) -> str:
     """Translates one nftables match to iptables' syntax, or to a question mark if it is unknown."""
     match left, right:
-        case {"meta": {"key": "iifname" | "oifname" as key}}, str():
+        case {"meta": {"key": "iifname" | "oifname" as key}}, str() if _DEVICE_NAME.fullmatch(right):
             return f"{_FLAGS[key]} {right}"
         case {"meta": {"key": "l4proto"}}, _:
             return "-p"
-        case {"payload": {"protocol": "ip" | "ip6", "field": "saddr" | "daddr" as field}}, str() | {"prefix": _}:
-            # The engine's rules for single addresses are recognized by /32, in IPv6 too.
-            prefix = {"addr": right, "len": 32} if isinstance(right, str) else right["prefix"]
-            return f"{_FLAGS[field]} {prefix['addr']}/{prefix['len']}"
+        case {"payload": {"protocol": "ip" | "ip6", "field": "saddr" | "daddr" as field}}, _:
+            return _address_match(_FLAGS[field], right)
         case {"payload": {"protocol": protocol, "field": "dport"}}, int():
             return f"-p {protocol} -m {protocol} --dport {right}"
         case {"ct": {"key": "state"}}, [2, 4] | [4, 2]:
@@ -142,3 +144,14 @@ def _match(left: Any, right: Any) -> str:
             return f"-m connmark --mark {right:#x}/{mask:#x}"
         case _:
             return "?"
+
+
+def _address_match(flag: str, value: Any) -> str:
+    """Translates the comparison of an address with ``value``, or returns a question mark if that is unknown."""
+    match value:
+        case {"prefix": {"addr": str(addr), "len": int(length)}}:
+            return f"{flag} {addr}/{length}"
+        case str() if not value.startswith("@"):
+            # The engine's rules for single addresses are recognized by /32, in IPv6 too.
+            return f"{flag} {value}/32"
+    return "?"

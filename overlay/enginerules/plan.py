@@ -7,6 +7,7 @@ commands that restore them. Pure.
   it refers to still exists: the host's devices and subnets, and the addresses and published ports of containers.
 - Only a removal on a large scale is undone (`is_damage`), such as that of a chain or of the general jump to a
   chain. A smaller loss is taken as the decision of the host's owner.
+- A rule that iptables could not be given again, as one with a line break in its comment, is never the engine's.
 """
 
 import re
@@ -14,6 +15,8 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
 import msgspec
+
+from pyswarm.overlay.firewall.iptables_text import can_be_restored, tables_in, without_quoted_text
 
 #: Table -> chain -> its rules in order, as ``iptables-save`` prints them, without ``-A CHAIN``.
 Rules = Mapping[str, Mapping[str, Sequence[str]]]
@@ -50,7 +53,7 @@ _SHARED = tuple(
 )
 _OF_CONTAINER = re.compile(r"-[sd] [0-9.]+/32|--to-destination")
 _ADDRESS = re.compile(r"-([sd]) ([0-9./]+)")
-PORT = re.compile(r"-p (\w+) .*--dport (\d+)")
+PORT = re.compile(r"-p (\w+) .*--dport ([0-9]{1,5})")
 LEADS_TO = re.compile(r"--to-destination ([0-9.]+):(\d+)")
 
 
@@ -94,17 +97,7 @@ class Correction(msgspec.Struct, frozen=True):
 
 def parse(saved: str) -> Rules:
     """Parses the output of ``iptables-save``."""
-    tables: dict[str, dict[str, list[str]]] = {}
-    chains: dict[str, list[str]] = {}
-    for line in saved.splitlines():
-        if line.startswith("*"):
-            chains = tables.setdefault(line[1:], {})
-        elif line.startswith(":"):
-            chains.setdefault(line[1:].partition(" ")[0], [])
-        elif line.startswith("-A "):
-            chain, _, rule = line.removeprefix("-A ").partition(" ")
-            chains.setdefault(chain, []).append(rule)
-    return tables
+    return {name: table.rules for name, table in tables_in(saved).items()}
 
 
 def engines(rules: Rules) -> Rules:
@@ -118,7 +111,7 @@ def engines(rules: Rules) -> Rules:
     for chains in rules.values():
         for name in chains.keys() & ENGINE_CHAINS:
             for rule in chains[name]:
-                bridges.update(_DEVICE.findall(rule))
+                bridges.update(_DEVICE.findall(without_quoted_text(rule)))
     found: dict[str, dict[str, tuple[str, ...]]] = {}
     for table, chains in rules.items():
         found[table] = {
@@ -135,7 +128,7 @@ def _engine_rules_in(chain: str, rules: Sequence[str], bridges: Collection[str])
     """Returns the rules of one chain that the engine has made. A repeated jump to one of the engine's chains is
     left out."""
     found: list[str] = []
-    for rule in rules:
+    for rule in filter(can_be_restored, rules):
         if _TO_ENGINE.fullmatch(rule):
             if rule not in found:
                 found.append(rule)
@@ -150,7 +143,7 @@ def _is_shared_rule(rule: str, bridges: Collection[str]) -> bool:
     """
     for pattern in _SHARED:
         if match := pattern.fullmatch(rule):
-            return match[1] in bridges or match[1][0].isdigit()
+            return match[1] in bridges or rule.startswith(f"-s {match[1]}/32 -d ")
     return False
 
 
@@ -210,9 +203,10 @@ def is_damage(missing: Rules, known: Rules, seen: Rules, host: EngineHost | None
         for name, rules in chains.items():
             lacking = missing.get(table, {}).get(name, ())
             for rule in rules:
-                if _OF_CONTAINER.search(rule) or (host is not None and not targets_exist(rule, host)):
+                options = without_quoted_text(rule)
+                if _OF_CONTAINER.search(options) or (host is not None and not targets_exist(rule, host)):
                     continue
-                devices = _DEVICE.findall(rule)
+                devices = _DEVICE.findall(options)
                 if rule in lacking and not devices and _TO_ENGINE.fullmatch(rule):
                     return True
                 for group in {name, *devices}:
@@ -226,6 +220,7 @@ def targets_exist(rule: str, host: EngineHost) -> bool:
     """Returns whether all devices, subnets, container addresses and ports that a rule of the engine refers to
     still exist.
     """
+    rule = without_quoted_text(rule)
     if any(device != "lo" and device not in host.devices for device in _DEVICE.findall(rule)):
         return False
     destination, port = LEADS_TO.search(rule), PORT.search(rule)
@@ -268,7 +263,8 @@ def _has_container_at(containers: Iterable[EngineContainer], addr: str, port: re
 
 def udp_ports(rules: Rules) -> frozenset[int]:
     """Returns the host's UDP ports that the engine forwards to containers."""
-    matches = [PORT.search(rule) for rule in rules.get("nat", {}).get(ENGINE_CHAIN, ()) if LEADS_TO.search(rule)]
+    nat = map(without_quoted_text, rules.get("nat", {}).get(ENGINE_CHAIN, ()))
+    matches = [PORT.search(rule) for rule in nat if LEADS_TO.search(rule)]
     return frozenset(int(port[2]) for port in matches if port and port[1] == "udp")
 
 

@@ -17,6 +17,7 @@ from pyswarm.overlay.enginerules.plan import (
     Rules,
     lost,
 )
+from pyswarm.overlay.firewall.iptables_text import without_quoted_text
 from pyswarm.overlay.types.network import is_overlay_bridge
 
 
@@ -60,7 +61,7 @@ def port_rules(seen: Rules, host: EngineHost) -> Rules:
     """
     nat = seen.get("nat", {}).get(ENGINE_CHAIN, ())
     forwarded = set()  # protocol, published port, container's address, container's port
-    for rule in nat:
+    for rule in map(without_quoted_text, nat):
         if (destination := LEADS_TO.search(rule)) and (published := PORT.search(rule)):
             forwarded.add((*published.groups(), *destination.groups()))
     dnat, accept = [], []

@@ -14,9 +14,12 @@ from collections.abc import Collection, Iterator, Mapping
 from itertools import count
 from typing import Any, Final, NamedTuple
 
+from pyswarm.common.command_lines import quoted_command
+from pyswarm.common.text import excerpt
 from pyswarm.overlay.enginerules import copies, plan
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.firewall.plan import CONTAINER_BRIDGES
+from pyswarm.overlay.linux.nft_listing import is_plain_name
 
 _FORWARD: Final = "FORWARD"
 _BUILT_IN: Final = frozenset({"PREROUTING", "INPUT", _FORWARD, "OUTPUT", "POSTROUTING"})
@@ -30,7 +33,7 @@ _OF_CONTAINERS: Final = (
     *(f'oifname "{prefix}*" ct status dnat accept' for prefix in CONTAINER_BRIDGES),
 )
 _OBJECT: Final = re.compile(r"^\t(\S[^\n]*) (\S+) \{ # handle \d+\n(.*?)^\t\}$", re.MULTILINE | re.DOTALL)
-_RULE: Final = re.compile(r"^\t\t(.*) # handle (\d+)$", re.MULTILINE)
+_RULE: Final = re.compile(r"^\t\t(.*) # handle ([0-9]{1,20})$", re.MULTILINE)
 _HOOK: Final = re.compile(r"^\t\t(type .*; policy \w+;)$", re.MULTILINE)
 _JUMP: Final = re.compile(r"\b(?:jump|goto) ([^\s,]+)")
 _ACCEPT: Final = re.compile(r'\baccept( comment ".*")?$')
@@ -52,13 +55,13 @@ def is_misread(listing: copies.Listing) -> bool:
     """Returns whether any rule in the listing matches against a set, such as a list of ports. iptables 1.8.9
     misreads such a rule, and shows it without that match.
     """
-    statements = (statement for entry in listing if "rule" in entry for statement in entry["rule"]["expr"])
-    values = (
-        statement["match"]["right"]
-        for statement in statements
-        if isinstance(statement, dict) and "match" in statement
-    )
-    return any("set" in value if isinstance(value, dict) else str(value).startswith("@") for value in values)
+    for statement in (statement for entry in listing if "rule" in entry for statement in entry["rule"]["expr"]):
+        match statement:
+            case {"match": {"right": {"set": _}}}:
+                return True
+            case {"match": {"right": str(name)}} if name.startswith("@"):
+                return True
+    return False
 
 
 def new_name(table: ListedTable, present: Collection[tuple[str, str]]) -> str:
@@ -71,10 +74,13 @@ def new_name(table: ListedTable, present: Collection[tuple[str, str]]) -> str:
 
 def relocation(table: ListedTable, target: str) -> str:
     """Returns the nft commands that move the admin's rules, chains and sets from ``table`` to a new table named
-    ``target``. Raises OverlayError for a rule that nft cannot print.
+    ``target``. Raises OverlayError for a rule or name that nft cannot print.
     """
     old, new = f"{table.family} {table.name}", f"{table.family} {target}"
     objects = _OBJECT.findall(table.text)
+    for _, name, _ in objects:
+        if not is_plain_name(name):
+            raise OverlayError(f'nft cannot move "{excerpt(name)}" out of the table {old}, so rename it first')
     others = [(kind, name, body) for kind, name, body in objects if kind != "chain"]
     chains = {name: body for kind, name, body in objects if kind == "chain" and name not in plan.ENGINE_CHAINS}
     moved = _admins_rules(table, chains)
@@ -147,18 +153,37 @@ def _admins_rules(table: ListedTable, chains: Mapping[str, str]) -> dict[str, di
     # INPUT and OUTPUT of the table filter.
     shared = {_FORWARD, plan.USER_CHAIN} if table.name == "filter" else _BUILT_IN
     rules = [entry["rule"] for entry in table.listing if "rule" in entry]
-    of_iptables = {rule["handle"] for rule in rules if rule["chain"] in shared and _uses_iptables_extension(rule)}
     moved: dict[str, dict[int, str]] = {name: {} for name in chains}
-    for name, body in chains.items():
-        for rule, number in _RULE.findall(body):
-            handle = int(number)
-            if handle in staying or (handle in of_iptables and own_chains.isdisjoint(_JUMP.findall(rule))):
-                continue
-            if "#" in _QUOTED.sub("", rule):
-                raise OverlayError(f"nft cannot move this rule of the chain {name}, so delete it first: {rule}")
-            if not any(rule.startswith(_mark_match(mark)) for mark in _MARKS.values()):
-                moved[name][handle] = rule
+    printed = {int(handle): text for body in chains.values() for text, handle in _RULE.findall(body)}
+    # The JSON says which rules there are. In the text, a rule with a line break is cut or missing.
+    for rule in rules:
+        name, handle, text = rule["chain"], rule["handle"], printed.get(rule["handle"])
+        if name not in chains or handle in staying:
+            continue
+        if name in shared and _uses_iptables_extension(rule) and own_chains.isdisjoint(_jumps(rule)):
+            continue
+        if text is None or not _is_whole(text):
+            delete = quoted_command("nft delete rule", table.family, table.name, name, "handle", str(handle))
+            raise OverlayError(f"nft cannot move a rule of the chain {name}, so delete it first with {delete}")
+        if not any(text.startswith(_mark_match(mark)) for mark in _MARKS.values()):
+            moved[name][handle] = text
     return moved
+
+
+def _is_whole(rule: str) -> bool:
+    """Returns whether nft would read the printed line as one whole rule. That is not so if nft has printed a part
+    as a remark, or if the line is only the end of a rule.
+    """
+    unquoted = _QUOTED.sub("", rule)
+    return not any(mark in unquoted for mark in '#";') and not unquoted.startswith("}")
+
+
+def _jumps(rule: Mapping[str, Any]) -> Iterator[str]:
+    """Yields the chains to which a rule that iptables has made jumps, given the rule in nftables' JSON."""
+    for statement in rule["expr"]:
+        match statement:
+            case {"jump": {"target": str(chain)}} | {"goto": {"target": str(chain)}}:
+                yield chain
 
 
 def _uses_iptables_extension(rule: Mapping[str, Any]) -> bool:
@@ -170,10 +195,13 @@ def _reachable_chains(start: str, chains: Mapping[str, Mapping[int, str]]) -> It
     """Yields the name ``start`` and the names of all ``chains`` that can be reached from that chain by jumps.
     Yields nothing if ``start`` is not among ``chains``.
     """
-    if start in chains:
-        yield start
-        for name in {name for rule in chains[start].values() for name in _JUMP.findall(_QUOTED.sub("", rule))}:
-            yield from _reachable_chains(name, chains)
+    pending, seen = [start], set()
+    while pending:
+        if (name := pending.pop()) in chains and name not in seen:
+            seen.add(name)
+            yield name
+            for rule in chains[name].values():
+                pending += _JUMP.findall(_QUOTED.sub("", rule))
 
 
 def _declaration(name: str, body: str) -> str:

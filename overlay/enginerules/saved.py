@@ -6,7 +6,6 @@ rules to another table if they keep iptables from reading a table (see `relocati
 
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Any
 
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.enginerules import copies, plan, relocation
@@ -36,7 +35,7 @@ def remove_copies() -> None:
     Raises OverlayError.
     """
     with Nft() as nft:
-        if copies.has_copies(_listed(nft, "list chain ip nat PREROUTING")) and _rules_if_readable() is None:
+        if copies.has_copies(nft.listing("chain", "ip", "nat", "PREROUTING")) and _rules_if_readable() is None:
             _clean(nft, copies.FAMILIES)
 
 
@@ -56,15 +55,15 @@ def _clean(nft: Nft, families: Sequence[str]) -> None:
     """
     commands = []
     for family in families:
-        listing = [entry for table in copies.TABLES for entry in _listed(nft, f"list table {family} {table}")]
+        listing = [entry for table in copies.TABLES for entry in nft.listing("table", family, table)]
         commands += copies.removal(family, listing)
     if commands:
         nft.run("\n".join(commands))
         log.info("removed the engine's rules that were loaded with a saved ruleset", commands=len(commands))
     for family in families:
         for name in _unreadable_tables(nft, family):
-            command = f"list table {family} {name}"
-            table = relocation.ListedTable(family, name, nft.with_handles(command), nft.listing(command))
+            text = nft.with_handles(f"list table {family} {name}")
+            table = relocation.ListedTable(family, name, text, nft.listing("table", family, name))
             target = relocation.new_name(table, nft.tables())
             nft.run(relocation.relocation(table, target))
             log.warning("moved rules that iptables cannot read", table=f"{family} {name}", to=f"{family} {target}")
@@ -75,8 +74,7 @@ def _unreadable_tables(nft: Nft, family: str) -> list[str]:
     return [
         table
         for table in copies.TABLES
-        if is_unreadable(table, _PROGRAMS[family])
-        or relocation.is_misread(_listed(nft, f"list table {family} {table}"))
+        if is_unreadable(table, _PROGRAMS[family]) or relocation.is_misread(nft.listing("table", family, table))
     ]
 
 
@@ -89,10 +87,3 @@ def _rules_if_readable() -> Rules | None:
         if plan.TO_HOST in rules.get("nat", {}).get("PREROUTING", ()):
             return rules
     return None
-
-
-def _listed(nft: Nft, command: str) -> list[dict[str, Any]]:
-    """Returns the JSON objects that an nft ``list`` command prints, or an empty list if the command fails."""
-    with suppress(OverlayError):  # there is no such table or chain
-        return nft.listing(command)
-    return []

@@ -7,12 +7,10 @@ rules are inserted at the beginning of the engine's own chain. The mesh's own nf
 in through the mesh. The engine recreates its table whenever it starts.
 """
 
-import errno
-import os
+import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.firewall.iptables import keep_user_chain
 from pyswarm.overlay.linux.nft import Nft
 from pyswarm.overlay.types.names import DEVICE, ENCRYPTED_DEVICE, ENTRY_MARK, ORIGIN_MARK
@@ -24,8 +22,7 @@ FORWARD = "filter-FORWARD"
 _EGRESS_CHAIN_PREFIX = "nat-postrouting-out__"
 #: The comment of each of our rules is this word and a number, which identify the rule and its position.
 _MARK = "pyswarm"
-#: The C library's words for ENOENT, which libnftables prints.
-_MISSING = os.strerror(errno.ENOENT)
+_OUR_COMMENT = re.compile(rf"{_MARK} [0-9]+")
 RULES = (
     f'iifname "{DEVICE}" accept',
     f'oifname "{DEVICE}" accept',
@@ -45,8 +42,7 @@ def let_pass(wanted: bool, *, encrypted: bool = False) -> tuple[int, bool]:
     False. Blocking. Raises OverlayError.
     """
     with Nft() as nft:
-        chain = _listed(nft, f"list chain ip {TABLE} {FORWARD}")
-        if chain is not None:
+        if chain := nft.listing("chain", "ip", TABLE, FORWARD):
             rules = _ALL_RULES if encrypted else RULES
             commands = plan(chain, rules if wanted else ())
             if commands:
@@ -60,7 +56,7 @@ def plan(chain: Sequence[Mapping[str, Any]], wanted: Sequence[str]) -> list[str]
     remove all other rules of pyswarm from that chain. ``chain`` is that chain's JSON listing. Pure.
     """
     rules = [entry["rule"] for entry in chain if "rule" in entry]
-    ours = [rule for rule in rules if str(rule.get("comment", "")).startswith(_MARK)]
+    ours = [rule for rule in rules if _OUR_COMMENT.fullmatch(rule.get("comment", ""))]
     comments = [f"{_MARK} {number}" for number in range(len(wanted))]
     if [rule.get("comment") for rule in rules[: len(wanted)]] == comments and len(ours) == len(wanted):
         return []
@@ -73,7 +69,7 @@ def plan(chain: Sequence[Mapping[str, Any]], wanted: Sequence[str]) -> list[str]
 def masqueraded() -> frozenset[str]:
     """Returns the bridges whose egress traffic is masqueraded by a rule in the engine's nftables table."""
     with Nft() as nft:
-        return masqueraded_in_listing(_listed(nft, f"list table ip {TABLE}") or ())
+        return masqueraded_in_listing(nft.listing("table", "ip", TABLE))
 
 
 def masqueraded_in_listing(table: Sequence[Mapping[str, Any]]) -> frozenset[str]:
@@ -85,19 +81,6 @@ def masqueraded_in_listing(table: Sequence[Mapping[str, Any]]) -> frozenset[str]
     for rule in rules:
         if not rule["chain"].startswith(_EGRESS_CHAIN_PREFIX):
             continue
-        if any("masquerade" in part or "snat" in part for part in rule["expr"]):
+        if any(isinstance(part, dict) and ("masquerade" in part or "snat" in part) for part in rule["expr"]):
             bridges.add(rule["chain"].removeprefix(_EGRESS_CHAIN_PREFIX))
     return frozenset(bridges)
-
-
-def _listed(nft: Nft, command: str) -> list[dict[str, Any]] | None:
-    """Runs an nft ``list`` command and returns the listed objects, or None if the chain or table does not exist.
-    Raises OverlayError.
-    """
-    try:
-        return nft.listing(command)
-    except OverlayError as exc:
-        # Any other failure is raised. If it counted as a missing table, nothing might ever correct that mistake.
-        if _MISSING in str(exc):
-            return None
-        raise

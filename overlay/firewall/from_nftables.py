@@ -1,18 +1,29 @@
-"""Parses a table in the JSON format of ``nft``, which libnftables-json(5) describes, into chains and rules.
-Pure.
+"""Parses a table in the JSON format of ``nft``, which libnftables-json(5) describes, into chains and rules, and
+finds the tables that have to be parsed. Pure.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+import re
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any
 
-from pyswarm.overlay.firewall.rules import UNKNOWN, BaseChain, Field, Match, Rule, RuleAction, address, subnet
+from pyswarm.overlay.firewall.rules import (
+    UNKNOWN,
+    BaseChain,
+    Field,
+    Match,
+    Rule,
+    RuleAction,
+    address,
+    subnet,
+    with_unknown_verdict,
+)
 
 Json = Mapping[str, Any]
 
 #: The action of each verdict. ``queue`` counts as accepting, as the program behind a queue may accept anything.
 _ACTIONS = {
     "accept": RuleAction.ACCEPT, "queue": RuleAction.ACCEPT, "drop": RuleAction.DROP, "reject": RuleAction.DROP,
-    "return": RuleAction.RETURN, "jump": RuleAction.JUMP, "goto": RuleAction.GOTO, "continue": RuleAction.CONTINUE,
+    "return": RuleAction.RETURN, "continue": RuleAction.CONTINUE,
 }  # fmt: skip
 _FIELDS: Mapping[str, Field] = {
     "meta iif": "iif", "meta iifname": "iif", "meta oif": "oif", "meta oifname": "oif", "meta nfproto": "family",
@@ -28,24 +39,51 @@ _HEADERS = {
     "ip6": Match("family", ("ipv6",)),
 }
 _NEUTRAL = ("counter", "log", "mangle", "set")
+#: The statements that are not evaluated, but are known to give no verdict. Some of them are conditions.
+_WITHOUT_VERDICT = (
+    "ct count", "ct expectation", "ct helper", "ct timeout", "dup", "flow", "last", "limit", "map", "meter",
+    "notrack", "quota", "reset", "secmark",
+)  # fmt: skip
+_NUMERIC = ("saddr", "daddr", "sport", "dport", "uid")
+_LISTED_TABLE = re.compile(r"table (\S+) (.+) \{")
+_LISTED_CHAIN = re.compile(r"\tchain (.+) \{")
+_LISTED_HOOK = re.compile(r"\t\ttype filter hook (?:input|output|forward) ")
+_LISTED_FLAGS = re.compile(r"^\tflags (.*)", re.MULTILINE)
 
 
-def is_filter(chain: Json) -> bool:
-    """Returns whether a chain is a base chain that filters IPv4 at the input, output or forward hook."""
-    is_hooked = chain.get("hook") in ("input", "output", "forward")
-    return is_hooked and chain["family"] in ("ip", "inet") and chain["type"] == "filter"
+def filter_chains(listed: str) -> set[tuple[str, str, str]]:
+    """Returns the family, table and name of each base chain that filters IPv4 at the input, output or forward
+    hook, given the text that ``list chains`` prints. nftables has no JSON for this if any chain's name is not
+    UTF-8, as iptables allows.
+    """
+    found = set()
+    family = table = chain = ""
+    for line in listed.split("\n"):
+        if heading := _LISTED_TABLE.fullmatch(line):
+            family, table = heading.groups()
+        elif heading := _LISTED_CHAIN.fullmatch(line):
+            chain = heading[1]
+        elif _LISTED_HOOK.match(line) and family in ("ip", "inet"):
+            found.add((family, table, chain))
+    return found
 
 
-def base_chains(listing: Sequence[Json]) -> list[BaseChain]:
-    """Returns the base chains that filter IPv4, parsed from ``listing``, the JSON objects of one table. Returns
-    none for a dormant table.
+def table_flags(listed: str) -> list[str]:
+    """Returns a table's flags, such as ``dormant``, given the text that ``list table`` prints. nft 1.0.6 has
+    garbage in the JSON of a single flag.
+    """
+    found = _LISTED_FLAGS.search(listed)
+    return found[1].replace(",", " ").split() if found else []
+
+
+def base_chains(listing: Sequence[Json], flags: Collection[str] = ()) -> list[BaseChain]:
+    """Returns the base chains at the input, output and forward hooks, parsed from ``listing``, the JSON objects of
+    one table with these ``flags``. Returns none for a dormant table.
     """
 
     def listed(*kinds: str) -> list[Json]:
         return [entry[kind] for entry in listing for kind in kinds if kind in entry]
 
-    (table,) = listed("table")
-    flags = table.get("flags", ())
     if "dormant" in flags:
         return []
     # A terse listing has no elements.
@@ -54,46 +92,67 @@ def base_chains(listing: Sequence[Json]) -> list[BaseChain]:
     for rule in listed("rule"):
         rules.setdefault(rule["chain"], []).extend(_rules(rule, sets))
     chains = {name: tuple(chain_rules) for name, chain_rules in rules.items()}
-    name = f"{table['family']} {table['name']}"
-    return [
-        BaseChain("nft", name, chain["name"], chain["hook"], _ACTIONS[chain["policy"]], chains, "owner" in flags)
-        for chain in listed("chain")
-        if is_filter(chain)
-    ]
+    found = []
+    for chain in listed("chain"):
+        if chain.get("hook") in ("input", "output", "forward") and chain.get("policy") in ("accept", "drop"):
+            table, policy = f"{chain['family']} {chain['table']}", _ACTIONS[chain["policy"]]
+            found.append(BaseChain("nft", table, chain["name"], chain["hook"], policy, chains, "owner" in flags))
+    return found
 
 
 def _rules(rule: Json, sets: Json) -> Iterator[Rule]:
     """Converts one rule in nftables' JSON to `Rule` objects, and yields them. ``sets`` has the table's named sets
     and maps.
 
-    A verdict map becomes one rule for each of its elements. A verdict that cannot be known, such as a target of
-    iptables, becomes two rules, of which one may accept and one may drop. A rule without a verdict yields nothing,
-    and so does a rule that applies only to packets above a rate limit.
+    A verdict map becomes one rule for each of its elements. A statement that may give any verdict, such as a
+    target of iptables, becomes two rules, of which one may accept and one may drop. A rule without a verdict
+    yields nothing, and so does a rule that applies only to packets above a rate limit.
     """
     matches: list[Match] = []
 
-    def rule_with_verdict(verdict: Json, *more: Match) -> Rule:
-        ((kind, body),) = verdict.items()
-        target = body["target"] if kind in ("jump", "goto") else ""
-        return Rule((*matches, *more), _ACTIONS[kind], target, rule.get("comment", ""), rule["handle"])
+    def rules_with_verdict(verdict: Any, *more: Match) -> list[Rule]:
+        plain = Rule((*matches, *more), RuleAction.CONTINUE, "", rule.get("comment", ""), rule["handle"])
+        match verdict:
+            case {"jump": {"target": str(target)}}:
+                return [plain._replace(action=RuleAction.JUMP, target=target)]
+            case {"goto": {"target": str(target)}}:
+                return [plain._replace(action=RuleAction.GOTO, target=target)]
+            case _ if _kind(verdict) in _ACTIONS:
+                return [plain._replace(action=_ACTIONS[_kind(verdict)])]
+        return with_unknown_verdict(plain)
 
     for statement in rule["expr"]:
-        body: Any
-        kind, body = next(iter(statement.items())) if isinstance(statement, dict) else ("", {})
-        if kind in _ACTIONS:
-            yield rule_with_verdict(statement)
-        elif kind == "match":
-            matches += _matches(body["left"], body["op"], body["right"], sets)
-        elif kind == "vmap" and isinstance(data := _resolved(body["data"], sets), dict):
-            for key, verdict in data["set"]:
-                yield rule_with_verdict(verdict, *_matches(body["key"], "==", key, sets))
-        elif kind == "vmap" or (kind == "xt" and (body or {}).get("type") != "match"):
-            yield from (rule_with_verdict({verdict: None}, UNKNOWN) for verdict in ("accept", "drop"))
-        elif kind == "limit" and isinstance(body, dict):
-            if body.get("inv"):
+        match statement:
+            case {"match": {"left": left, "op": operator, "right": right}}:
+                matches += _matches(left, operator, right, sets)
+            case {"vmap": {"key": key, "data": data}} if elements := _map_elements(_resolved(data, sets)):
+                for value, verdict in elements:
+                    yield from rules_with_verdict(verdict, *_matches(key, "==", value, sets))
+            case {"limit": {"inv": True}}:
                 return  # The rule applies only to packets above a rate limit.
-        elif kind not in _NEUTRAL:
-            matches.append(UNKNOWN)
+            case {"limit": dict()}:
+                pass
+            case {"xt": {"type": "match"}}:
+                matches.append(UNKNOWN)
+            case _ if _kind(statement) in _WITHOUT_VERDICT:
+                matches.append(UNKNOWN)
+            case _ if _kind(statement) not in _NEUTRAL:
+                yield from rules_with_verdict(statement)
+                # If the statement is not understood, it may also be a condition of a later verdict.
+                matches.append(UNKNOWN)
+
+
+def _kind(statement: Any) -> str:
+    """Returns the kind of a statement, such as ``counter``, or an empty string if nft has no JSON for it."""
+    return str(next(iter(statement), "")) if isinstance(statement, dict) else ""
+
+
+def _map_elements(data: Any) -> list[list[Any]]:
+    """Returns the pairs of a value and a verdict in a verdict map, or none if they are not known."""
+    match data:
+        case {"set": list(pairs)} if all(isinstance(pair, list) and len(pair) == 2 for pair in pairs):
+            return pairs
+    return []
 
 
 def _resolved(value: Any, sets: Json) -> Any:
@@ -151,13 +210,13 @@ def _values(field: Field, value: Any) -> Iterator[str | range]:
                 yield from _values(field, element)
         case {"elem": {"val": element}}:
             yield from _values(field, element)
-        case {"prefix": {"addr": addr, "len": length}}:
+        case {"prefix": {"addr": addr, "len": length}} if field in _NUMERIC:
             yield subnet(f"{addr}/{length}")
-        case {"range": [first, last]}:
+        case {"range": [str() | int() as first, str() | int() as last]} if field in _NUMERIC:
             yield range(number(first), number(last) + 1)
-        case str() | int() if field in ("saddr", "daddr", "sport", "dport", "uid"):
+        case str() | int() if field in _NUMERIC:
             yield range(number(value), number(value) + 1)
-        case str() if not value.startswith("@"):
+        case str() if not value.startswith("@") and "\\" not in value:
             yield "unicast" if (field, value) == ("packet_type", "host") else value
         case _:
             raise ValueError(value)

@@ -4,7 +4,6 @@
 firewall that cannot be read or changed does not prevent adding rules to the others.
 """
 
-import json
 import os
 import shutil
 import socket
@@ -13,12 +12,14 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 from pyswarm.common.system.programs import run_blocking
+from pyswarm.common.text import excerpt
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.firewall import enginetable, from_iptables, from_nftables
 from pyswarm.overlay.firewall.iptables import is_unreadable, restore_rules, saved_rules
 from pyswarm.overlay.firewall.rules import BaseChain
 from pyswarm.overlay.linux.links import index_of
 from pyswarm.overlay.linux.nft import Nft
+from pyswarm.overlay.linux.nft_listing import is_plain_name, json_objects
 from pyswarm.overlay.types.names import REPLICATION_DEVICE
 
 _TIMEOUT_S = 20.0
@@ -69,18 +70,23 @@ def read_firewalls(*, with_sets: bool = False) -> Firewalls:
             saved = saved_rules(program)
             chains = from_iptables.base_chains(program, saved)
             found.chains += chains
-            if "(nf_tables)" in saved:
+            if from_iptables.is_of_nftables(saved):
                 of_iptables |= {("ip filter", chain.name) for chain in chains}
     with found.attempt():
         found.is_unreadable = is_unreadable("filter")
-    listed = []
+    listed = set()
     with found.attempt(), Nft() as nft:
-        listed = [entry["chain"] for entry in nft.listing("list chains") if "chain" in entry]
-    native = {
-        (f"{chain['family']} {chain['table']}", chain["name"])
-        for chain in listed
-        if from_nftables.is_filter(chain) and is_firewall_table(chain["table"])
-    } - of_iptables
+        listed = from_nftables.filter_chains(nft.run("list chains"))
+    native = set()
+    for family, table, name in sorted(listed):
+        if not is_firewall_table(table):
+            continue
+        if is_plain_name(table) and is_plain_name(name):
+            native.add((f"{family} {table}", name))
+        else:
+            named = f'the chain "{excerpt(name)}" of the nftables table "{excerpt(table)}"'
+            found.errors.append(f"{named} is left alone, as nft's commands cannot name it")
+    native -= of_iptables
     for table in sorted({table for table, _ in native}):
         with found.attempt():
             found.chains += [chain for chain in _read_nft_table(table, with_sets) if (table, chain.name) in native]
@@ -99,7 +105,7 @@ def _iptables_programs() -> Iterator[str]:
 
 
 def _read_nft_table(table: str, with_sets: bool) -> list[BaseChain]:
-    """Reads one nftables table and returns its base chains that filter IPv4. Raises OverlayError.
+    """Reads one nftables table and returns its base chains. Raises OverlayError.
 
     It runs the ``nft`` program, because a long call of libnftables would block the other threads that use the
     library.
@@ -110,13 +116,12 @@ def _read_nft_table(table: str, with_sets: bool) -> list[BaseChain]:
         return run_blocking(*argv, timeout_s=_TIMEOUT_S, check=True).stdout
 
     try:
-        listing = json.loads(listed("--json", *(() if with_sets else ("--terse",))))["nftables"]
-        for flagged in (entry["table"] for entry in listing if "flags" in entry.get("table", ())):
-            # nft 1.0.6 has garbage in the JSON of a single flag. In the text, flags are on the second line.
-            flagged["flags"] = listed("--terse").split("\n")[1].replace(",", " ").split()
-        return from_nftables.base_chains(listing)
-    except (OSError, ValueError, LookupError, TypeError) as exc:
+        listing = json_objects(listed("--json", *(() if with_sets else ("--terse",))))
+        has_flags = any("flags" in entry.get("table", ()) for entry in listing)
+        flags = from_nftables.table_flags(listed("--terse")) if has_flags else []
+    except (OSError, OverlayError) as exc:
         raise OverlayError(f"the nftables table {table} cannot be read: {exc}") from exc
+    return from_nftables.base_chains(listing, flags)
 
 
 def outer_interfaces() -> tuple[str, ...]:

@@ -24,7 +24,9 @@ import subprocess
 from collections.abc import Sequence
 
 from pyswarm.common.system.programs import run_blocking
+from pyswarm.common.text import one_line
 from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.firewall.iptables_text import lines_of
 from pyswarm.overlay.types.names import DEVICE, ENCRYPTED_DEVICE, ENTRY_MARK, ORIGIN_MARK
 
 CHAIN = "DOCKER-USER"
@@ -45,6 +47,7 @@ _PROGRAM = "iptables"
 #: How often a transaction is tried, as a firewall may be changing the rules at the same time.
 _ATTEMPTS = 5
 _TIMEOUT_S = 20.0
+_MAX_REASON_CHARS = 200
 _LOCKED = 4  # The exit code of iptables while another program holds its lock.
 
 
@@ -123,7 +126,7 @@ def keep_user_chain(wanted: bool, *, encrypted: bool = False) -> tuple[int, bool
         done = _run(f"{_PROGRAM}-restore", "--noflush", stdin=batch)
         if not done.returncode:
             return len(commands), damaged
-    raise OverlayError(f"iptables refused '{'; '.join(commands)}': {done.stderr.strip()[:200]}")
+    raise OverlayError(f"iptables refused '{'; '.join(commands)}': {_reason(done)}")
 
 
 def saved_rules(program: str = _PROGRAM) -> str:
@@ -134,7 +137,7 @@ def saved_rules(program: str = _PROGRAM) -> str:
         return ""
     done = _run(f"{program}-save")
     if done.returncode:
-        raise OverlayError(f"the host's rules cannot be read: {done.stderr.strip()[:200]}")
+        raise OverlayError(f"the host's rules cannot be read: {_reason(done)}")
     return done.stdout
 
 
@@ -154,7 +157,7 @@ def restore_rules(batch: str, program: str = _PROGRAM) -> None:
     """
     done = _run(f"{program}-restore", "--noflush", stdin=batch)
     if done.returncode:
-        raise OverlayError(f"{program} refused the rules: {done.stderr.strip()[:200]}")
+        raise OverlayError(f"{program} refused the rules: {_reason(done)}")
 
 
 def masqueraded() -> frozenset[str]:
@@ -177,13 +180,18 @@ def _listed(*arguments: str) -> list[str]:
     """Runs ``iptables`` with ``arguments`` and returns the lines of its output, which are none for a chain that
     does not exist.
 
-    Raises OverlayError if the program cannot be run or times out. Also raises it while another program keeps the
-    rules locked, as an unread chain must not be taken for an empty one.
+    Raises OverlayError if the program cannot be run, times out or is killed. Also raises it while another program
+    keeps the rules locked, as an unread chain must not be taken for an empty one.
     """
     done = _run(_PROGRAM, *arguments)
-    if done.returncode == _LOCKED:
-        raise OverlayError(f"the host's rules cannot be read: {done.stderr.strip()[:200]}")
-    return done.stdout.splitlines()
+    if done.returncode == _LOCKED or done.returncode < 0:
+        raise OverlayError(f"the host's rules cannot be read: {_reason(done)}")
+    return lines_of(done.stdout)
+
+
+def _reason(done: "subprocess.CompletedProcess[str]") -> str:
+    """Returns in one line why a run of iptables has failed."""
+    return one_line(done.stderr, _MAX_REASON_CHARS) or f"it has ended with exit code {done.returncode}"
 
 
 def _run(program: str, *arguments: str, stdin: str = "") -> "subprocess.CompletedProcess[str]":

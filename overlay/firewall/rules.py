@@ -82,6 +82,14 @@ class BaseChain(NamedTuple):
         return f"the chain {self.name} of {self.program}"
 
 
+def with_unknown_verdict(rule: Rule) -> list[Rule]:
+    """Returns the two rules that stand for a rule whose verdict is not understood. One may accept the packets that
+    ``rule`` matches, and the other may drop them.
+    """
+    matches = (*rule.matches, UNKNOWN)
+    return [rule._replace(matches=matches, action=action) for action in (RuleAction.ACCEPT, RuleAction.DROP)]
+
+
 def address(text: str) -> int:
     """Converts an IPv4 address to the integer that a `Packet` uses. Raises ValueError."""
     return int(IPv4Address(text))
@@ -89,11 +97,16 @@ def address(text: str) -> int:
 
 def subnet(text: str) -> range:
     """Converts an IPv4 subnet to the range of integers that a `Match` uses. Raises ValueError."""
+    if "." in text.partition("/")[2]:
+        # iptables prints a mask this way if it is no prefix. IPv4Network would read 0.0.0.255 as /24.
+        raise ValueError(f"the mask of {text} is no prefix")
     network = IPv4Network(text, strict=False)
     return range(int(network.network_address), int(network.broadcast_address) + 1)
 
 
 _LOOPBACK = subnet("127.0.0.0/8")
+#: How many jumps in a row are followed. nftables allows no more, but the legacy backend of iptables has no limit.
+_MAX_JUMPS = 16
 
 
 def may_drop(chain: BaseChain, packet: Packet) -> bool:
@@ -116,20 +129,23 @@ def _verdicts(base: BaseChain, packet: Packet) -> set[RuleAction]:
     """
 
     @cache
-    def walk(name: str) -> frozenset[RuleAction]:
+    def walk(name: str, jumps: int) -> frozenset[RuleAction]:
+        if jumps > _MAX_JUMPS:
+            return frozenset({RuleAction.ACCEPT, RuleAction.DROP, RuleAction.RETURN})
         found: set[RuleAction] = set()
         for rule in base.chains.get(name, ()):
             results = {_matches(match, packet) for match in rule.matches}
             if False in results:
                 continue
-            outcomes = walk(rule.target) if rule.action in (RuleAction.JUMP, RuleAction.GOTO) else {rule.action}
+            has_target = rule.action in (RuleAction.JUMP, RuleAction.GOTO)
+            outcomes = walk(rule.target, jumps + 1) if has_target else {rule.action}
             resumes = RuleAction.RETURN if rule.action is RuleAction.JUMP else RuleAction.CONTINUE
             found |= outcomes - {resumes}
             if None not in results and resumes not in outcomes:
                 return frozenset(found)
         return frozenset({*found, RuleAction.RETURN})
 
-    return {base.policy if verdict is RuleAction.RETURN else verdict for verdict in walk(base.name)}
+    return {base.policy if verdict is RuleAction.RETURN else verdict for verdict in walk(base.name, 0)}
 
 
 def _matches(match: Match, packet: Packet) -> bool | None:
@@ -141,7 +157,8 @@ def _matches(match: Match, packet: Packet) -> bool | None:
         results = {any(_has(wanted, value) for wanted in match.values) for value in packet[match.field]}
         return results.pop() != match.is_negated if len(results) == 1 else None
     is_loopback = all(
-        isinstance(wanted_range, range) and wanted_range[0] in _LOOPBACK for wanted_range in match.values
+        isinstance(wanted, range) and wanted.start in _LOOPBACK and wanted.stop - 1 in _LOOPBACK
+        for wanted in match.values
     )
     return match.is_negated if match.field in ("saddr", "daddr") and is_loopback else None
 

@@ -2,7 +2,8 @@
 
 Starting ``nft`` takes 20 ms each time, the library 2 ms. But the library waits for its socket with select(), and
 crashes the process if that has a descriptor above 1023. So a process with nearly that many open files starts
-``nft``.
+``nft``. JSON listings always come from ``nft`` too, because the library aborts the process if a listed name is not
+UTF-8. Other programs, and containers with CAP_NET_ADMIN, can make such names.
 
 A batch of commands is one transaction: the kernel applies all of it or nothing. A thread has to create and use an
 `Nft` in the same network namespace, to which the commands then apply.
@@ -10,7 +11,7 @@ A batch of commands is one transaction: the kernel applies all of it or nothing.
 
 import contextlib
 import ctypes
-import json
+import errno
 import os
 import socket
 import stat
@@ -21,6 +22,7 @@ from typing import Any, NamedTuple, Self
 from pyswarm.common.system.programs import run_blocking
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux import rtnetlink
+from pyswarm.overlay.linux.nft_listing import json_objects, table_names
 
 _LIBRARY = "libnftables.so.1"
 _MAX_SHOWN = 400
@@ -28,6 +30,8 @@ _MAX_SHOWN = 400
 #: for what other threads open at the same moment.
 _HIGHEST_DESCRIPTOR = 960
 _PROGRAM_TIMEOUT_S = 60.0
+#: The C library's words for ENOENT, which nft prints for an object that does not exist.
+_MISSING = os.strerror(errno.ENOENT)
 #: Held in every call that may use the library's list of devices. All contexts share that list, and the process
 #: crashes if two threads free it at the same moment.
 _LIBRARY_LOCK = threading.Lock()
@@ -44,7 +48,6 @@ class _Format(NamedTuple):
 
 _NUMERIC = _Format(0xF << 7, ("--numeric",))
 _HANDLES = _Format(1 << 3, ("--handle",))
-_JSON = _Format(1 << 4 | _NUMERIC.flags, ("--json", *_NUMERIC.options))
 
 
 class Nft:
@@ -105,51 +108,65 @@ class Nft:
         """Runs a batch of nft commands as one transaction, and returns their output. Raises OverlayError on
         failure; if nftables refuses the batch, nothing was changed.
         """
-        return self._run(commands, _NUMERIC)
+        return _as_unicode(self._run(commands, _NUMERIC))
 
     def with_handles(self, command: str) -> str:
-        """Returns what ``nft --handle`` prints for a ``list`` command. Raises OverlayError."""
+        """Returns what ``nft --handle`` prints for a ``list`` command. Bytes that are not UTF-8 are the same
+        bytes again when the text is given to `run`. Raises OverlayError.
+        """
         return self._run(command, _HANDLES)
 
-    def listing(self, command: str) -> list[dict[str, Any]]:
-        """Runs a ``list`` command, and returns its output as nftables' JSON objects. Raises OverlayError, also if
-        the object to list does not exist.
+    def listing(self, kind: str, family: str, table: str, *name: str) -> list[dict[str, Any]]:
+        """Returns nftables' JSON objects for a table, or for the chain or map (``kind``) with this ``name`` in the
+        table. The list is empty only if there is no such object. Raises OverlayError if that is not known.
         """
-        output = self._run(command, _JSON)
-        try:
-            found: list[dict[str, Any]] = json.loads(output)["nftables"] if output else []
-        except ValueError as exc:  # as nftables 1.0.6 prints a table with a flag
-            raise OverlayError(f"nftables printed invalid JSON for '{command}'") from exc
-        return found
+        if (family, table) not in self.tables():  # This saves the start of the program.
+            return []
+        failed, output, error = _in_program("--json", *_NUMERIC.options, "list", kind, family, table, *name)
+        if failed and _MISSING not in error:
+            raise _refusal(error)
+        return [] if failed else json_objects(output)
 
     def tables(self) -> list[tuple[str, str]]:
-        """Returns the family and name of each table. Raises OverlayError."""
-        lines = (line.split(maxsplit=2) for line in self.run("list tables").splitlines())
-        return [(words[1], words[2]) for words in lines if words[:1] == ["table"]]
+        """Returns the family and name of each table that a command can name. Raises OverlayError."""
+        return table_names(self.run("list tables"))
 
     def _run(self, commands: str, form: _Format) -> str:
-        failed, output, error = self._in_library(commands, form) if self._context else _in_program(commands, form)
+        failed, output, error = (
+            self._in_library(commands, form)
+            if self._context
+            else _in_program(*form.options, "--file", "-", batch=f"{commands}\n")
+        )
         if failed:
-            reason = error.strip() or "no reason was given"
-            raise OverlayError(f"nftables refused: {reason[:_MAX_SHOWN]}")
+            raise _refusal(error)
         return output
 
     def _in_library(self, commands: str, form: _Format) -> tuple[int, str, str]:
         """Runs commands through libnftables, and returns its status (0 for success), output and error output."""
         self._library.nft_ctx_output_set_flags(self._context, form.flags)
+        batch = commands.encode(errors="surrogateescape")
         with _LIBRARY_LOCK:
-            failed = self._library.nft_run_cmd_from_buffer(self._context, commands.encode())
+            failed = self._library.nft_run_cmd_from_buffer(self._context, batch)
         error = self._library.nft_ctx_get_error_buffer(self._context) or b""
         output = self._library.nft_ctx_get_output_buffer(self._context) or b""
-        return failed, output.decode(errors="replace"), error.decode(errors="replace")
+        return failed, output.decode(errors="surrogateescape"), error.decode(errors="replace")
 
 
-def _in_program(commands: str, form: _Format) -> tuple[int, str, str]:
-    """Runs commands through the ``nft`` program, and returns its exit code, output and error output."""
-    # A batch may be too long for an argument. With --json, nft would read a file as JSON first.
-    source, batch = ([commands], "") if form is _JSON else (["--file", "-"], f"{commands}\n")
+def _refusal(error: str) -> OverlayError:
+    """Returns the error to raise for nftables' error output."""
+    reason = _as_unicode(error).strip() or "no reason was given"
+    return OverlayError(f"nftables refused: {reason[:_MAX_SHOWN]}")
+
+
+def _as_unicode(output: str) -> str:
+    """Returns nftables' output with the bytes that are not UTF-8 replaced, so that a report can quote it."""
+    return output.encode(errors="surrogateescape").decode(errors="replace")
+
+
+def _in_program(*arguments: str, batch: str = "") -> tuple[int, str, str]:
+    """Runs the ``nft`` program with ``batch`` as its input, and returns its exit code, output and error output."""
     try:
-        done = run_blocking("nft", *form.options, *source, timeout_s=_PROGRAM_TIMEOUT_S, stdin=batch)
+        done = run_blocking("nft", *arguments, timeout_s=_PROGRAM_TIMEOUT_S, stdin=batch, keeps_bytes=True)
     except OSError as exc:
         raise OverlayError(f"cannot run nft: {exc}") from exc
     return done.returncode, done.stdout, done.stderr

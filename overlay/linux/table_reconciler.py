@@ -133,7 +133,7 @@ class TableReconciler:
         """
         present = [
             (kind, str(entry[kind]["name"]))
-            for entry in nft.listing(f"list table {self._ref}")
+            for entry in nft.listing("table", self._family, self._name)
             for kind in ("chain", "set", "map")
             if kind in entry
         ]

@@ -324,7 +324,7 @@ def _applied_egress_addrs() -> dict[str, str]:
     to its address on the egress bridge. Returns an empty dict if the table cannot be listed.
     """
     with Nft() as nft, contextlib.suppress(OverlayError):
-        listed = nft.listing(f"list map ip {names.NFT_TABLE} ways_in")
+        listed = nft.listing("map", "ip", names.NFT_TABLE, "ways_in")
         pairs = [pair for entry in listed if "map" in entry for pair in entry["map"].get("elem", ())]
         return {str(addr): str(egress_addr) for addr, egress_addr in pairs}
     return {}

@@ -115,6 +115,7 @@ def _routed_hosts(vni: int) -> frozenset[str] | None:
     read.
     """
     with suppress(OverlayError), Nft() as nft:
-        listed = nft.listing(f"list map {FAMILY} {table_name(vni)} {ROUTES}")
-        return frozenset(host for entry in listed if "map" in entry for _, host in entry["map"].get("elem", ()))
+        if listed := nft.listing("map", FAMILY, table_name(vni), ROUTES):
+            pairs = [pair for entry in listed if "map" in entry for pair in entry["map"].get("elem", ())]
+            return frozenset(host for _, host in pairs)
     return None

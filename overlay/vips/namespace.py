@@ -145,8 +145,14 @@ class Namespace:
             self._nft_generation = tables.nft_generation()
         self._last_content, self.is_misshapen = None, False
         with self._entered():
-            with Nft() as nft, suppress(OverlayError):  # raised when there is none
-                self._last_content = plan.parse(nft.listing(f"list table ip {plan.TABLE}"))
+            with Nft() as nft:
+                try:
+                    listed = nft.listing("table", "ip", plan.TABLE)
+                except OverlayError:  # the container has put something into the table that nft cannot list
+                    self.is_misshapen = True
+                    return None
+            if listed:
+                self._last_content = plan.parse(listed)
                 self.is_misshapen = self._last_content is None
             return self._last_content
 

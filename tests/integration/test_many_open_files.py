@@ -24,10 +24,9 @@ from pyswarm.overlay.linux.sandboxes import Sandboxes
 
 def read():
     with Nft() as nft:
-        with pytest.raises(OverlayError, match="No such file or directory"):
-            nft.listing("list table ip none")
+        assert nft.listing("table", "ip", "none") == nft.listing("chain", "ip", "t", "none") == []
         table = "list table ip t"
-        return nft.tables(), nft.run(table), nft.with_handles(table), nft.listing(table)
+        return nft.tables(), nft.run(table), nft.with_handles(table), nft.listing("table", "ip", "t")
 
 with low_descriptors_taken():
     with Nft() as nft:

@@ -60,6 +60,16 @@ def test_a_table_that_was_changed_from_outside_is_recreated(container: Container
     assert namespace.read() == {VIP: ADDRS}
 
 
+def test_a_table_that_nft_cannot_list_is_recreated(container: Container) -> None:
+    namespace = Namespace.of_process(container.pid, ADDRS)
+    bring(namespace, {VIP: ADDRS}, None)
+    with entered(container.netns):
+        command("nft", f'add rule ip {TABLE} out oifname "a\udcffb" accept')
+    assert (namespace.read(), namespace.is_misshapen) == (None, True)
+    bring(namespace, {VIP: ADDRS}, None)
+    assert namespace.read() == {VIP: ADDRS}
+
+
 async def test_tables_of_virtual_ips_are_kept_and_repaired(container: Container) -> None:
     collectors = CollectorRegistry()
     loaded: list[str] = []

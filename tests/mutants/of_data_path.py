@@ -82,7 +82,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "owners-rules-removed-with-copies",
         "the owner's rules in DOCKER-USER outlast the removal of a saved ruleset's copies",
         "_not_of_owner",
-        '(rule["chain"] != plan.USER_CHAIN and text in engines[rule["table"]][rule["chain"]])',
+        '(not is_owners and text in engines[rule["table"]][rule["chain"]])',
         '"docker0" in text',
         "unit/overlay/test_saved_copies.py::test_the_owners_rules_stay",
     ),
