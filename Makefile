@@ -134,7 +134,7 @@ FIRST ?= 1
 sim: venv ## Run simulated clusters
 	@$(PY) tests/sim/run.py --seeds $(SEEDS) --first $(FIRST)
 
-fuzz: setup ## Give malformed inputs to the code that reads untrusted files, requests, messages and templates
+fuzz: setup ## Give malformed inputs to the code that reads untrusted files, requests, messages, templates and the host's own text
 	@$(PY) tests/fuzz/run.py $(if $(INPUTS),--inputs $(INPUTS)) $(if $(SEED),--seed $(SEED)) $(if $(ONLY),--only $(ONLY))
 
 mutants: ## Remove one safeguard at a time, and report each removal that its test does not notice

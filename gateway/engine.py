@@ -13,6 +13,7 @@ from aiohttp import web
 from multidict import CIMultiDict
 from yarl import URL
 
+from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import PyswarmError, Unavailable
 from pyswarm.common.runtime.clock import Clock, SystemClock
 from pyswarm.common.runtime.limited_client_response import LimitedClientResponse
@@ -328,10 +329,12 @@ def _engine_error(status: int, answer: bytes) -> EngineErrorResponse:
     """Returns the exception for an engine's error response, with the message from the response's body."""
     try:
         decoded = msgspec.json.decode(answer) if answer else None
-    except msgspec.DecodeError:
+    except UNREADABLE_DATA:
         decoded = {"message": answer.decode(errors="replace")[:_MAX_ERROR_CHARS].strip()}
-    message = decoded.get("message", "") if isinstance(decoded, dict) else ""
-    return EngineErrorResponse(status, message or f"the engine answered {status}")
+    match decoded:
+        case {"message": str(message)} if message:
+            return EngineErrorResponse(status, message)
+    return EngineErrorResponse(status, f"the engine answered {status}")
 
 
 def _no_answer(engine: str, exc: BaseException) -> PyswarmError:

@@ -3,9 +3,8 @@
 import asyncio
 import json
 import os
-import re
 import socket
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
 from typing import Any
 
@@ -17,6 +16,7 @@ from aiohttp.http_exceptions import LineTooLong
 from pyswarm.agent.engine.errors import EngineError, EngineUnavailable
 from pyswarm.agent.engine.versions import API, choose_api
 from pyswarm.common.runtime.limited_client_response import LimitedClientResponse
+from pyswarm.common.text import one_line
 
 CALL_TIMEOUT_S = 30.0
 CONNECT_TIMEOUT_S = 5.0
@@ -25,6 +25,7 @@ _TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT_S)
 _NOT_CONNECTED = 900
 
 Observe = Callable[[str, float], None]
+_OnReply = Callable[[aiohttp.ClientResponse], Awaitable[None]]
 
 
 class EngineClient:
@@ -53,13 +54,15 @@ class EngineClient:
         """
         return self._session(limit=0, force_close=True)
 
-    def _session(self, **pooling: Any) -> aiohttp.ClientSession:
+    def _session(self, on_reply: _OnReply | bool = False, **pooling: Any) -> aiohttp.ClientSession:
         connector = (
             aiohttp.UnixConnector(self.url.removeprefix("unix://"), **pooling)
             if self.url.startswith("unix://")
             else aiohttp.TCPConnector(**pooling)
         )
-        return aiohttp.ClientSession(connector=connector, timeout=_TIMEOUT, response_class=LimitedClientResponse)
+        return aiohttp.ClientSession(
+            connector=connector, timeout=_TIMEOUT, response_class=LimitedClientResponse, raise_for_status=on_reply
+        )
 
     async def connect(self) -> socket.socket:
         """Opens a raw socket to the engine's API, on which the caller speaks HTTP itself. Raises EngineUnavailable
@@ -85,7 +88,7 @@ class EngineClient:
     def docker(self) -> aiodocker.Docker:
         """The aiodocker client. It is created at first use, because it belongs to the running event loop."""
         if self._docker is None:
-            session = self._session()
+            session = self._session(_raise_for_error)
             self._docker = aiodocker.Docker(
                 "unix://localhost" if self.url.startswith("unix://") else self.url,
                 connector=session.connector,
@@ -148,6 +151,14 @@ class EngineRefusal(EngineError):
         self.status = status
 
 
+async def _raise_for_error(reply: aiohttp.ClientResponse) -> None:
+    """Raises DockerError for an error response. aiodocker itself would raise KeyError or TypeError for JSON
+    without a message, as a proxy before the engine may send.
+    """
+    if not reply.ok:
+        raise DockerError(reply.status, error_text((await reply.read()).decode(errors="replace")))
+
+
 def _engine_error(exc: DockerError, url: str) -> EngineError:
     """Returns the EngineError that corresponds to an error of aiodocker."""
     if exc.status == _NOT_CONNECTED:
@@ -168,10 +179,8 @@ def cannot_connect(url: str) -> EngineUnavailable:
 
 
 def error_text(message: str) -> str:
-    """Returns the engine's error message on one line, unpacked from JSON if necessary. aiodocker unpacks only
-    bodies whose content type names no charset.
-    """
+    """Returns the engine's error message on one line, unpacked from JSON if necessary."""
     if message.startswith("{"):
-        with suppress(ValueError, AttributeError):
-            message = str(json.loads(message).get("message", message))
-    return re.sub(r"\s+", " ", message).strip()
+        with suppress(ValueError, RecursionError):
+            message = str(json.loads(message).get("message") or message)
+    return " ".join(one_line(message, len(message)).split())

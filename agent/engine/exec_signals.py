@@ -2,10 +2,10 @@
 
 import os
 import signal
-from pathlib import Path
 
 from pyswarm.agent.engine.api import Engine
 from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.system.cgroups import is_in_container
 
 
 async def send_signal(engine: Engine, exec_id: str, number: int) -> None:
@@ -28,8 +28,7 @@ async def send_signal(engine: Engine, exec_id: str, number: int) -> None:
         # was not.
         if await engine.exec_process(exec_id) != process:
             return
-        # An engine in another PID namespace reports PIDs that mean other processes here.
-        if process.container_id not in Path(f"/proc/{process.pid}/cgroup").read_text():
+        if not is_in_container(process.pid, process.container_id):
             raise FailedPrecondition("the engine does not run beside pyswarmd, which cannot send signals there")
         signal.pidfd_send_signal(descriptor, number)
     except (ProcessLookupError, FileNotFoundError):

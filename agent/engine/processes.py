@@ -2,9 +2,9 @@
 
 import asyncio
 import os
-from pathlib import Path
 
 from pyswarm.common.runtime.readable import until_readable
+from pyswarm.common.system.cgroups import is_in_container
 
 
 async def watch_process(container_id: str, pid: int) -> bool:
@@ -15,7 +15,7 @@ async def watch_process(container_id: str, pid: int) -> bool:
     """
     # The control group is read first, because the PID may by now be that of a thread, which cannot be opened.
     try:
-        if container_id.encode() not in await asyncio.to_thread(Path(f"/proc/{pid}/cgroup").read_bytes):
+        if not await asyncio.to_thread(is_in_container, pid, container_id):
             return False
         descriptor = os.pidfd_open(pid)
     except (ProcessLookupError, FileNotFoundError):

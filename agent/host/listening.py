@@ -9,8 +9,9 @@ pyswarm's DNS resolver, HTTPS proxy and IPv6 relays, and of DRBD, are left out t
 import asyncio
 import re
 import socket
+import sys
 from collections.abc import Callable, Iterable, Iterator
-from ipaddress import IPv4Address
+from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 
 import msgspec
@@ -36,6 +37,11 @@ _PORT_RANGE = Path("/proc/sys/net/ipv4/ip_local_port_range")
 _RESOLVER = "".join(f"{int(part):02X}" for part in reversed(RESOLVER_ADDR.split(".")))
 #: 127.0.0.0/8, also mapped into IPv6, and ::1.
 _LOOPBACK = re.compile(r"(0{16}FFFF0000)?.{6}7F|0{24}01000000")
+#: Captures a socket's local address and port, state, user ID and inode in a line of a table in ``/proc/net``.
+_ROW = re.compile(
+    r" *\d+: ([0-9A-F]{32}|[0-9A-F]{8}):([0-9A-F]{4}) \S+ ([0-9A-F]{2})(?: +\S+){3} +(\d{1,10}) +\S+ +(\d+)",
+    re.ASCII,
+)
 
 
 class BoundSocket(msgspec.Struct, frozen=True):
@@ -59,7 +65,13 @@ def bound_sockets(protocol: str, lines: Iterable[str]) -> Iterator[BoundSocket]:
 
 
 def _is_for_replication(addr: str) -> bool:
-    return len(addr) == len(_RESOLVER) and IPv4Address(bytes.fromhex(addr)[::-1]) in REPLICATION_SUBNET
+    return len(addr) == len(_RESOLVER) and _ip_address(addr) in REPLICATION_SUBNET
+
+
+def _ip_address(addr: str) -> IPv4Address | IPv6Address:
+    """Converts an address from the kernel's hexadecimal form, words of four bytes in the host's order."""
+    words = (int(addr[at : at + 8], 16) for at in range(0, len(addr), 8))
+    return ip_address(b"".join(word.to_bytes(4, sys.byteorder) for word in words))
 
 
 def _rows(protocol: str, lines: Iterable[str]) -> Iterator[tuple[str, int, int, str]]:
@@ -70,15 +82,13 @@ def _rows(protocol: str, lines: Iterable[str]) -> Iterator[tuple[str, int, int, 
     """
     wanted = _LISTEN if protocol == "tcp" else _UNCONNECTED
     for line in lines:
-        fields = line.split()
-        if len(fields) < 10 or not fields[0].endswith(":"):
-            continue  # the heading
-        if fields[3] != wanted:
-            if protocol == "tcp":
-                return
-            continue
-        addr, _, port = fields[1].partition(":")
-        yield addr, int(port, 16), int(fields[7]), fields[9]
+        if (row := _ROW.match(line)) is None:
+            continue  # such as the heading
+        addr, port, state, uid, inode = row.groups()
+        if state == wanted:
+            yield addr, int(port, 16), int(uid), inode
+        elif protocol == "tcp":
+            return
 
 
 class SocketAges:
@@ -153,10 +163,20 @@ def reachable_ports(pid: int, protocols: Iterable[str]) -> set[tuple[str, int]]:
     return ports
 
 
+def listening_addrs(pid: int, port: int) -> list[IPv4Address | IPv6Address]:
+    """Returns the addresses on which a TCP port listens in the network namespace of a process. Blocks."""
+    return [_ip_address(addr) for addr, number in _sockets_of(pid, "tcp") if number == port]
+
+
 def _listeners(pid: int, protocol: str) -> Iterator[ListeningPort]:
+    for addr, port in _sockets_of(pid, protocol):
+        yield ListeningPort(port, bool(_LOOPBACK.fullmatch(addr)))
+
+
+def _sockets_of(pid: int, protocol: str) -> Iterator[tuple[str, int]]:
     for name in (protocol, f"{protocol}6"):
         for addr, port, _uid, _inode in _rows(protocol, _lines(Path(f"/proc/{pid}/net/{name}"))):
-            yield ListeningPort(port, bool(_LOOPBACK.fullmatch(addr)))
+            yield addr, port
 
 
 def _lines(path: Path) -> Iterator[str]:

@@ -7,19 +7,16 @@ process of ``docker exec`` would.
 
 import asyncio
 import json
-import os
 import socket
-import sys
 from collections.abc import Iterator
 from contextlib import suppress
-from ipaddress import ip_address
-from itertools import islice, takewhile
-from pathlib import Path
 from typing import Any
 
 from pyswarm.agent.engine import Engine, NoSuchContainer
+from pyswarm.agent.host.listening import listening_addrs
 from pyswarm.common.errors import FailedPrecondition, PyswarmError
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends
+from pyswarm.common.system.cgroups import is_in_container
 from pyswarm.overlay.api import entered
 from pyswarm.proto.enginedata import PORT_REQUEST, next_of, send_from
 from pyswarm.proto.v1 import enginelink_pb2 as pb
@@ -28,7 +25,6 @@ from pyswarm.proto.v1 import enginelink_pb2 as pb
 #: example.
 CONNECT_TIMEOUT_S = 10.0
 _SWITCHED = b"HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n"
-_LISTENING = "0A"
 
 
 async def serve_port(engine: Engine, container: str, port: int, call: Any) -> None:
@@ -67,8 +63,7 @@ async def _pid_of(engine: Engine, container: str) -> int:
     info = await engine.inspect(container)
     with suppress(FileNotFoundError, ProcessLookupError):
         if info.running:
-            # An engine in another PID namespace reports PIDs that mean other processes here.
-            if info.id not in Path(f"/proc/{info.pid}/cgroup").read_text():
+            if not is_in_container(info.pid, info.id):
                 raise FailedPrecondition("the engine does not run beside pyswarmd, which cannot reach its ports")
             return info.pid
     raise NoSuchContainer(f"container {info.name} is not running")
@@ -102,17 +97,8 @@ def _addresses(pid: int, port: int) -> Iterator[str]:
     each address on which the port listens, because a program may have bound only one.
     """
     yield "127.0.0.1"
-    for table in ("tcp", "tcp6"):
-        if not os.path.exists(path := f"/proc/{pid}/net/{table}"):
-            continue
-        with open(path) as lines:
-            # The kernel lists the listeners before the connections, of which there may be very many.
-            rows = list(takewhile(lambda row: row[3] == _LISTENING, map(str.split, islice(lines, 1, None))))
-        for words, _, number in (row[1].partition(":") for row in rows):
-            if int(number, 16) == port:
-                parts = (int(words[at : at + 8], 16) for at in range(0, len(words), 8))
-                addr = ip_address(b"".join(part.to_bytes(4, sys.byteorder) for part in parts))
-                yield "::1" if addr.version == 6 and addr.is_unspecified else str(addr)
+    for addr in listening_addrs(pid, port):
+        yield "::1" if addr.version == 6 and addr.is_unspecified else str(addr)
 
 
 async def _answer(call: Any, status: str, body: str) -> None:

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from pyswarm.cli.shared.input_files import with_line_feeds
-from pyswarm.common.network.host_addresses import HostAddress, candidates, is_local
+from pyswarm.common.network.host_addresses import HostAddress, candidates, ip_objects, is_local
 from pyswarm.common.system.text_files import text_of
 
 CONFIG_FILE = "/etc/pyswarm/pyswarmd.toml"
@@ -151,7 +151,7 @@ def parse_facts(name: str, lines: Iterable[str]) -> ServerFacts:
         architecture=values.get("architecture", ""),
         has_systemd="systemd" in values,
         can_encrypt="wireguard" in values,
-        addresses=candidates(json.loads(values.get("links") or "[]")),
+        addresses=candidates(ip_objects(values.get("links", ""))),
         host_keys=frozenset(values.get("host_keys", "").split()),
         ssh_port=int(values.get("ssh_port") or 22),
         docker_swarm_state=values.get("docker_swarm", ""),

@@ -1,6 +1,8 @@
 """The addresses at which other hosts may reach a host. Pure."""
 
+import json
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from ipaddress import IPv4Network, ip_address, ip_network
 from typing import Any
 
@@ -23,6 +25,20 @@ class HostAddress(msgspec.Struct, frozen=True):
     addr: str
 
 
+def ip_objects(output: str) -> list[dict[str, Any]]:
+    """Returns the objects, such as interfaces or routes, in the output of ``ip -j``. Raises ValueError if the
+    output is no list.
+    """
+    try:
+        # ip does not escape all control characters in names.
+        listed = json.loads(output or "[]", strict=False)
+    except RecursionError as exc:
+        raise ValueError("its output is nested too deeply") from exc
+    if not isinstance(listed, list):
+        raise ValueError("its output is no list")
+    return [entry for entry in listed if isinstance(entry, dict)]
+
+
 def candidates(links: Sequence[dict[str, Any]]) -> tuple[HostAddress, ...]:
     """Returns the IPv4 addresses at which other hosts may reach this host, from the output of ``ip -j addr`` and
     in its order. Loopback and link-local addresses are left out, and so are those on interfaces that are named
@@ -42,7 +58,7 @@ def public_candidates(links: Sequence[dict[str, Any]]) -> tuple[str, ...]:
     return tuple(
         info["local"]
         for _, info in _outward_addresses(links)
-        if "local" in info and is_public(info["local"]) and not (info.get("temporary") or info.get("deprecated"))
+        if is_public(info["local"]) and not (info.get("temporary") or info.get("deprecated"))
     )
 
 
@@ -76,6 +92,16 @@ def _outward_addresses(links: Sequence[dict[str, Any]]) -> Iterator[tuple[str, d
     interfaces that are named like those for containers, virtual machines or overlay networks.
     """
     for link in links:
-        if link.get("ifname") and not is_local_interface(link["ifname"]):
-            for info in link.get("addr_info", ()):
-                yield link["ifname"], info
+        match link:
+            case {"ifname": str(name), "addr_info": list(entries)} if not is_local_interface(name):
+                yield from ((name, info) for info in entries if _has_address(info))
+
+
+def _has_address(info: Any) -> bool:
+    """Returns whether an address entry in the output of ``ip -j addr`` has an IP address."""
+    match info:
+        case {"local": str(addr)}:
+            with suppress(ValueError):
+                ip_address(addr)
+                return True
+    return False

@@ -1,9 +1,9 @@
 """Lists this host's network interfaces, and finds the address and the route by which the host reaches another."""
 
-import json
 import socket
 from typing import Any
 
+from pyswarm.common.network.host_addresses import ip_objects
 from pyswarm.common.system.programs import RunFailed, run_blocking
 
 _TIMEOUT_S = 10
@@ -17,9 +17,9 @@ def links() -> list[dict[str, Any]]:
     """
     try:
         output = run_blocking("ip", "-j", "addr", "show", "up", timeout_s=_TIMEOUT_S, check=True).stdout
-    except RunFailed as exc:
+        return ip_objects(output)
+    except (RunFailed, ValueError) as exc:
         raise OSError(f"cannot list this host's addresses: {exc}") from exc
-    return list(json.loads(output or "[]"))
 
 
 def source_towards(addr: str) -> str:
@@ -54,7 +54,7 @@ def _route_to(addr: str) -> dict[str, Any]:
     no route, or if ``ip`` fails."""
     try:
         output = run_blocking("ip", "-j", "route", "get", addr, timeout_s=_TIMEOUT_S, check=True).stdout
-        (route,) = json.loads(output)
+        (route,) = ip_objects(output)
     except (OSError, ValueError):
         return {}
-    return dict(route)
+    return route

@@ -14,6 +14,12 @@ _NETWORK_TYPES = frozenset(
     {"afs", "ceph", "cifs", "glusterfs", "lustre", "nfs", "nfs4", "smb3", "smbfs", "sshfs"}
     | {f"fuse.{name}" for name in ("glusterfs", "juicefs", "rclone", "sshfs")}
 )
+#: The kernel escapes spaces, tabs, line breaks and backslashes, but no other character, such as a carriage return.
+_MOUNT = re.compile(
+    rb"^[0-9]+ [0-9]+ ([0-9]{1,4}):([0-9]{1,7}) [^ \n]+ ([^ \n]+)"
+    rb"(?: ([^ \n]+)(?:(?: [^ \n]+)*? - ([^ \n]+) ([^ \n]*))?)?",
+    re.MULTILINE,
+)
 
 
 class MountEntry(NamedTuple):
@@ -32,14 +38,27 @@ class MountEntry(NamedTuple):
         """Whether the mount has one of the known types of network file systems, such as NFS."""
         return self.type in _NETWORK_TYPES
 
+    @property
+    def device_number(self) -> int:
+        """The device of a mount in the kernel's table, as ``st_dev`` has it."""
+        return os.makedev(*map(int, self.device.split(":")))
+
 
 def read_mounts(table: Path = MOUNTINFO) -> list[MountEntry]:
-    """Returns the present mounts from the kernel's table, the latest last. See proc_pid_mountinfo(5)."""
+    """Returns the present mounts from the kernel's table, the latest last."""
+    return parse_mounts(table.read_bytes())
+
+
+def parse_mounts(content: bytes) -> list[MountEntry]:
+    """Returns the mounts in a table of the form that proc_pid_mountinfo(5) describes.
+
+    A mount whose line is understood only as far as the mount point has an empty type and source, so that the
+    mount point does not pass for a plain directory. Other lines are left out.
+    """
     found = []
-    for line in table.read_bytes().splitlines():
-        row = [_unescaped(field) for field in line.split(b" ")]
-        kind, source = row[row.index("-", 6) + 1 :][:2]
-        found.append(MountEntry(row[4], kind, source, tuple(row[5].split(",")), row[2]))
+    for major, minor, point, options, kind, source in _MOUNT.findall(content):
+        device, flags = f"{int(major)}:{int(minor)}", tuple(_unescaped(options).split(","))
+        found.append(MountEntry(_unescaped(point), _unescaped(kind), _unescaped(source), flags, device))
     return found
 
 
@@ -62,7 +81,7 @@ def read_fstab(table: Path = FSTAB) -> list[MountEntry]:
         if len(row) < 3:
             continue
         source, point, kind = row[:3]
-        if not source.startswith("#") and point.startswith("/") and kind != "swap":
+        if not source.startswith("#") and point.startswith("/") and "\0" not in point and kind != "swap":
             options = row[3] if len(row) > 3 else ""
             entries.append(MountEntry(posixpath.normpath(point), kind, source, tuple(options.split(","))))
     return entries

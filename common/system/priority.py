@@ -3,6 +3,8 @@
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
+from pyswarm.common.system.cgroups import cgroups_of
+
 _DAEMON_UNIT = "pyswarmd.service"
 _JOBS_CGROUP = "system.slice/pyswarm-jobs.service"
 _LARGE_JOBS_CGROUP = "pyswarm-large-jobs.service"
@@ -47,8 +49,7 @@ def _procs_files(root: Path, cgroup: str) -> Iterator[Path]:
 
     Version 2 has one hierarchy, which names no controller, and version 1 has several.
     """
-    for line in (root / "proc/self/cgroup").read_text().splitlines():
-        _, controllers, path = line.split(":", 2)
+    for controllers, path in cgroups_of(root / "proc/self"):
         procs = root / "sys/fs/cgroup" / controllers / cgroup / "cgroup.procs"
         if Path(path).name == _DAEMON_UNIT and procs.exists():
             yield procs

@@ -3,6 +3,7 @@
 import re
 from collections.abc import Iterator, Sequence
 
+from pyswarm.common.text import is_number
 from pyswarm.daemon.doctor.facts import DoctorFacts
 from pyswarm.overlay.firewall.plan import (
     UNREADABLE_FILTER,
@@ -37,7 +38,7 @@ def _covers(rule: str, port: RequiredPort) -> bool:
     """Returns whether a rule of firewalld, such as ``2377-2380/tcp``, includes ``port``."""
     numbers, _, protocol = rule.partition("/")
     first, _, last = numbers.partition("-")
-    is_numeric = first.isdigit() and (last or first).isdigit()
+    is_numeric = is_number(first) and is_number(last or first)
     return is_numeric and protocol == port.protocol and int(first) <= port.number <= int(last or first)
 
 

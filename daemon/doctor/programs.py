@@ -7,11 +7,13 @@ import shutil
 from collections.abc import Iterator
 
 from pyswarm.common.system.programs import find_program, run_blocking
+from pyswarm.common.text import is_number
 from pyswarm.daemon.doctor.facts import ListeningProcess
 from pyswarm.overlay.linux.wireguard import kernel_has_wireguard
 
 LIMIT_S = 10.0
-_PROCESS = re.compile(r'\("([^"]*)",pid=(\d+)')
+_PORT_DIGITS = 5
+_PROCESS = re.compile(r'\("(.*?)",pid=([0-9]{1,10})')
 #: For each kernel feature, a command that fails without it. Each command runs in a temporary network namespace. A
 #: list of modules would not tell as much.
 _FEATURES = {
@@ -71,12 +73,12 @@ def wireguard() -> str:
 def listeners_in(text: str) -> tuple[ListeningProcess, ...]:
     """Parses the output of ``ss -H -lntup``, and returns the listening sockets with their processes."""
     found = []
-    for line in text.splitlines():
+    for line in text.split("\n"):
         fields = line.split(None, 6)
         if len(fields) < 6 or not fields[0].startswith(("tcp", "udp")):
             continue
         addr, _, port = fields[4].rpartition(":")
-        if not port.isdigit():
+        if not is_number(port) or len(port) > _PORT_DIGITS:
             continue
         process = _PROCESS.search(fields[6]) if len(fields) > 6 else None
         program, pid = (process[1], int(process[2])) if process else ("", 0)

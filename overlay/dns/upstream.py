@@ -3,10 +3,12 @@
 import asyncio
 import ipaddress
 import os
+import re
 import secrets
 import socket
 import struct
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from pyswarm.overlay.dns import messages
@@ -18,6 +20,8 @@ NewSocket = Callable[[socket.AddressFamily, socket.SocketKind], Awaitable[socket
 TRY_S = 1.5
 MAX_SERVERS = 3
 PORT = 53
+#: The zone of an IPv6 address is a device. ``getaddrinfo`` raises UnicodeError for other names than these.
+_ZONE = re.compile(r"(?=.{1,15}$)[\w-]+(?:\.[\w-]+)*", re.ASCII)
 _TRY_NEXT = (messages.SERVFAIL, messages.NOTIMP, messages.REFUSED)
 
 
@@ -40,24 +44,28 @@ class ResolvConf:
             found = os.stat(self._path)
             seen = (found.st_ino, found.st_mtime_ns, found.st_size)
             if seen != self._seen:
-                self._servers = self._parse(Path(self._path).read_text(errors="replace"))
+                self._servers = name_servers_in(Path(self._path).read_text(errors="replace"), self._own_addr)
                 self._seen = seen
         except OSError:
             self._servers, self._seen = (), None
         return self._servers
 
-    def _parse(self, text: str) -> tuple[Server, ...]:
-        servers: list[Server] = []
-        for line in text.splitlines():
-            words = line.split()
-            if len(words) < 2 or words[0] != "nameserver" or words[1] == self._own_addr:
-                continue
-            try:
-                ipaddress.ip_address(words[1].partition("%")[0])
-            except ValueError:
-                continue
-            servers.append((words[1], PORT))
-        return tuple(servers[:MAX_SERVERS])
+
+def name_servers_in(text: str, own_addr: str) -> tuple[Server, ...]:
+    """Returns the first three name servers in the text of a ``resolv.conf``, not counting ``own_addr``. Lines
+    without a valid address are left out.
+    """
+    servers: list[Server] = []
+    for line in text.split("\n"):
+        words = line.split()
+        if len(words) < 2 or words[0] != "nameserver" or words[1] == own_addr:
+            continue
+        _, has_zone, zone = words[1].partition("%")
+        with suppress(ValueError):
+            ipaddress.ip_address(words[1])
+            if not has_zone or _ZONE.fullmatch(zone):
+                servers.append((words[1], PORT))
+    return tuple(servers[:MAX_SERVERS])
 
 
 async def _host_socket(family: socket.AddressFamily, kind: socket.SocketKind) -> socket.socket:

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 
 from pyswarm.common.network.host_addresses import PRIVATE_NETWORKS
+from pyswarm.common.text import escaped
 from pyswarm.common.types import HostRoute
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux import rtnetlink
@@ -35,7 +36,8 @@ def host_routes() -> tuple[HostRoute, ...]:
 def _name_of(index: int) -> str:
     """Returns the name of the device with this index, or an empty string if the device is gone."""
     with suppress(OSError):  # the device may be gone
-        return socket.if_indextoname(index)
+        # The name is reported to the managers, who take only valid Unicode.
+        return escaped(socket.if_indextoname(index))
     return ""
 
 

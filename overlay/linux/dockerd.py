@@ -60,13 +60,19 @@ def engine_process(known: EngineProcess | None = None) -> EngineProcess | None:
 
 
 def _started(folder: Path) -> str:
-    """Returns the start time of the process with this ``/proc`` directory. Raises ProcessLookupError for a process
-    that has ended and is still listed.
+    """Returns the start time of the process with this ``/proc`` directory. Raises OSError."""
+    return start_time_in((folder / "stat").read_bytes())
+
+
+def start_time_in(stat: bytes) -> str:
+    """Returns the start time in the content of ``/proc/PID/stat``. Raises ProcessLookupError for a process that
+    has ended and is still listed, or whose start time is missing.
     """
-    fields = (folder / "stat").read_text(errors="replace").rpartition(")")[2].split()
-    if fields[0] in ("Z", "X"):
-        raise ProcessLookupError(f"{folder.name} has ended")
-    return fields[_STARTED_FIELD]
+    # The program's name stands in brackets, and may have spaces and brackets itself.
+    fields = stat.rpartition(b")")[2].split()
+    if len(fields) <= _STARTED_FIELD or fields[0] in (b"Z", b"X"):
+        raise ProcessLookupError("the process has ended")
+    return fields[_STARTED_FIELD].decode(errors="replace")
 
 
 def makes_rules(arguments: Sequence[str], configuration: Mapping[str, Any]) -> bool:

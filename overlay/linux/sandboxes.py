@@ -13,10 +13,10 @@ import struct
 from collections.abc import Iterator
 from contextlib import ExitStack
 
+from pyswarm.common.system.mount_table import MOUNTINFO, parse_mounts
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux import nsid, rtnetlink
 
-_MOUNTS = "/proc/self/mountinfo"
 _RTM_NEWNSID, _RTM_GETNSID = 88, 90
 _NETNSA_NSID, _NETNSA_FD = 1, 3
 _RTGENMSG = bytes(4)  # any family, padded
@@ -128,11 +128,10 @@ def _files_in(folder: str) -> set[str]:
 
 def _mounted_namespaces() -> set[str]:
     """Returns the paths at which network namespaces are mounted."""
-    with open(_MOUNTS, "rb") as mounts:
-        lines = mounts.read().split(b"\n")
-    # "36 35 0:4 net:[4026532281] /run/docker/netns/5f0d1c2b3a49 rw shared:7 - nsfs nsfs rw", see proc(5).
-    rows = (line.split(b" ", 5) for line in lines if b" net:[" in line)
-    return {os.fsdecode(fields[4]) for fields in rows if len(fields) > 4 and fields[3].startswith(b"net:[")}
+    # "36 35 0:4 net:[4026532281] /run/docker/netns/5f0d1c2b3a49 rw shared:7 - nsfs nsfs rw", see proc(5). Only
+    # such lines are parsed, because the container must not start before its namespace is found.
+    lines = [line for line in MOUNTINFO.read_bytes().split(b"\n") if b" net:[" in line]
+    return {mount.point for mount in parse_mounts(b"\n".join(lines)) if mount.type == "nsfs"}
 
 
 def _number_of(route: rtnetlink.RouteSocket, path: str) -> int:

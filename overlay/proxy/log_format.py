@@ -40,14 +40,14 @@ _SERVER_HEADER = "pyswarm-server"
 _SUMMARY_FORMAT = "%[var(txn.service)] %ST %Ta %ts%[var(txn.failure),url_enc]"
 #: Matches a line's summary. A worker that was started by release 0.4 logs no termination state, and one of release
 #: 0.5 only the first.
-_SUMMARY = re.compile(rb"([\w.-]+) (-1|\d{1,3}) (-1|\d+)(?: ([A-Za-z-]{2})(\S*))?")
+_SUMMARY = re.compile(rb"([\w.-]+) (-1|\d{1,3}) (-1|\d{1,12})(?: ([A-Za-z-]{2})(\S*))?")
 #: The format of a line's details. Only the last field can contain spaces, so a client cannot shift the other
 #: fields.
 _DETAILS_FORMAT = (
     "%[date(0,ms)] %ci %[var(txn.client)] %B %[var(txn.log_server),url_enc] %ts%[var(txn.failure),url_enc] %HV %HM"
     " %[var(txn.log_host),url_enc] %HPO%HQ %[var(txn.log_agent)]"
 )
-_DETAILS = re.compile(r"(\d+) (\S+) (\S+) (\d+) (\S+) (\S+) (\S+) (\S+) (\S+) ?(\S*) ?(.*)", re.ASCII)
+_DETAILS = re.compile(r"(\d{1,14}) (\S+) (\S+) (\d{1,18}) (\S+) (\S+) (\S+) (\S+) (\S+) ?(\S*) ?(.*)", re.ASCII)
 
 
 class TaskConnection(Enum):

@@ -1,7 +1,6 @@
 """A client of haproxy's runtime API."""
 
 import asyncio
-import csv
 import re
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection
@@ -20,6 +19,7 @@ _SERVERS_ONLY = 4
 _WEBSOCKETS = re.compile(r" key=(\S+) .* conn_cur=(\d+)")
 #: Matches the local port and ``BACKEND/SERVER`` in a line of ``show fd`` about a connection to a server.
 _SERVER_CONNECTION = re.compile(rb" lport=(\d+) .*? sv=(\S+)")
+_COUNT = re.compile(r"[0-9]{1,10}")
 _CHUNK_BYTES = 2**16
 
 
@@ -118,8 +118,14 @@ async def backend_connections(ask: Callable[[str], Awaitable[str]], backend: str
     server name.
     """
     table = await ask(f"show stat {backend} {_SERVERS_ONLY} -1")
-    rows = csv.DictReader(table.removeprefix("# ").splitlines())
-    return {row["svname"]: int(row["scur"]) for row in rows if row.get("scur")}
+    # Only the columns of free text are ever quoted, and they come after the two that are read.
+    heading, *lines = (line.split(",") for line in table.removeprefix("# ").split("\n"))
+    rows = (dict(zip(heading, line, strict=False)) for line in lines)
+    return {
+        row["svname"]: int(row["scur"])
+        for row in rows
+        if "svname" in row and _COUNT.fullmatch(row.get("scur", ""))
+    }
 
 
 @asynccontextmanager

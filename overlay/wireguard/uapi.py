@@ -1,9 +1,12 @@
 """Configures wireguard-go through its Unix socket, in WireGuard's text protocol. Blocking; raises OSError."""
 
 import base64
+import errno
 import os
+import re
 import socket
 import struct
+from collections.abc import Iterable
 from pathlib import Path
 
 from pyswarm.overlay.types.wireguard import DeviceChange, DeviceStatus, Endpoint, PeerStatus, WireguardPeer
@@ -12,6 +15,8 @@ from pyswarm.overlay.wireguard.keys import public_key
 _SOCKETS = Path("/var/run/wireguard")
 _TIMEOUT_S = 5.0
 _CREDENTIALS = struct.Struct("=iII")
+#: The last line of a response.
+_RESULT = re.compile(r"errno=-?([0-9]{1,9})")
 
 
 class UapiDevice:
@@ -33,21 +38,7 @@ class UapiDevice:
 
     def read(self) -> DeviceStatus:
         """Returns the device's public key and port, and its peers with their handshake times and byte counters."""
-        own: dict[str, str] = {}
-        fields, peers = own, []
-        for name, value in self._request(["get=1"]):
-            if name == "public_key":
-                fields = {"allowed_ips": ""}
-                peers.append(fields)
-            if name == "allowed_ip":
-                fields["allowed_ips"] += f" {value}"
-            else:
-                fields[name] = value
-        return DeviceStatus(
-            public_key(bytes.fromhex(own["private_key"])) if "private_key" in own else "",
-            int(own.get("listen_port", 0)),
-            {base64.b64encode(bytes.fromhex(peer["public_key"])).decode(): _status(peer) for peer in peers},
-        )
+        return parse_status(self._request(["get=1"]))
 
     def change(self, change: DeviceChange) -> None:
         """Applies a change of the device's private key, port and peers, in one request."""
@@ -77,28 +68,50 @@ class UapiDevice:
             raise
         return connection
 
-    def _request(self, lines: list[str]) -> list[tuple[str, str]]:
-        """Sends a request to wireguard-go, and returns the names and values of its response. Raises OSError if it
-        reports an error.
+    def _request(self, lines: list[str]) -> list[str]:
+        """Sends a request to wireguard-go, and returns the lines of its response. Raises OSError if it reports an
+        error.
         """
-        fields = []
-        with self._connect() as connection, connection.makefile() as response:
+        received = []
+        with self._connect() as connection, connection.makefile(errors="replace") as response:
             connection.sendall("\n".join([*lines, "", ""]).encode())
-            for line in response:
-                name, _, value = line.strip().partition("=")
-                if name != "errno":
-                    fields.append((name, value))
-                elif code := abs(int(value)):
+            for line in map(str.strip, response):
+                if (result := _RESULT.fullmatch(line)) is None:
+                    received.append(line)
+                elif code := int(result[1]):
                     raise OSError(code, os.strerror(code))
                 else:
-                    return fields
+                    return received
         raise ConnectionError("wireguard-go has ended")
+
+
+def parse_status(lines: Iterable[str]) -> DeviceStatus:
+    """Parses wireguard-go's response to ``get``. Raises OSError if a key or a number is missing or malformed."""
+    own: dict[str, str] = {}
+    fields, peers = own, []
+    for name, _, value in (line.partition("=") for line in lines):
+        if name == "public_key":
+            fields = {}
+            peers.append(fields)
+        if name == "allowed_ip":
+            fields["allowed_ips"] = f"{fields.get('allowed_ips', '')} {value}"
+        else:
+            fields[name] = value
+    try:
+        return DeviceStatus(
+            public_key(bytes.fromhex(own["private_key"])) if "private_key" in own else "",
+            int(own.get("listen_port", 0)),
+            {base64.b64encode(bytes.fromhex(peer["public_key"])).decode(): _status(peer) for peer in peers},
+        )
+    except (KeyError, ValueError):
+        # The cause is left out, because it may quote the private key.
+        raise OSError(errno.EBADMSG, "the response of wireguard-go cannot be read") from None
 
 
 def _status(fields: dict[str, str]) -> PeerStatus:
     peer = WireguardPeer(
         _endpoint(fields["endpoint"]) if "endpoint" in fields else None,
-        tuple(fields["allowed_ips"].split()),
+        tuple(fields.get("allowed_ips", "").split()),
         int(fields["persistent_keepalive_interval"]),
     )
     return PeerStatus(peer, *(int(fields[name]) for name in ("last_handshake_time_sec", "rx_bytes", "tx_bytes")))

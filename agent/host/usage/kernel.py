@@ -3,12 +3,17 @@
 The engine's ``stats`` would take a request and about a second for each container.
 """
 
+import errno
 import os
+import re
 from pathlib import Path
 from typing import NamedTuple
 
+from pyswarm.common.system.cgroups import cgroups_of
+
 #: How much of a file is read. In each of the files, the needed lines come within this size.
 _READ_BYTES = 8192
+_NUMBER = re.compile(rb"\b[0-9]{1,20}\b")
 
 
 class Counters(NamedTuple):
@@ -30,7 +35,7 @@ class Cgroup(NamedTuple):
 
 class KernelCounters:
     """Reads the CPU and memory usage of containers and of the host from the kernel. The methods block, and may
-    raise OSError for a container that has ended.
+    raise OSError for a container that has ended, or for a file that lacks its numbers.
     """
 
     def __init__(self, root: Path = Path("/")) -> None:
@@ -42,8 +47,7 @@ class KernelCounters:
         process is not in the container.
         """
         paths: dict[str, str] = {}
-        for line in (self._proc / str(pid) / "cgroup").read_text(errors="replace").splitlines():
-            _, controllers, path = line.split(":", 2)
+        for controllers, path in cgroups_of(self._proc / str(pid)):
             # An init system in the container moves itself further down, and the pid may be another process's.
             above, found, below = path.partition(container_id)
             if found:
@@ -64,10 +68,10 @@ class KernelCounters:
             cpu_s = _field(_read(f"{cgroup.cpu_dir}/cpu.stat"), b"usage_usec") / 1e6
             usage_file, inactive = "memory.current", b"inactive_file"
         else:
-            cpu_s = int(_read(f"{cgroup.cpu_dir}/cpuacct.usage")) / 1e9
+            cpu_s = _numbers(f"{cgroup.cpu_dir}/cpuacct.usage", 1)[0] / 1e9
             usage_file, inactive = "memory.usage_in_bytes", b"total_inactive_file"
         try:
-            used_bytes = int(_read(f"{cgroup.memory_dir}/{usage_file}"))
+            (used_bytes,) = _numbers(f"{cgroup.memory_dir}/{usage_file}", 1)
             cached_bytes = _field(_read(f"{cgroup.memory_dir}/memory.stat"), inactive)
         except FileNotFoundError:
             # Some kernels, such as the Raspberry Pi's, boot without the memory controller.
@@ -78,7 +82,7 @@ class KernelCounters:
         """Returns the busy CPU time of the whole host, and its used memory, which is the total minus the available
         memory.
         """
-        user, nice, system, _idle, _iowait, irq, softirq = map(int, _read(f"{self._proc}/stat").split()[1:8])
+        user, nice, system, _idle, _iowait, irq, softirq = _numbers(f"{self._proc}/stat", 7)
         memory = _read(f"{self._proc}/meminfo")
         used_kib = _field(memory, b"MemTotal:") - _field(memory, b"MemAvailable:")
         busy_ticks = user + nice + system + irq + softirq
@@ -86,7 +90,7 @@ class KernelCounters:
 
     def idle_s(self) -> float:
         """Returns the time that all of the host's processors together have been idle or have waited for a disk."""
-        idle, iowait = map(int, _read(f"{self._proc}/stat").split()[4:6])
+        idle, iowait = _numbers(f"{self._proc}/stat", 5)[3:]
         return (idle + iowait) / os.sysconf("SC_CLK_TCK")
 
     def available_bytes(self) -> int:
@@ -105,7 +109,16 @@ def _read(path: str) -> bytes:
         os.close(descriptor)
 
 
+def _numbers(path: str, count: int) -> list[int]:
+    """Returns the first ``count`` numbers in the first line of a file. Raises OSError if the line has fewer."""
+    numbers = _NUMBER.findall(_read(path).partition(b"\n")[0])[:count]
+    if len(numbers) < count:
+        raise OSError(errno.EBADMSG, "the file lacks its numbers", path)
+    return [int(number) for number in numbers]
+
+
 def _field(text: bytes, name: bytes) -> int:
     """Returns the number in the line of ``text`` that begins with ``name``, or 0 if there is no such line."""
-    _, found, rest = (b"\n" + text).partition(b"\n" + name + b" ")
-    return int(rest.split(maxsplit=1)[0]) if found else 0
+    _, _, rest = (b"\n" + text).partition(b"\n" + name + b" ")
+    number = _NUMBER.match(rest.lstrip(b" "))
+    return int(number[0]) if number else 0

@@ -169,7 +169,7 @@ class UsageSampler:
                 cgroup = known.get(container) or self._kernel.find_cgroup(container.id, container.pid)
                 counters[container] = self._kernel.of_cgroup(cgroup)
                 self._cgroups[container] = cgroup
-            except (OSError, ValueError) as exc:
+            except OSError as exc:
                 unreadable[container] = str(exc)
         disk = _fullest_disk(data_dirs, self._trash_bytes), _fewest_inodes(data_dirs)
         return _Reading(at_s, self._kernel.of_host(), counters, unreadable, requests, *disk)

@@ -8,9 +8,10 @@ import os
 import stat
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from pathlib import Path
 
 import msgspec
+
+from pyswarm.common.system.mount_table import read_mounts
 
 #: The path of a volume's top directory. All paths are relative to that directory.
 TOP = b""
@@ -25,7 +26,7 @@ _BLOCK_BYTES = 512
 #: The errors for a path that is gone, or that now leads through something other than a directory.
 GONE = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
 #: On these file systems, a file's content can change while its change time stays.
-_WITHOUT_CHANGE_TIMES = (b"tmpfs", b"ramfs", b"vfat", b"msdos", b"exfat")
+_WITHOUT_CHANGE_TIMES = ("tmpfs", "ramfs", "vfat", "msdos", "exfat")
 
 
 class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -198,11 +199,7 @@ def tolerating_changes(is_tolerant: bool = True) -> Iterator[None]:
 
 def devices_without_change_times() -> set[int]:
     """Returns the devices of the mounted file systems on which a ``Stamp`` may miss a change."""
-    devices = set()
-    for line in Path("/proc/self/mountinfo").read_bytes().splitlines():
-        if line.partition(b" - ")[2].split(b" ")[0] in _WITHOUT_CHANGE_TIMES:
-            devices.add(os.makedev(*map(int, line.split(b" ")[2].split(b":"))))
-    return devices
+    return {mount.device_number for mount in read_mounts() if mount.type in _WITHOUT_CHANGE_TIMES}
 
 
 def disk_bytes_of(entries: Iterable[Entry]) -> int:

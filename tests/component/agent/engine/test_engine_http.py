@@ -509,3 +509,16 @@ async def test_a_shutdown_stops_only_our_containers_and_all_at_once(fake: FakeHt
     async with asyncio.timeout(30):
         await stop_containers(f"unix://{tmp_path}/engine.sock")
     assert sum(path.endswith("/stop") for path in fake.asked) == len(names) + 1
+
+
+@pytest.mark.parametrize("body", [b'{"error": "denied"}', b'{"message": null, "by": "denied"}', b'["denied\xff"]'])
+async def test_an_error_in_another_form_is_a_refusal(
+    engine: DockerEngine, fake: FakeHttpEngine, body: bytes
+) -> None:
+    async def denies(_request: web.Request) -> web.StreamResponse:
+        return web.Response(body=body, status=403, content_type="application/json")
+
+    fake.handlers["info"] = denies
+    with pytest.raises(EngineError, match="denied") as refusal:
+        await engine.check_usable()
+    assert not refusal.value.retryable

@@ -13,6 +13,7 @@ from support.feed_hosts import query_feed
 from pyswarm.agent.engine import ExecProcess
 from pyswarm.agent.leader.execsignals import register_signal_query
 from pyswarm.common.errors import FailedPrecondition, NotFound
+from pyswarm.common.system.cgroups import cgroups_of
 from pyswarm.common.types import ExecSignal
 from pyswarm.proto.v1 import nodequery_pb2 as pb
 
@@ -33,7 +34,7 @@ async def ask(engine: FakeEngine, exec_id: str) -> str:
 
 
 async def test_a_signal_is_sent_to_the_process_that_the_engine_names(process: "subprocess.Popen[bytes]") -> None:
-    engine, group = FakeEngine(), Path(f"/proc/{process.pid}/cgroup").read_text().strip()
+    engine, group = FakeEngine(), cgroups_of(Path(f"/proc/{process.pid}"))[0].path
     engine.processes = {"e": ExecProcess(process.pid, group), "ended": None}
     assert await ask(engine, "ended") == ""
     assert process.poll() is None
