@@ -31,7 +31,6 @@ EXEMPT = {
         "agent/engine/idle.py",
         "agent/engine/support.py",
         "agent/host/kernel.py",
-        "agent/leader/containerports.py",
         "common/system/priority.py",
         "daemon/containersocket.py",
         "gateway/routes/system.py",
