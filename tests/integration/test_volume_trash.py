@@ -15,11 +15,12 @@ from support.trash_host import LABELS, TrashHost, trash_host
 
 from pyswarm.agent.engine import EngineUnavailable
 from pyswarm.agent.volumes.local.deletion_plan import Why
+from pyswarm.agent.volumes.local.marks import Mark, VolumeData
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument, NotFound, VolumeInUse
 from pyswarm.common.system.mount_table import read_mounts
 from pyswarm.common.system.programs import run_program
 from pyswarm.common.types import VolumeInfo, VolumePrune
-from pyswarm.common.types.copies import DEFAULT_TRASH_S, Undeletion
+from pyswarm.common.types.copies import DEFAULT_TRASH_S, SetAside, Undeletion
 from pyswarm.common.volumes.settings import MIB
 
 pytestmark = [pytest.mark.integration_docker, pytest.mark.slow]
@@ -208,6 +209,7 @@ async def test_a_disk_error_at_any_step_loses_nothing(host: TrashHost, command: 
 
 async def test_a_volume_on_a_failing_disk_hides_no_other_and_is_not_removed(host: TrashHost) -> None:
     files = await host.make("bad", "kept")
+    VolumeData("bad", files).write_mark(Mark(set_aside=SetAside()))
     await host.make("good", "kept")
     with failing_lookups(lambda path: path.startswith(str(files))):
         assert sorted(volume.name for volume in await host.volumes.all()) == ["bad", "good"]
