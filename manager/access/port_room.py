@@ -26,6 +26,7 @@ import grpc.aio
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.threads import run_in_own_thread
 from pyswarm.common.security.tls import MAX_SERVER_CONNECTIONS
+from pyswarm.common.system.descriptors import as_socket
 from pyswarm.proto.intercept import behind
 
 INTERVAL_S = 1.0
@@ -157,7 +158,7 @@ def _shut_down(connections: Iterable[AcceptedConnection]) -> None:
     for connection in connections:
         # gRPC may have closed the descriptor, and its number may be in use again. So the peer is checked on a
         # duplicate of the descriptor, which cannot change.
-        with suppress(OSError), socket.fromfd(connection.descriptor, socket.AF_INET6, socket.SOCK_STREAM) as sock:
+        with suppress(OSError), as_socket(os.dup(connection.descriptor)) as sock:
             name = sock.getpeername()
             if isinstance(name, tuple) and _peer(*name[:2]) == connection.peer:
                 sock.shutdown(socket.SHUT_RDWR)

@@ -10,6 +10,7 @@ import time
 from collections.abc import Iterator
 from contextlib import suppress
 
+from pyswarm.common.system.descriptors import as_socket
 from pyswarm.overlay.ipv6.admission import set_admission
 
 #: The connections that the relay of one TCP port keeps.
@@ -91,9 +92,8 @@ def _sockets(pidfd: int, fds: list[int]) -> Iterator[tuple[int, socket.socket]]:
                 continue
             raise OSError(code, os.strerror(code))
         try:
-            sock = socket.socket(fileno=duplicate)
+            sock = as_socket(duplicate)
         except OSError:
-            os.close(duplicate)
             continue
         with sock:
             yield fd, sock

@@ -19,6 +19,7 @@ import threading
 from types import TracebackType
 from typing import Any, NamedTuple, Self
 
+from pyswarm.common.system.descriptors import as_socket
 from pyswarm.common.system.programs import run_blocking
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux import rtnetlink
@@ -193,7 +194,7 @@ def _netfilter_socket(descriptor: int) -> socket.socket | None:
     """
     with contextlib.suppress(OSError):  # the descriptor was closed again
         if stat.S_ISSOCK(os.fstat(descriptor).st_mode):
-            found = socket.socket(fileno=os.dup(descriptor))
+            found = as_socket(os.dup(descriptor))
             if (found.family, found.proto) == (socket.AF_NETLINK, rtnetlink.NETLINK_NETFILTER):
                 return found
             found.close()
