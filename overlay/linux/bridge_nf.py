@@ -43,7 +43,7 @@ def spare_overlay_bridges(changes: LinkChanges, bridges: Iterable[BridgeLink]) -
     for bridge in others:
         always = {_GUARDED} if bridge.name == EGRESS_DEVICE and values[_GUARDED] else set()
         if lacking := (host_wide | moved | always) - bridge.nf_call:
-            changes.set_bridge_nf(bridge.name, lacking, True)
+            changes.set_bridge_nf(bridge, lacking, True)
             changed = True
     for table in host_wide:
         _write(_SETTINGS[table], "0")
@@ -63,7 +63,7 @@ def give_back(changes: LinkChanges, bridges: Iterable[BridgeLink]) -> None:
         _write(_SETTINGS[table], "1")
     for bridge in others:
         if own := moved & bridge.nf_call:
-            changes.set_bridge_nf(bridge.name, own, False)
+            changes.set_bridge_nf(bridge, own, False)
 
 
 def _engine_bridge_flags(bridges: Iterable[BridgeLink]) -> frozenset[str]:

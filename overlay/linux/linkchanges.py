@@ -13,6 +13,7 @@ from pyswarm.overlay.linux import rtnetlink
 from pyswarm.overlay.linux.links import index_of
 from pyswarm.overlay.types.network import (
     NF_TABLES,
+    BridgeLink,
     ClearBridgeNf,
     CreateBridge,
     CreateVxlan,
@@ -77,11 +78,12 @@ class LinkChanges:
             if exc.code != ignored_errno:
                 raise OverlayError(f"cannot change the address {addr} of {device}: {exc}") from exc
 
-    def set_bridge_nf(self, bridge: str, tables: Iterable[str], on: bool) -> None:
+    def set_bridge_nf(self, bridge: BridgeLink, tables: Iterable[str], on: bool) -> None:
         """Sets or clears a bridge's own flags that send its frames through ``tables`` (``iptables``,
         ``ip6tables``) even while the host-wide setting is off.
         """
-        _set_bridge_nf(self._ipr, bridge, tables, on)
+        # The name would not find another program's bridge if it is not UTF-8.
+        _set_bridge_nf(self._ipr, bridge.index, tables, on)
 
 
 def _explain(op: LinkOp, exc: NetlinkError) -> str:
@@ -160,12 +162,12 @@ def _apply(ipr: IPRoute, op: LinkOp) -> None:
                 neigh_suppress=int(flags.neigh_suppress),
             )
         case ClearBridgeNf(device=device):
-            _set_bridge_nf(ipr, device, NF_TABLES, False)
+            _set_bridge_nf(ipr, _require_index(device), NF_TABLES, False)
 
 
-def _set_bridge_nf(ipr: IPRoute, bridge: str, tables: Iterable[str], on: bool) -> None:
+def _set_bridge_nf(ipr: IPRoute, index: int, tables: Iterable[str], on: bool) -> None:
     flags = {f"br_nf_call_{table}": int(on) for table in tables}
-    ipr.link("set", index=_require_index(bridge), kind="bridge", **flags)
+    ipr.link("set", index=index, kind="bridge", **flags)
 
 
 def _require_index(name: str, missing_ok: bool = False) -> int:

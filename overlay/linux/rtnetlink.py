@@ -175,8 +175,10 @@ def local_address(data: bytes, start: int, end: int) -> str:
 
 
 def text(value: bytes) -> str:
-    """Decodes a zero-terminated string from a netlink attribute."""
-    return value.rstrip(b"\0").decode(errors="replace")
+    """Decodes a zero-terminated string from a netlink attribute. Bytes that are not UTF-8 are written as
+    escapes, so that different names stay different.
+    """
+    return value.rstrip(b"\0").decode(errors="backslashreplace")
 
 
 def mac_text(value: bytes) -> str:

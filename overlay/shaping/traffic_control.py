@@ -84,8 +84,8 @@ class Shaper:
                 rates[message["index"]] = int(options.get_attr("TCA_TBF_PARMS")["rate"])
         found = {}
         for link in links:
-            name, index = link.get_attr("IFLA_IFNAME"), link["index"]
-            alias, up = link.get_attr("IFLA_IFALIAS") or "", bool(link["flags"] & _UP)
+            name, index = _text(link.get_attr("IFLA_IFNAME")), link["index"]
+            alias, up = _text(link.get_attr("IFLA_IFALIAS") or ""), bool(link["flags"] & _UP)
             found[name] = Ifb(name, index, alias, up, rates.get(index, 0))
         return found
 
@@ -197,6 +197,11 @@ def _translated_errors() -> Iterator[None]:
         yield
     except (OSError, NetlinkError) as exc:
         raise OverlayError(f"traffic control failed: {exc}") from exc
+
+
+def _text(value: str | bytes) -> str:
+    """Returns the text of a netlink attribute. pyroute2 gives bytes if the text is not UTF-8."""
+    return value if isinstance(value, str) else rtnetlink.text(value)
 
 
 def is_limited() -> bool:

@@ -19,6 +19,12 @@ from pyswarm.overlay.firewall import plan as firewall
 from pyswarm.overlay.firewall.host import change_firewalls
 from pyswarm.overlay.firewall.iptables import keep_user_chain, restore_rules, saved_rules
 from pyswarm.overlay.host.hostroutes import host_routes
+from pyswarm.overlay.linux.bridge_nf import spare_overlay_bridges
+from pyswarm.overlay.linux.linkchanges import LinkChanges
+from pyswarm.overlay.linux.links import bridge_links
+from pyswarm.overlay.linux.rtnetlink import RouteSocket
+from pyswarm.overlay.shaping.plan import parse_alias
+from pyswarm.overlay.shaping.traffic_control import open_shaper
 
 pytestmark = [pytest.mark.integration_netns, pytest.mark.usefixtures("machine")]
 
@@ -149,6 +155,25 @@ def test_interfaces_of_any_name_are_listed_and_can_be_reported() -> None:
     assert {"a\x01b", "c\ufffdd"} <= {link.get("ifname") for link in links()}
     assert route_device("10.9.0.5") == "a\x01b"
     assert b"c\\udcffd" in msgspec.msgpack.encode(host_routes())
+
+
+def test_bridges_of_any_name_keep_passing_iptables() -> None:
+    setting = Path("/proc/sys/net/bridge/bridge-nf-call-iptables")
+    if not setting.exists():
+        pytest.skip("the kernel has no bridge netfilter")
+    setting.write_text("1")
+    for name in ("a\udcfe", "a\udcff"):
+        run("ip", "link", "add", name, "type", "bridge")
+    with RouteSocket() as route, LinkChanges() as changes:
+        assert spare_overlay_bridges(changes, bridge_links(route).values())
+        assert ["iptables" in bridge.nf_call for bridge in bridge_links(route).values()] == [True, True]
+
+
+def test_another_programs_ifb_device_of_any_name_is_not_taken_for_ours() -> None:
+    run("ip", "link", "add", "i\udcff", "type", "ifb")
+    run("ip", "link", "set", "i\udcff", "alias", "B\udcfcro")
+    with open_shaper() as shaper:
+        assert parse_alias(shaper.ifbs()["i\\xff"].alias) is None
 
 
 def test_a_mount_at_any_path_is_listed(tmp_path: Path) -> None:
