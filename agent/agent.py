@@ -6,6 +6,7 @@ import asyncio
 import os
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -67,12 +68,14 @@ from pyswarm.common.nodes.host_report import collect_report
 from pyswarm.common.nodes.public_addrs import with_public_addrs
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, until_first_ends
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.failures import Isolation
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.credentials import credentials_in, with_credentials
 from pyswarm.common.security.node_proof import NodeProof
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.system.data_dirs import daemon_dirs
 from pyswarm.common.types import NodeDescription, TaskStatus
+from pyswarm.common.types.failures import Failure
 from pyswarm.overlay.api import name_servers
 from pyswarm.proto import queries
 from pyswarm.proto.synchronous import SynchronousClient
@@ -95,6 +98,8 @@ WITHDRAWN_TIMEOUT_S = 2.0
 LINGER_S = 0.2
 #: How long a standalone container waits until its network is set up on this host.
 ATTACH_TIMEOUT_S = 20.0
+#: The longest pause after a failure of a loop without which the node would soon count as down.
+_URGENT_PAUSE_S = 2.0
 _CLEANUP_HINT = "joining or initialising a swarm on this host removes them"
 
 
@@ -106,7 +111,8 @@ class Agent:
     refuses the session because another host has this node's identity. ``etcd_version`` is given on a manager, and
     returns the version of the etcd that is installed on this host, or an empty string. ``proofs`` are signed
     statements by which the host can prove under which node IDs it was in this swarm before it left and joined
-    again. ``is_saturated`` returns whether the host has no processor time to spare.
+    again. ``is_saturated`` returns whether the host has no processor time to spare, and ``failures`` returns what
+    fails in pyswarm's processes on this host.
     """
 
     def __init__(
@@ -133,6 +139,7 @@ class Agent:
         on_conflict: Callable[[], None] = lambda: None,
         etcd_version: Callable[[], Awaitable[str]] | None = None,
         is_saturated: Callable[[], bool] = lambda: False,
+        failures: Callable[[], tuple[Failure, ...]] = tuple,
         engine_timeout_s: float = ENGINE_TIMEOUT_S,
         folders: MemoryDirectories | None = None,
     ) -> None:
@@ -143,6 +150,7 @@ class Agent:
         self._on_session = on_session
         self._on_removed = on_removed
         self._on_conflict = on_conflict
+        self._failures = failures
         self._clock = clock
         self._metrics = AgentMetrics(collectors)
         if isinstance(engine, DockerEngine):
@@ -323,21 +331,25 @@ class Agent:
         self._started = True
         self._backup_disk.remove_unfinished()
         await self._synchronous.start()
-        self._tasks.spawn(self._engine_monitor.run(), "engine")
-        self._tasks.spawn(self._host.run(), "host")
+        self._tasks.keep(self._engine_monitor.run, "engine", longest_pause_s=_URGENT_PAUSE_S)
+        self._tasks.keep(self._host.run, "host")
         if self._backup_sources is not None:
-            self._tasks.spawn(self._backup_sources.remove_leftovers(), "backups")
+            self._tasks.keep(self._backup_sources.remove_leftovers, "backup-leftovers")
         if self._drills is not None:
-            self._tasks.spawn(self._drills.remove_leftovers(), "drills")
+            self._tasks.keep(self._drills.remove_leftovers, "drill-leftovers")
         if isinstance(self._engine, DockerEngine):
-            self._tasks.spawn(self._claimed_volumes.run(self._engine.keeper, self._clock), "claimed-volumes")
-        self._tasks.spawn(self._volume_monitor.run(), "volumes")
-        self._tasks.spawn(self._volumes.foreign_use.run(self._clock), "foreign-use")
-        self._tasks.spawn(self.task_use.run(self._clock), "task-use")
-        self._tasks.spawn(self._recorded_volumes.run(self._clock), "recorded-volumes")
-        self._tasks.spawn(self._usage.run(), "usage")
-        self._tasks.spawn(self._images.cleanup.run(), "build-cache")
-        self._tasks.spawn(self._run_session(), "session")
+            self._tasks.keep(
+                partial(self._claimed_volumes.run, self._engine.keeper, self._clock), "claimed-volumes"
+            )
+        self._tasks.keep(self._volume_monitor.run, "volumes")
+        self._tasks.keep(self._volumes.upkeep.run, "volume-upkeep")
+        self._tasks.keep(self._volumes.store.trash.run, "trash")
+        self._tasks.keep(partial(self._volumes.foreign_use.run, self._clock), "foreign-use")
+        self._tasks.keep(partial(self.task_use.run, self._clock), "task-use")
+        self._tasks.keep(partial(self._recorded_volumes.run, self._clock), "recorded-volumes")
+        self._tasks.keep(self._usage.run, "usage")
+        self._tasks.keep(self._images.cleanup.run, "build-cache")
+        self._tasks.keep(self._run_session, "session", longest_pause_s=_URGENT_PAUSE_S)
 
     async def _run_session(self) -> None:
         """Keeps a session with the leader until this node is removed from the swarm, and then stops the node's
@@ -345,7 +357,9 @@ class Agent:
         """
         # The first description that the leader gets should already have the facts about the engine and the host.
         await self._engine_monitor.asked()
-        await self._host.refresh()
+        # The leader must hear of a fact that cannot be read, so the session does not depend on the facts.
+        with Isolation("agent.host", None):
+            await self._host.refresh()
         try:
             reason = await self._session.run()
         except NodeConflict:
@@ -563,6 +577,7 @@ class Agent:
             wireguard_key=self._wireguard_key,
             wireguard_error=self._wireguard_error,
             proxy_error=self.proxy_error,
+            failures=self._failures(),
         )
 
     def set_wireguard(self, key: str, error: str) -> None:

@@ -16,17 +16,27 @@ from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.backoff import Backoff
 from pyswarm.common.runtime.child_process import ChildProcess
 from pyswarm.common.runtime.log import get_logger
-from pyswarm.common.runtime.parent_pipe import EXIT_FATAL, EXIT_IDLE, REPLACE_SIGNAL
+from pyswarm.common.runtime.parent_pipe import EXIT_DISK_ERROR, EXIT_FATAL, EXIT_IDLE, EXIT_NOT_NOW, REPLACE_SIGNAL
+from pyswarm.common.runtime.process_end import KILLED, read_reason
 
 log = get_logger("children")
 
 _RESTART_FIRST_S, _RESTART_LONGEST_S = 0.1, 5.0
+#: The delays after errors of the disk, which a restart at once would only meet again.
+_DISK_FIRST_S, _DISK_LONGEST_S = 5.0, 60.0
 #: The delay after the third failure in a row.
 _CRASH_LOOP_DELAY_S = 4 * _RESTART_FIRST_S
 #: After a child has run this long, its next restart is quick again.
 _HEALTHY_AFTER_S = 10.0
 #: How long a process may take to end.
 _STOP_TIMEOUT_S = 10.0
+
+
+def _describe_exit(code: int) -> str:
+    """Returns how a process has ended. A negative exit code is the number of the signal that has ended it."""
+    if code == -signal.SIGKILL:
+        return KILLED
+    return f"it was ended by signal {-code}" if code < 0 else f"it exited with code {code}"
 
 
 class Child:
@@ -38,6 +48,8 @@ class Child:
     - After the exit code ``EXIT_FATAL`` (a restart cannot help), it is not restarted, and ``on_fatal`` is called.
     - ``on_failed`` is called with the reason for each failure. ``on_crash_loop`` is called too from the third
       quick failure in a row.
+    - ``on_crashed`` is called with the reason and the traceback if the process has ended unasked, except with
+      ``EXIT_NOT_NOW`` or one of the codes above. After ``EXIT_DISK_ERROR`` the restart waits longer.
     """
 
     def __init__(
@@ -52,6 +64,7 @@ class Child:
         needed: Callable[[], Awaitable[None]] | None = None,
         on_crash_loop: Callable[[str], None] = lambda _reason: None,
         on_failed: Callable[[str], None] = lambda _reason: None,
+        on_crashed: Callable[[str, str], None] = lambda _reason, _traceback: None,
     ) -> None:
         self.name = name
         self._module = module
@@ -63,6 +76,7 @@ class Child:
         self._needed = needed
         self._on_crash_loop = on_crash_loop
         self._on_failed = on_failed
+        self._on_crashed = on_crashed
         self._owner = TaskGroupOwner(name)
         self._process: ChildProcess | None = None
         #: Set when the process has ended, or has released what its successor needs.
@@ -80,7 +94,7 @@ class Child:
         """
         self._stopping = False
         self._owner = TaskGroupOwner(self.name)
-        self._owner.spawn(self._supervise(), "supervise")
+        self._owner.keep(self._supervise, "supervise")
 
     async def stop(self, timeout_s: float = _STOP_TIMEOUT_S) -> None:
         """Asks the process to end, and kills it after ``timeout_s``. Returns when it has ended."""
@@ -124,7 +138,11 @@ class Child:
 
     async def _supervise(self) -> None:
         backoff = Backoff(_RESTART_FIRST_S, _RESTART_LONGEST_S)
+        disk_backoff = Backoff(_DISK_FIRST_S, _DISK_LONGEST_S)
         loop = asyncio.get_running_loop()
+        if self._process is not None:
+            # After an exception of this loop, the former process may still hold the ports and files.
+            await self._end(self._process, _STOP_TIMEOUT_S)
         while not self._stopping:
             started = loop.time()
             code = await self._run_once()
@@ -146,11 +164,16 @@ class Child:
                 continue
             if loop.time() - started > _HEALTHY_AFTER_S:
                 backoff.reset()
-            delay_s = backoff.next_s()
+            if loop.time() - started > _DISK_LONGEST_S:
+                disk_backoff.reset()
+            delay_s = (disk_backoff if code == EXIT_DISK_ERROR else backoff).next_s()
             if code is None:
                 log.warning("child not started", child=self.name, reason=self._not_started, delay_s=delay_s)
             else:
                 log.warning("child ended; restarting it", child=self.name, exit_code=code, delay_s=delay_s)
+            if code and code != EXIT_NOT_NOW:
+                reason, traceback = self._left_reason()
+                self._on_crashed(reason or _describe_exit(code), traceback)
             self._on_failed(self.trouble)
             if delay_s >= _CRASH_LOOP_DELAY_S:
                 self._on_crash_loop(self.trouble)
@@ -172,11 +195,10 @@ class Child:
         """Returns the reason for its failure that the child process wrote to a file before it ended, or else a
         hint to read its log.
         """
-        try:
-            text = self._failure_file.read_text().strip() if self._failure_file is not None else ""
-        except OSError:
-            text = ""
-        return text or "its log says why"
+        return self._left_reason()[0] or "its log says why"
+
+    def _left_reason(self) -> tuple[str, str]:
+        return read_reason(self._failure_file) if self._failure_file is not None else ("", "")
 
     async def _run_once(self) -> int | None:
         """Starts the child process, and waits until it has ended or has reported that a new process can start in

@@ -7,11 +7,14 @@ sockets while the daemon starts the next gateway.
 
 import asyncio
 import socket
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from http import HTTPStatus
 
 from pyswarm.common.docker.raw_errors import raw_error
+from pyswarm.common.errors import Unavailable
+from pyswarm.common.runtime.failures import FAILURES
+from pyswarm.common.runtime.process_end import reason_file
 from pyswarm.common.system.listener import BACKLOG, bind_socket
 from pyswarm.daemon.addresses import endpoint_of
 from pyswarm.daemon.children import Child
@@ -24,15 +27,21 @@ IDLE_S = 120.0
 MANAGER_IDLE_S = 600.0
 
 
+def _note_failure(reason: str) -> None:
+    FAILURES.note("gateway.process", Unavailable(reason))
+
+
 class Gateway:
     """Owns the Unix socket of the Docker API, and supervises the gateway. The gateway also serves ``containers``,
-    the listening socket that is mounted into containers.
+    the listening socket that is mounted into containers. ``on_crashed`` gets the reason and the traceback of each
+    crash of the gateway.
     """
 
     def __init__(
         self,
         options: DaemonOptions,
         containers: socket.socket,
+        on_crashed: Callable[[str, str], None],
         idle_s: float = IDLE_S,
         manager_idle_s: float = MANAGER_IDLE_S,
     ) -> None:
@@ -48,9 +57,12 @@ class Gateway:
             "pyswarm.gateway",
             self._args,
             pid_file,
+            failure_file=reason_file(self._folders.run, "gateway"),
             fds=self._fds,
             needed=self._wait_for_client,
             on_crash_loop=self._refuse_waiting_clients,
+            on_failed=_note_failure,
+            on_crashed=on_crashed,
         )
 
     def start(self) -> None:

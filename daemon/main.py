@@ -9,6 +9,7 @@ import signal
 import socket
 import sys
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 
 import uvloop
@@ -22,11 +23,13 @@ from pyswarm.common.runtime.core_dumps import forbid_core_dumps
 from pyswarm.common.runtime.garbage import collect_regularly
 from pyswarm.common.runtime.log import configure_logging, get_logger
 from pyswarm.common.runtime.metrics import new_collectors
+from pyswarm.common.runtime.shared_failures import share_failures
 from pyswarm.common.system.file_lock import take_lock
 from pyswarm.common.version import VERSION
 from pyswarm.daemon.cleaning import clean
 from pyswarm.daemon.containersocket import containers_socket
 from pyswarm.daemon.controlserver import serve_node_control
+from pyswarm.daemon.failures import FailureMetrics, HostFailures
 from pyswarm.daemon.gateway import Gateway
 from pyswarm.daemon.membership.init_join_leave import NodeService
 from pyswarm.daemon.membership.preflight import check_root
@@ -67,28 +70,36 @@ def main(argv: Sequence[str] | None = None) -> None:
 
 
 async def run(options: DaemonOptions) -> None:
-    """Starts the daemon's components, and runs until SIGTERM or SIGINT. If a component fails, stops the daemon and
-    raises PyswarmError.
-    """
+    """Runs the daemon until SIGTERM or SIGINT. Raises PyswarmError if it cannot start."""
     notify = notify_socket()
     folders = Folders(options.data_dir, options.run_dir)
     folders.create()
     lock = await take_lock(folders.data / "lock", "pyswarmd")
+    pid_file = folders.run / "pyswarmd.pid"
+    try:
+        failures = HostFailures(folders.run, SystemClock())
+        with failures.noting_crash():
+            write_pid_file(pid_file, os.getpid())
+            await _serve(options, folders, failures, notify)
+    finally:
+        pid_file.unlink(missing_ok=True)
+        os.close(lock)
+
+
+async def _serve(options: DaemonOptions, folders: Folders, failures: HostFailures, notify: str) -> None:
+    """Starts the daemon's components, and stops them after SIGTERM or SIGINT. ``notify`` is systemd's socket."""
     stop = asyncio.Event()
+
+    def request_stop() -> None:
+        stop.set()
+        failures.stop_requested()
+
     collect_regularly()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, stop.set)
-    pid_file = folders.run / "pyswarmd.pid"
-    write_pid_file(pid_file, os.getpid())
+        loop.add_signal_handler(number, request_stop)
     collectors = new_collectors("daemon")
-    failures: list[str] = []
-
-    def failed(part: str, error: BaseException) -> None:
-        log.error("a daemon component failed; exiting to be restarted", part=part, exc_info=error)
-        failures.append(part)
-        stop.set()
-
+    collectors.register(FailureMetrics(failures.current))
     node = NodeService(
         folders=folders,
         engine_url=options.engine,
@@ -96,7 +107,7 @@ async def run(options: DaemonOptions) -> None:
         defaults=options.defaults,
         clock=SystemClock(),
         collectors=collectors,
-        on_failure=failed,
+        failures=failures,
     )
     metrics = MetricsServer(
         collectors,
@@ -106,32 +117,30 @@ async def run(options: DaemonOptions) -> None:
     )
     held = await asyncio.to_thread(containers_socket, folders.containers_socket, options.socket_group)
     changes = TaskGroupOwner("membership", on_failure=_change_failed)
-    ready = TaskGroupOwner("readiness")
+    tasks = TaskGroupOwner("daemon")
+    tasks.keep(failures.follow_children, "child-failures")
+    tasks.keep(partial(share_failures, folders.run, "daemon"), "failures")
     try:
         await metrics.start(options.metrics_addr)
         server = await serve_node_control(node, node.removals, folders.node_socket, changes)
-        gateway = Gateway(options, held)
+        gateway = Gateway(options, held, partial(failures.crashed, "gateway"))
         try:
             gateway.start()
             await node.start()
             log.info("daemon started", version=VERSION, data=str(folders.data))
             if sys.stderr.isatty() and options.log_level == "warning":
                 print("pyswarmd started. It reports problems here; --log-level info shows more.", file=sys.stderr)
-            ready.spawn(tell_when_ready(notify, folders.api_socket), "tell")
+            tasks.keep(partial(tell_when_ready, notify, folders.api_socket), "readiness")
             await stop.wait()
             log.info("daemon is stopping; containers keep running")
         finally:
-            await ready.stop()
+            await tasks.stop()
             await gateway.stop()
             await changes.stop()
             await node.stop()
             await server.stop(grace=1.0)
     finally:
         await metrics.stop()
-        pid_file.unlink(missing_ok=True)
-        os.close(lock)
-    if failures:
-        raise PyswarmError(f"stopped because a part of it failed: {', '.join(failures)}")
 
 
 def _change_failed(change: str, error: BaseException) -> None:

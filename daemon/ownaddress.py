@@ -76,6 +76,8 @@ class OwnAddress:
         self._managers = managers
         self._clock = clock
         self._on_change = on_change
+        #: Whether ``on_change`` has yet to succeed for the present address.
+        self._is_change_due = False
         self._here = here
         self._source = source
         self._changes = changes
@@ -95,8 +97,10 @@ class OwnAddress:
                 addr = self._poll()
                 if addr != self.addr:
                     log.warning("this host's address has changed", before=self.addr, now=addr)
-                    self.addr = addr
+                    self.addr, self._is_change_due = addr, True
+                if self._is_change_due:
                     await self._on_change(addr)
+                    self._is_change_due = False
 
     def _poll(self) -> str:
         if self._host_addrs is None:

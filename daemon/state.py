@@ -6,6 +6,7 @@ from pathlib import Path
 import msgspec
 
 from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.runtime.process_end import reason_file
 from pyswarm.common.system.durable import read_struct, remove_durably, remove_tree_durably, write_durably
 
 
@@ -104,7 +105,7 @@ class Folders:
     @property
     def manager_failure(self) -> Path:
         """The file in which the manager process writes why it failed."""
-        return self.run / "manager.failed"
+        return reason_file(self.run, "manager")
 
     @property
     def etcd(self) -> Path:

@@ -9,6 +9,7 @@ import signal
 import sys
 from collections.abc import Sequence
 from functools import partial
+from pathlib import Path
 
 import uvloop
 
@@ -18,6 +19,8 @@ from pyswarm.common.runtime.core_dumps import forbid_core_dumps
 from pyswarm.common.runtime.garbage import collect_regularly
 from pyswarm.common.runtime.log import configure_logging, get_logger
 from pyswarm.common.runtime.parent_pipe import EXIT_IDLE, watch_parent
+from pyswarm.common.runtime.process_end import reason_file, reason_kept_in
+from pyswarm.common.runtime.shared_failures import share_failures
 from pyswarm.gateway.app import make_app, make_runner
 from pyswarm.gateway.auth.tls_listener import OwnAuthority, TLSFiles, TLSListener
 from pyswarm.gateway.backend import Backend
@@ -59,6 +62,8 @@ async def serve(
         loop.add_signal_handler(number, stop.set)
     watch_parent(parent_pipe, stop.set)
     tasks = TaskGroupOwner("gateway", on_failure=lambda _name, _error: None)
+    sharing = TaskGroupOwner("gateway")
+    sharing.keep(partial(share_failures, Path(run_dir), "gateway"), "failures")
     node = NodeClient(node_socket)
     connector = ManagerConnector(ControlClient, tasks)
     engine = EngineProxy()
@@ -99,6 +104,7 @@ async def serve(
         await tls_listener.stop()
     await runner.cleanup()
     await tasks.stop(_SHUTDOWN_S)
+    await sharing.stop()
     await connector.close()
     await engine.close()
     await node.close()
@@ -131,15 +137,16 @@ def main() -> None:
     arguments = parser.parse_args()
     configure_logging("gateway", arguments.log_level)
     forbid_core_dumps()
-    code = uvloop.run(
-        serve(
-            arguments.listen_fds,
-            idle_s=arguments.idle_s,
-            manager_idle_s=arguments.manager_idle_s,
-            run_dir=arguments.run_dir,
-            node_socket=arguments.node_socket,
-            parent_pipe=arguments.parent_pipe,
-            tcp=arguments.tcp,
+    with reason_kept_in(reason_file(Path(arguments.run_dir), "gateway")):
+        code = uvloop.run(
+            serve(
+                arguments.listen_fds,
+                idle_s=arguments.idle_s,
+                manager_idle_s=arguments.manager_idle_s,
+                run_dir=arguments.run_dir,
+                node_socket=arguments.node_socket,
+                parent_pipe=arguments.parent_pipe,
+                tcp=arguments.tcp,
+            )
         )
-    )
     sys.exit(code)

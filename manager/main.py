@@ -2,27 +2,39 @@
 
 import argparse
 import asyncio
+import errno
 import gc
 import os
 import signal
 import sys
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 
 import uvloop
 
 from pyswarm.common.errors import FailedPrecondition, OutcomeUnknown, PyswarmError
-from pyswarm.common.runtime.asyncio_tasks import until_first_ends
+from pyswarm.common.nodes.ballast import NO_ROOM
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, until_first_ends
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.runtime.core_dumps import forbid_core_dumps
 from pyswarm.common.runtime.garbage import collect_regularly
 from pyswarm.common.runtime.log import configure_logging, get_logger
 from pyswarm.common.runtime.metrics import new_collectors, serve_child_metrics
-from pyswarm.common.runtime.parent_pipe import EXIT_FATAL, REPLACE_SIGNAL, report_released, watch_parent
+from pyswarm.common.runtime.parent_pipe import (
+    EXIT_DISK_ERROR,
+    EXIT_FATAL,
+    EXIT_NOT_NOW,
+    REPLACE_SIGNAL,
+    report_released,
+    watch_parent,
+)
+from pyswarm.common.runtime.process_end import reason_kept_in
+from pyswarm.common.runtime.shared_failures import share_failures
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.system.file_lock import take_lock
 from pyswarm.manager.consensus.raft import UnlockKeys
-from pyswarm.manager.manager import Manager, ManagerConfig
+from pyswarm.manager.manager import BOOTSTRAP_FILE, Manager, ManagerConfig
 from pyswarm.manager.volume_data.backupstores.own_disk import own_disk_store
 
 log = get_logger("manager")
@@ -30,6 +42,8 @@ log = get_logger("manager")
 #: How long the event loop may keep other threads waiting for the GIL. Each commit needs gRPC's threads and the
 #: disk's thread several times. With Python's default of 5 ms, a busy manager stored about a tenth less.
 SWITCH_INTERVAL_S = 0.0005
+#: The errors of the operating system that may pass, and that say nothing about the data.
+_PASSING_ERRNOS = frozenset({errno.EIO, errno.EROFS, errno.EMFILE, errno.ENFILE, errno.ENOMEM, *NO_ROOM})
 
 
 def parse_args(argv: Sequence[str]) -> argparse.Namespace:
@@ -55,7 +69,7 @@ def parse_args(argv: Sequence[str]) -> argparse.Namespace:
 
 
 def main(argv: Sequence[str] | None = None) -> None:
-    """Runs the manager process. If the manager fails with a PyswarmError, it writes the error's message into a
+    """Runs the manager process. If the manager fails, it writes the reason into a
     file for the daemon, and exits with a code that tells the daemon whether to restart the manager.
     """
     args = parse_args(sys.argv[1:] if argv is None else argv)
@@ -67,32 +81,37 @@ def main(argv: Sequence[str] | None = None) -> None:
     gc.set_threshold(10_000, 50, 500)
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     try:
-        uvloop.run(run(args))
+        with reason_kept_in(Path(args.failure_file)):
+            uvloop.run(run(args))
     except PyswarmError as exc:
-        code = exit_code(exc)
+        code = exit_code(exc, is_founding=_is_founding(Path(args.data_dir)))
         log.error("manager cannot run" if code == EXIT_FATAL else "manager cannot run now", reason=str(exc))
-        _write_failure_file(args.failure_file, exc)
         sys.exit(code)
 
 
-def exit_code(failure: PyswarmError) -> int:
-    """Returns the process's exit code for a failure: 1 if the daemon should restart the manager, and otherwise
-    ``EXIT_FATAL``.
+def exit_code(failure: PyswarmError, *, is_founding: bool = False) -> int:
+    """Returns the process's exit code for a failure, which tells the daemon whether to start the manager again.
 
-    The manager is restarted after a temporary failure, such as a swarm without a leader. It is also restarted if
-    the outcome of its request to join the other managers is unknown, because joining twice does no harm.
+    - The manager is started again after a temporary failure, such as a swarm without a leader. That also holds if
+      the outcome of its request to join the other managers is unknown, because joining twice does no harm.
+    - After an error of the disk or a shortage on the host, a new process reads from the disk what was really
+      written. A manager that ``is_founding`` a swarm gives up instead, because a user waits for the error.
+    - Any other failure, such as a damaged log, is fatal.
     """
-    return 1 if failure.retryable or isinstance(failure, OutcomeUnknown) else EXIT_FATAL
+    if failure.retryable or isinstance(failure, OutcomeUnknown):
+        return EXIT_NOT_NOW
+    cause = failure.__cause__
+    is_passing = isinstance(cause, OSError) and cause.errno in _PASSING_ERRNOS
+    return EXIT_DISK_ERROR if is_passing and not is_founding else EXIT_FATAL
 
 
-def _write_failure_file(path: str, exc: PyswarmError) -> None:
-    """Writes the message of ``exc``, the reason why the manager cannot run, into the file ``path``. The daemon
-    shows it to users. A failed write is only logged.
-    """
+def _is_founding(data_dir: Path) -> bool:
+    """Returns whether this manager was to found a new swarm. A disk that fails to tell counts as no."""
     try:
-        Path(path).write_text(str(exc))
-    except OSError as failure:
-        log.error("cannot write the reason into the file for the daemon", path=path, reason=failure.strerror)
+        (data_dir / BOOTSTRAP_FILE).stat()
+    except OSError:
+        return False
+    return True
 
 
 async def run(args: argparse.Namespace) -> None:
@@ -144,6 +163,8 @@ async def run(args: argparse.Namespace) -> None:
         on_failure=failed,
         unlock_keys=UnlockKeys(args.unlock_keys_fd),
     )
+    sharing = TaskGroupOwner("manager")
+    sharing.keep(partial(share_failures, Path(args.run_dir), "manager"), "failures")
     try:
         starting = loop.create_task(manager.start(), name="manager.start")
         stopping = loop.create_task(stop.wait(), name="manager.wait-for-stop")
@@ -157,6 +178,7 @@ async def run(args: argparse.Namespace) -> None:
     finally:
         drain = not terminated.is_set() and manager.has_engine_connections
         await manager.stop(drain=drain)
+        await sharing.stop()
         await metrics.cleanup()
         os.close(lock)
     if drain:

@@ -7,6 +7,7 @@ import math
 from collections.abc import Callable, Mapping, Sequence
 from contextvars import Context
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 import grpc.aio
@@ -20,6 +21,7 @@ from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.tls import SERVER_OPTIONS, TLSIdentity
+from pyswarm.common.system import strict_path
 from pyswarm.manager.access.port_room import PortRoom
 from pyswarm.manager.ca.service import CAServicer
 from pyswarm.manager.cluster.locking.disklock import DiskLock
@@ -81,6 +83,8 @@ from pyswarm.proto.v1 import (
 
 log = get_logger("manager")
 
+#: The file in the data directory with the first objects of a swarm that this manager is to found.
+BOOTSTRAP_FILE = "bootstrap.msgpack"
 #: How long calls may still take once the manager stops.
 _GRACE_S = 0.2
 #: The space that is held back for the Raft log. It has to last until a user has noticed the full disk.
@@ -132,7 +136,7 @@ class Manager:
         self._peers.on_left_behind = on_failure
         self._store = Store(clock)
         StoreMetrics(self._store, collectors)
-        self._bootstrap_path = config.data_dir / "bootstrap.msgpack"
+        self._bootstrap_path = config.data_dir / BOOTSTRAP_FILE
         self._rescue_path = config.data_dir / "force-new-cluster"
         self._raft_folder = config.data_dir / "raft"
         self._keys = Keyring(self._raft_folder, Disk(), unlock_keys)
@@ -157,16 +161,18 @@ class Manager:
         """
         self._peers.start()
         await asyncio.to_thread(self._layer_cache.clear)
-        self._owner.spawn(self._layer_cache.run(), "images")
+        self._owner.keep(self._layer_cache.run, "layer-cache")
         order = self._rescue_order()
-        members = await self._membership.initial_members(self._config.peers, founds=self._bootstrap_path.exists())
+        members = await self._membership.initial_members(
+            self._config.peers, founds=strict_path.exists(self._bootstrap_path)
+        )
         raft = self._raft = self._open_log(order, members)
         group = ManagerGroup(self._store, raft, self._peers.is_connected, self._peers.refusal_of)
         formats = Formats(self._store, raft, self._clock, self._peers.reads, group.hostname)
         self._store.bind(raft.propose, formats.admit, formats.common_format)
         await raft.start()
         self._follow_lock(raft)
-        self._owner.spawn(formats.record_upgrades(lambda: self._keys.is_plain), "upgrades")
+        self._owner.keep(partial(formats.record_upgrades, lambda: self._keys.is_plain), "upgrades")
         parts = Parts(
             self._store,
             raft,
@@ -184,15 +190,15 @@ class Manager:
         if self._config.serves_service_metrics:
             UsageMetrics(self._store, raft, parts.usage, self._collectors)
         raft.on_leader(parts.events.check_leader)
-        self._owner.spawn(parts.events.run(), "events")
-        self._owner.spawn(self._keep_ballast(), "ballast")
+        self._owner.keep(parts.events.run, "events")
+        self._owner.keep(self._keep_ballast, "ballast")
         self._leader = LeaderComponents(parts.leaders_loops(), prepare=self._prepare_leadership)
         raft.on_leadership(self._leadership_changed)
         await self._listen(parts, formats)
         if members is not None:
             await self._membership.confirm(members)
         else:
-            self._owner.spawn(self._membership.announce_address(raft), "address")
+            self._owner.keep(partial(self._membership.announce_address, raft), "address")
 
     @property
     def has_engine_connections(self) -> bool:
@@ -287,7 +293,7 @@ class Manager:
         """
         files = HostIdentity(self._config.certs_dir, self._config.run_dir, self._config.data_dir)
         lock = DiskLock(self._store, raft, self._keys, self._identity, files, self._clock)
-        self._owner.spawn(lock.run(), "disk-lock")
+        self._owner.keep(lock.run, "disk-lock")
 
     def _leadership_changed(self, leads: bool, term: int) -> None:
         leader = self._leader
@@ -373,11 +379,11 @@ class Manager:
             node_id=self._identity.node_id,
             disk_trouble=lambda: raft.trouble,
         )
-        self._owner.spawn(status.run(), "status")
-        self._owner.spawn(status.losses.run(), "host-losses")
+        self._owner.keep(status.run, "status")
+        self._owner.keep(status.losses.run, "host-losses")
         node_id, is_reachable = self._identity.node_id, parts.group.is_reachable
         notifier = Notifier(self._store, raft, self._clock, status, node_id=node_id, is_reachable=is_reachable)
-        self._owner.spawn(notifier.run(), "notify")
+        self._owner.keep(notifier.run, "notify")
         self._collectors.register(HostLossMetrics(status.losses))
         DomainMetrics(self._store, self._clock, self._collectors, lambda: status.domains.availability)
         self._control = ControlServicer(
@@ -426,7 +432,7 @@ class Manager:
             raise Unavailable(f"cannot listen on {self._config.listen}: the port is in use") from exc
         await server.start()
         self._server = server
-        self._owner.spawn(room.run(int(port)), "port-room")
+        self._owner.keep(partial(room.run, int(port)), "port-room")
         join_server = JoinServer(identity=self._identity, store=self._store, raft=raft, clock=self._clock)
         await join_server.start(host, int(port) + 1)
         self._join_server = join_server

@@ -96,7 +96,6 @@ class OverlayParts:
         on_draining: Callable[[frozenset[str]], None],
         on_wireguard: Callable[[str, str], None] = lambda _key, _error: None,
         on_applied: Callable[[tuple[int, int], bool], None] = lambda _fence, _asked: None,
-        on_failure: Callable[[str, BaseException], None] | None = None,
     ) -> None:
         self.node_id = node_id
         self.dns_addr = dns_addr
@@ -104,7 +103,6 @@ class OverlayParts:
         self._clock = clock
         self._collectors = collectors
         self._resync_s = resync_s
-        self._on_failure = on_failure
         self._userspace = uses_forwarder(transport)
         self.transports = Transports((Udp if self._userspace else Vxlan)(data_path_port, mtu))
         self._on_wireguard = on_wireguard
@@ -113,7 +111,7 @@ class OverlayParts:
         self.relaying: Relaying | None = None
         if tunnel_paths is not None and not self._userspace:
             self._build_tunnel(Encrypted(data_path_port, mtu), tunnel_paths)
-        self._tasks = TaskGroupOwner("overlay", on_failure)
+        self._tasks = TaskGroupOwner("overlay")
         self.thread = KernelThread("overlay-netlink")
         self.desired = DesiredState()
         self.applied_state = AppliedState(on_applied)
@@ -132,10 +130,9 @@ class OverlayParts:
             resolv_conf=resolv_conf,
             upstream_dns=upstream_dns,
             network_names=lambda: (network.name for network in self.forwarding.attached),
-            on_failure=on_failure,
         )
         self.vips = VipService(
-            collectors, self.name_service.tables_loaded, on_failure, on_repaired=self._repairs.add, clock=clock
+            collectors, self.name_service.tables_loaded, on_repaired=self._repairs.add, clock=clock
         )
         self._build_traffic_rules(ask_engine)
         self.name_updates = NameUpdates(
@@ -145,7 +142,6 @@ class OverlayParts:
             forwarding=self.forwarding,
             vips=self.vips,
             names=self.name_service,
-            on_failure=on_failure,
         )
         self._build_checks((dns_addr, dns_port))
 
@@ -160,7 +156,6 @@ class OverlayParts:
             collectors=self._collectors,
             on_change=self._on_wireguard,
             on_namespace=self._tunnel_changed,
-            on_failure=self._on_failure,
         )
         probe = tunnel_probe(str(self.wireguard.device.namespace), self.wireguard.device.name)
         self.relaying = Relaying(
@@ -185,11 +180,8 @@ class OverlayParts:
                 on_applied=self.applied_state.ports_applied,
                 on_error=on_proxy_error,
                 on_draining=on_draining,
-                on_failure=self._on_failure,
             )
-        self.ipv6_relays = (
-            None if proxy_run_dir is None else Ipv6Relays(proxy_run_dir, self._clock, self._on_failure)
-        )
+        self.ipv6_relays = None if proxy_run_dir is None else Ipv6Relays(proxy_run_dir, self._clock)
         self.requests = RequestMetrics(self._collectors)
         self._request_log: RequestLog | None = None
         if proxy_run_dir is not None and access_log is not None:
@@ -213,7 +205,6 @@ class OverlayParts:
             metrics=self._metrics,
             repairs=self._repairs,
             longest_retry_s=self._resync_s,
-            on_failure=self._on_failure,
         )
         self.reachability = Reachability(
             node_id=self.node_id,
@@ -227,23 +218,21 @@ class OverlayParts:
 
     def _build_traffic_rules(self, ask_engine: AskEngine) -> None:
         """Builds the parts that limit, filter and admit traffic, including that of volumes' replication."""
-        self.shaping = ShapingService(self._collectors, self._repairs.add, self._on_failure)
-        self.antispoof = AntiSpoofing(self._clock, self._repairs.add, self._on_failure)
+        self.shaping = ShapingService(self._collectors, self._repairs.add)
+        self.antispoof = AntiSpoofing(self._clock, self._repairs.add)
         self._engine_rules = EngineRules(
             clock=self._clock,
             thread=KernelThread("overlay-engine-rules"),
             ask=ask_engine,
             on_repaired=self._engine_repaired,
-            on_failure=self._on_failure,
         )
-        self.firewall = HostFirewall(self._clock, self._on_failure)
+        self.firewall = HostFirewall(self._clock)
         self.replication = ReplicationService(
             node_id=self.node_id,
             underlay_addr=self._underlay_addr,
             clock=self._clock,
             transport=lambda: self.transports.encrypted,
             on_change=self.firewall.resync,
-            on_failure=self._on_failure,
         )
 
     def _build_checks(self, resolver: tuple[str, int]) -> None:
@@ -300,7 +289,7 @@ class OverlayParts:
         if self.ipv6_relays is not None:
             self.ipv6_relays.start()
         if self._request_log is not None:
-            self._tasks.spawn(self._request_log.run(), "request-log")
+            self._tasks.keep(self._request_log.run, "request-log")
         self.forwarding.start()
         self._nft_monitor.start()
         self._engine_rules.start()
@@ -311,12 +300,12 @@ class OverlayParts:
         self.vips.start()
         self.name_updates.start()
         await self.name_service.start()
-        self._tasks.spawn(self._resync(), "resync")
-        self._tasks.spawn(self.antispoof.keep_lease(), "antispoof-lease")
-        self._tasks.spawn(self.reachability.run(), "reachability")
+        self._tasks.keep(self._resync, "resync")
+        self._tasks.keep(self.antispoof.keep_lease, "antispoof-lease")
+        self._tasks.keep(self.reachability.run, "reachability")
         if self.relaying is not None:
-            self._tasks.spawn(self.relaying.run(), "relaying")
-        self._tasks.spawn(self.selfcheck.run(), "probe")
+            self._tasks.keep(self.relaying.run, "relaying")
+        self._tasks.keep(self.selfcheck.run, "probe")
 
     async def stop(self) -> None:
         """Stops all components of this host's overlay networking, such as forwarding and DNS, in order. Devices

@@ -21,6 +21,7 @@ from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.failures import FAILURES, FailureRecord
 from pyswarm.manager.consensus.state import Store
 
 sys.path[:0] = [str(Path(__file__).parent), str(Path(__file__).parent.parent / "deploy")]
@@ -76,6 +77,23 @@ def _every_store_is_valid(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     yield
     for store in made:
         store.validate()
+
+
+@pytest.fixture(autouse=True)
+def _no_part_fails(request: pytest.FixtureRequest) -> Iterator[None]:
+    """A loop that raises is run again, which would hide its bug. So a test fails after an unexpected error in this
+    process, unless the test uses the fixture ``failures``.
+    """
+    FAILURES.clear()
+    yield
+    if "failures" not in request.fixturenames and (tracebacks := FAILURES.tracebacks()):
+        pytest.fail(f"the part {tracebacks[0].part} has failed:\n{tracebacks[0].text}", pytrace=False)
+
+
+@pytest.fixture
+def failures() -> FailureRecord:
+    """The record of this process's failing parts, for a test that makes a part fail."""
+    return FAILURES
 
 
 def pytest_sessionstart() -> None:

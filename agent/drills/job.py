@@ -17,7 +17,7 @@ from pyswarm.agent.drills.data import CopiedData, remove_directory
 from pyswarm.agent.drills.failure import DrillFailed, failing_as
 from pyswarm.agent.drills.images import exact_image
 from pyswarm.agent.drills.seal import make_sealed_bridge
-from pyswarm.agent.engine import DockerEngine
+from pyswarm.agent.engine import DockerEngine, EngineError
 from pyswarm.agent.engine.hostconfig import with_cpus_at_most
 from pyswarm.agent.host.usage.kernel import KernelCounters
 from pyswarm.agent.images.transfer import SwarmImages
@@ -27,7 +27,6 @@ from pyswarm.agent.tasks.expand import expanded
 from pyswarm.agent.volumes.jobs import Job, Jobs
 from pyswarm.agent.volumes.local.store import VolumeStore
 from pyswarm.agent.volumes.stores import Repositories
-from pyswarm.common.errors import PyswarmError
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, uninterrupted, until_first_ends
 from pyswarm.common.runtime.clock import Clock
@@ -98,7 +97,8 @@ class Drills:
             try:
                 async with self._lock:
                     await self._remove_all()
-            except (PyswarmError, OSError) as exc:
+            except EngineError as exc:
+                # The outage of an engine is logged elsewhere.
                 log.debug("cannot remove the leftovers of drills yet", reason=str(exc))
                 await self._clock.sleep(_REMOVAL_RETRY_S)
 

@@ -112,8 +112,9 @@ class EngineMonitor:
             except EngineError as exc:
                 self._mark_down(str(exc))
             except Exception as exc:
-                log.exception("cannot watch the engine's events")
+                # Nobody hears of the containers' ends now, so tasks wait as they do for an engine that is down.
                 self._mark_down(f"internal error of the agent: {exc!r}")
+                raise
             if self._clock.monotonic() - began_s > RETRY_MAX_S:
                 retry.reset()
             await self._clock.sleep(retry.next_s())

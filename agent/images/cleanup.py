@@ -49,6 +49,8 @@ class ImageCleanup:
         self._store = store
         self._owned = owned
         self._clock = clock
+        #: Whether the last trimming of the build cache has ended with an exception.
+        self._is_trim_due = False
         #: The lock that is held while an image arrives. The transfer relies on the layers that the host had when
         #: it began.
         self._download_lock = download_lock
@@ -73,11 +75,14 @@ class ImageCleanup:
     async def run(self) -> None:
         """Removes old build cache whenever space is low, until cancelled."""
         while True:
-            await self._clock.sleep(CACHE_CHECK_INTERVAL_S)
+            if not self._is_trim_due:
+                await self._clock.sleep(CACHE_CHECK_INTERVAL_S)
+            self._is_trim_due = True
             try:
                 await self.trim_build_cache()
             except EngineError as exc:
                 log.info("cannot remove old build cache", reason=str(exc))
+            self._is_trim_due = False
 
     async def trim_build_cache(self) -> None:
         """Removes build cache while the disk is nearly full: first what was unused for a week, then for a day, and

@@ -11,6 +11,7 @@ from pyswarm.common.errors import InvalidArgument, PyswarmError, Unavailable
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.proto.errors import SessionInvalid, error_from_rpc
@@ -98,7 +99,7 @@ class QueryFeed:
             # Error classes that only agents have are sent as "unavailable" or as a plain error.
             code = Unavailable.code if exc.retryable else exc.code
             return pb.QueryAnswer(id=query.id, error=str(exc), error_code=code)
-        except Exception:
-            log.exception("a query failed", kind=query.kind)
+        except Exception as exc:  # noqa: BLE001 - the boundary: every failure becomes an answer
+            FAILURES.report(f"agent.query-{query.kind}", exc)
             return pb.QueryAnswer(id=query.id, error="internal error of the agent", error_code=PyswarmError.code)
         return pb.QueryAnswer(id=query.id, body=body)

@@ -56,10 +56,9 @@ class RecordedVolumes:
                 if names != self._saved:
                     await asyncio.to_thread(write_durably, self._path, msgspec.msgpack.encode(sorted(names)))
                     self._saved = names
-            except (EngineError, OSError) as exc:
+            except EngineError as exc:
                 # The outage of an engine is logged elsewhere.
-                report = log.debug if isinstance(exc, EngineError) else log.warning
-                report("cannot save which volumes the swarm has records of", reason=str(exc))
+                log.debug("cannot save which volumes the swarm has records of", reason=str(exc))
                 await clock.sleep(RETRY_S)
             else:
                 await self._has_changed.wait()

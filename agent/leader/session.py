@@ -267,7 +267,8 @@ class LeaderSession:
                     leader, redirects = exc.leader_addr, redirects + 1
             except NodeRemoved as exc:
                 self._mark_disconnected(str(exc))
-                return str(exc)
+                self._removal_reason = str(exc)
+                break
             except NodeConflict as exc:
                 self._mark_disconnected(str(exc))
                 raise
@@ -278,8 +279,8 @@ class LeaderSession:
             except PyswarmError as exc:
                 reason = str(exc)
             except Exception as exc:
-                log.exception("session failed")
-                reason = f"internal error of the agent: {exc!r}"
+                self._mark_disconnected(f"internal error of the agent: {exc!r}")
+                raise
             if self.connected:
                 redirects = 0
                 if self._clock.monotonic() - began_s > STEADY_S:

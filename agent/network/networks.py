@@ -6,6 +6,7 @@ is in the way of another network.
 import asyncio
 import ipaddress
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 
 from pyswarm.agent.engine import Attachment, ContainerInfo, Engine, EngineError, EngineUnavailable
 from pyswarm.agent.network.dataplane import DataPlane, local
@@ -18,6 +19,7 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.services.published_ports import restricted_host_ports
 from pyswarm.common.types import Finding, HostRoute, Network, Task, TaskNetwork
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.node import overlapping_route
 from pyswarm.overlay.api import BandwidthLimits, LocalNetwork, Sender
 
@@ -82,7 +84,7 @@ class JoinedNetworks:
         """
         self._known.pop(network_id, None)
         if network_id in self._begun and not self._users.get(network_id):
-            self._tasks.spawn(self._leave(network_id), "leave-network")
+            self._start_leaving(network_id)
 
     def attachments(self, task: Task) -> Sequence[Attachment]:
         """Returns the task's connection to each of its overlay networks: the network, and the task's IP address,
@@ -253,7 +255,7 @@ class JoinedNetworks:
             if users or wanted.network_id not in self._begun:
                 continue
             if wanted.network_id not in self._known:
-                self._tasks.spawn(self._leave(wanted.network_id), "leave-network")
+                self._start_leaving(wanted.network_id)
             elif wanted.network_id not in self._leaving:
                 self._leaving.add(wanted.network_id)
                 self._tasks.spawn(self._leave_later(wanted.network_id), "leave-network-later")
@@ -287,7 +289,7 @@ class JoinedNetworks:
         for network_id in await self._engine.network_ids():
             if network_id not in in_use and network_id not in self._begun:
                 self._begun.add(network_id)
-                self._tasks.spawn(self._leave(network_id), "leave-network")
+                self._start_leaving(network_id)
         # The devices of those that are being taken down are needed to find the rest of them.
         await self._overlay.prune(in_use | self._begun)
 
@@ -341,7 +343,10 @@ class JoinedNetworks:
     async def _leave_later(self, network_id: str) -> None:
         await self._clock.sleep(self._grace_s)
         self._leaving.discard(network_id)
-        await self._leave(network_id)
+        self._start_leaving(network_id)
+
+    def _start_leaving(self, network_id: str) -> None:
+        self._tasks.keep(partial(self._leave, network_id), "leave-network", FailedObject("network", network_id))
 
     async def _leave(self, network_id: str) -> None:
         """Takes a network down, unless it is used again, and retries until that succeeds. The engine refuses the

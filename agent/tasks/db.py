@@ -20,7 +20,9 @@ from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.nodes.disk_error import disk_error
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.failures import describe
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.system import strict_path
 from pyswarm.common.types import Network, NetworkTransport, RegistryAuth, Task, TaskStatus
 
 log = get_logger("agent")
@@ -138,9 +140,9 @@ class TaskDB:
         index file. An immutable connection needs neither file, but would miss the changes in a log that a killed
         agent has left.
         """
-        if not self._path.exists():
+        if not strict_path.exists(self._path):
             return DatabaseContents()
-        has_log = self._path.with_name(f"{self._path.name}-wal").exists()
+        has_log = strict_path.exists(self._path.with_name(f"{self._path.name}-wal"))
         uri = self._path.absolute().as_uri() + ("" if has_log else "?immutable=1")
         with closing(sqlite3.connect(uri, uri=True)) as connection:
             connection.execute("PRAGMA locking_mode=EXCLUSIVE")
@@ -151,14 +153,14 @@ class TaskDB:
         then often says no more than "disk I/O error".
         """
         with suppress(OSError):
-            disk = os.statvfs(next(path for path in self._path.parents if path.exists()))
+            disk = os.statvfs(strict_path.nearest_existing(self._path.parent))
             if disk.f_bavail * disk.f_frsize < _FULL_BELOW_BYTES or (disk.f_files and not disk.f_favail):
                 return f"the file system of {self._path.parent} is full"
         return f"{self._path}: {error}"
 
     def _move_aside(self) -> Path:
         number = 1
-        while (aside := self._path.with_name(f"{self._path.name}.damaged-{number}")).exists():
+        while strict_path.exists(aside := self._path.with_name(f"{self._path.name}.damaged-{number}")):
             number += 1
         self._path.rename(aside)
         for suffix in ("-wal", "-shm"):
@@ -174,6 +176,8 @@ class TaskDB:
         connection = self._connection
         if connection is None:
             raise sqlite3.ProgrammingError("the task database is closed")
+        if connection.in_transaction:  # The rollback of the last write has failed.
+            connection.execute("ROLLBACK")
         connection.execute("BEGIN IMMEDIATE")
         try:
             for change in changes:
@@ -279,9 +283,7 @@ class TaskJournal:
         stored before the agent's restart.
         """
         contents = await asyncio.get_running_loop().run_in_executor(self._executor, self._db.open)
-        if self._db.is_read_only:
-            self._work.set()
-        self._tasks.spawn(self._run(), "journal")
+        self._tasks.keep(self._run, "journal")
         return contents
 
     def save(self, *changes: Change) -> int:
@@ -308,23 +310,26 @@ class TaskJournal:
             await self._progress.wait_for(lambda: self._written >= mark or bool(self.error))
 
     async def _run(self) -> None:
-        loop = asyncio.get_running_loop()
         while True:
-            await self._work.wait()
-            self._work.clear()
-            batch, self._queue = self._queue, []
-            while batch or self._db.is_read_only:
-                try:
-                    await loop.run_in_executor(self._executor, self._db.write, batch)
-                    break
-                except asyncio.CancelledError:
-                    self._queue[:0] = batch  # close() writes the batch, and writing it twice does no harm.
-                    raise
-                except (sqlite3.Error, OSError) as exc:
-                    await self._report(disk_error(self._db.explain(exc)))
-                    await self._clock.sleep(_RETRY_S)
-            self._written += len(batch)
-            await self._report("")
+            if not self._queue and not self._db.is_read_only:
+                self._work.clear()
+                await self._work.wait()
+                continue
+            # The changes leave the queue only once they are written. Writing them twice does no harm.
+            batch = list(self._queue)
+            try:
+                await asyncio.get_running_loop().run_in_executor(self._executor, self._db.write, batch)
+            except (sqlite3.Error, OSError) as exc:
+                await self._report(disk_error(self._db.explain(exc)))
+                await self._clock.sleep(_RETRY_S)
+            except Exception as exc:
+                # Assignments must not wait for this write.
+                await self._report(disk_error(describe(exc)[0]))
+                raise
+            else:
+                del self._queue[: len(batch)]
+                self._written += len(batch)
+                await self._report("")
 
     async def _report(self, error: str) -> None:
         """Records the result of a write in ``self.error``, and wakes the callers that wait for writes. An empty

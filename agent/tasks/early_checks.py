@@ -81,6 +81,7 @@ class EarlyChecks:
         """Stops watching a check that still runs."""
         if self._running is not None:
             self._running.cancel()
+            self._running = None
 
     def _first_delay_s(self, container: ContainerInfo, check: HealthCheck) -> float:
         period_left_s = container.started_s + check.start_period_s - self._clock.now()

@@ -41,9 +41,11 @@ from pyswarm.agent.tasks.transitions import HEALTHY, STARTING, UNHEALTHY, Situat
 from pyswarm.common.docker.update_order import has_watched_ports
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.backoff import Backoff
+from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.text import escaped
 from pyswarm.common.types import Task, TaskState, TaskStatus
+from pyswarm.common.types.failures import FailedObject
 
 log = get_logger("agent")
 
@@ -196,6 +198,8 @@ class TaskManager(TaskDriver):
             self._early_checks.close()
             if self._exit_watch is not None:
                 self._exit_watch.cancel()
+            # After an exception, the next run begins as after a restart of the agent.
+            self._exit_watch, self._must_inspect = None, not self.state.ended
 
     async def _watch_exit(self) -> None:
         """Has the running task taken out of load balancing when its process ends, unless the engine reports the
@@ -298,6 +302,9 @@ class TaskManager(TaskDriver):
         finally:
             for watch in watches:
                 watch.cancel()
+        for watch in watches:
+            if watch.done() and not watch.cancelled():
+                watch.result()  # A watch that keeps failing must not be started again without a pause.
         self._set(self.record.status)
 
     def _awaited_ports(self, container: ContainerInfo) -> AwaitedPorts | None:
@@ -394,8 +401,8 @@ class TaskManager(TaskDriver):
                 return
             # An absent engine is logged once, not for every task.
             reason = self._logged_error if isinstance(exc, EngineUnavailable) else str(exc)
-        except Exception as exc:
-            log.exception("task manager failed", task=self.task.id)
+        except Exception as exc:  # noqa: BLE001 - the task fails or waits, and reports why
+            FAILURES.report("agent.task", exc, FailedObject("task", self.task.id))
             reason = f"internal error of the agent: {exc!r}"
             if step is not None and step.kind in (StepKind.PREPARE, StepKind.START):
                 await self._fail(EngineError(reason))

@@ -35,6 +35,7 @@ from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Config, Finding, Network, NodeDescription, Secret, Task, TaskStatus, timestamp
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.proxy import CERTIFICATE_KIND, SETTINGS_KIND, ProxyCertificate, ProxySettings
 
 log = get_logger("agent")
@@ -266,7 +267,7 @@ class Worker:
         self._managers[record.task.id] = manager
         if (event := self._attaching.get(record.task.id)) is not None:
             event.set()
-        self._tasks.spawn(manager.run(), f"task-{record.task.id}")
+        self._tasks.keep(manager.run, "task", FailedObject("task", record.task.id))
 
     # --- from the engine ---
 
@@ -365,6 +366,7 @@ class Worker:
             except PyswarmError as exc:
                 # The next audit tries again.
                 log.warning("cannot reconcile this node's containers yet", reason=str(exc))
+            finally:
                 self._allow()
 
     def _allow(self) -> None:
@@ -408,11 +410,11 @@ class Worker:
             owner = self._managers.get(container.task_id)
             if owner is None:
                 log.info("removing an orphaned container", container=container.name, task=container.task_id)
-                self._tasks.spawn(self._remove(container, cut_off=True), f"remove-{container.name}")
+                self._tasks.spawn(self._remove(container, cut_off=True), "remove-container")
             elif container.running and owner.state.ended:
                 # For example, its task was declared orphaned while this host was away.
                 log.info("stopping a container of an ended task", container=container.name)
-                self._tasks.spawn(self._stop(container, cut_off=True), f"stop-{container.name}")
+                self._tasks.spawn(self._stop(container, cut_off=True), "stop-container")
 
     async def _remove(self, container: ContainerInfo, *, cut_off: bool) -> bool:
         """Stops and removes a container, and returns whether that succeeded. With ``cut_off``, it is disconnected

@@ -19,6 +19,7 @@ from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PyswarmError, Unavailable
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, wait_at_most
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types.operation import HAS_LATER_ORDER, JobOrder, NodeJobStatus, StreamEnd
@@ -210,8 +211,8 @@ async def _outcome(action: str, handler: _Work, job: Job[Any]) -> NodeJobStatus:
     except OSError as exc:
         log.warning("a job has failed", action=action, operation=job.operation_id, reason=str(exc))
         error, code = str(exc), FailedPrecondition.code
-    except Exception:
-        log.exception("a job has failed", action=action, operation=job.operation_id)
+    except Exception as exc:  # noqa: BLE001 - the boundary: every failure becomes the job's outcome
+        FAILURES.report(f"agent.job-{action}", exc)
         error, code = "internal error of the agent", PyswarmError.code
     return msgspec.structs.replace(job.status(), ended=True, result=result, error=error, error_code=code)
 

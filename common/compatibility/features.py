@@ -179,3 +179,6 @@ TRASH_REPORTS: Final = 8
 LONG_SERVICE_NAMES: Final = 8
 #: Services have fixed addresses. An earlier host would not resolve their names while no task is ready.
 FIXED_ADDRESSES: Final = 8
+
+#: Nodes report what fails in pyswarm's own processes.
+REPORTED_FAILURES: Final = 9

@@ -7,8 +7,11 @@ from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from typing import Any, TypeVar
 
+from pyswarm.common.runtime.backoff import Backoff
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.failures import FAILURES, FIRST_PAUSE_S, LONGEST_PAUSE_S
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.types.failures import FailedObject
 
 log = get_logger("tasks")
 T = TypeVar("T")
@@ -75,12 +78,36 @@ async def wait_at_most(event: asyncio.Event, clock: Clock, delay_s: float | None
         sleeping.cancel()
 
 
+async def _keep_running(
+    run: Callable[[], Coroutine[Any, Any, object]], part: str, failed_object: FailedObject | None, backoff: Backoff
+) -> None:
+    loop, keeper = asyncio.get_running_loop(), asyncio.current_task()
+    while True:
+        began_s = loop.time()
+        try:
+            # With a task of its own, ``run`` cannot make the keeper look cancelled, as a TaskGroup that fails does
+            # before Python 3.13.
+            await loop.create_task(run(), name=part)
+        except (Exception, asyncio.CancelledError) as exc:
+            # gRPC raises CancelledError for a call on a closed channel, although nobody has cancelled the caller.
+            if keeper is None or keeper.cancelling():
+                raise
+            with suppress(Exception):  # as when memory is short; the loop must run again anyway
+                FAILURES.report(part, exc, failed_object)
+        else:
+            FAILURES.succeeded(part, failed_object)
+            return
+        if loop.time() - began_s > LONGEST_PAUSE_S:
+            backoff.reset()
+        await asyncio.sleep(backoff.next_s())
+
+
 class TaskGroupOwner:
     """Holds the background asyncio tasks of one component.
 
-    ``on_failure`` is called for each task that ends with an exception. Without it, the failure is logged with its
-    traceback, unless ``stop()`` was called. ``stop()`` cancels all tasks except the one that calls it, waits a
-    limited time for them, and logs the names of those that do not end.
+    A loop is started with ``keep``, and runs again after an exception. Work that ends is started with ``spawn``.
+    Its exception is reported as a failure of this process, unless ``stop()`` was called. An owner whose tasks pass
+    their exceptions on to a caller gives ``on_failure``, which is then called instead.
     """
 
     def __init__(self, name: str, on_failure: Callable[[str, BaseException], None] | None = None) -> None:
@@ -104,6 +131,29 @@ class TaskGroupOwner:
         task.add_done_callback(self._done)
         return task
 
+    def keep(
+        self,
+        run: Callable[[], Coroutine[Any, Any, object]],
+        name: str,
+        failed_object: FailedObject | None = None,
+        *,
+        longest_pause_s: float = LONGEST_PAUSE_S,
+    ) -> asyncio.Task[None]:
+        """Runs ``run`` in the background until it returns or is cancelled, and returns the task.
+
+        After an exception, the failure is reported, and ``run`` is called again after a pause that grows to
+        ``longest_pause_s``. So ``run`` must begin by cleaning up, and by looking at everything that it may have
+        left half done. ``failed_object`` is the only object for which ``run`` works, if it has one.
+        """
+        backoff = Backoff(min(FIRST_PAUSE_S, longest_pause_s), longest_pause_s)
+        return self.spawn(_keep_running(run, f"{self._name}.{name}", failed_object, backoff), name)
+
+    def succeeded(self, name: str) -> None:
+        """Records that the loop ``name`` has completed a round, which ends its failure at once. A loop that does
+        not call this counts as failing until it has run for a while without an exception.
+        """
+        FAILURES.succeeded(f"{self._name}.{name}")
+
     def _done(self, task: asyncio.Task[Any]) -> None:
         self._tasks.pop(task, None)
         if task.cancelled():
@@ -114,7 +164,7 @@ class TaskGroupOwner:
         if self._on_failure is not None:
             self._on_failure(task.get_name(), error)
         elif not self._stopping:
-            log.error("background task failed", task=task.get_name(), exc_info=error)
+            FAILURES.report(task.get_name(), error)
 
     async def ended(self) -> None:
         """Waits until every task has ended by itself."""

@@ -9,6 +9,10 @@ import signal
 from collections.abc import Callable
 from contextlib import suppress
 
+#: The exit code of a child whose disk has failed. The child is started again after a long pause.
+EXIT_DISK_ERROR = 74
+#: The exit code of a child that cannot run at the moment, for a reason that it has expected. That is no crash.
+EXIT_NOT_NOW = 75
 #: The exit code of a child that a restart cannot help; its log says why.
 EXIT_FATAL = 78
 #: The exit code of a child that ended because nobody used it.

@@ -1,10 +1,13 @@
-"""Blocking calls to servers that may hang."""
+"""Threads of their own for blocking work: calls to servers that may hang, and blocking loops."""
 
 import asyncio
 import threading
+import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from typing import TypeVar
+
+from pyswarm.common.runtime.failures import Isolation
 
 T = TypeVar("T")
 
@@ -26,3 +29,19 @@ async def run_in_own_thread(work: Callable[[], T], name: str) -> T:
 
     threading.Thread(target=call, name=name, daemon=True).start()
     return await asyncio.wrap_future(result)
+
+
+def keep_in_thread(run: Callable[[], None], name: str) -> None:
+    """Calls the blocking loop ``run`` in a new daemon thread until it returns. After an exception, the failure is
+    reported and ``run`` is called again, as with ``TaskGroupOwner.keep``.
+    """
+
+    def keep_running() -> None:
+        while True:
+            with Isolation(name, None) as attempt:
+                run()
+            if attempt.failure is None:
+                return
+            time.sleep(attempt.failure.pause_s)
+
+    threading.Thread(target=keep_running, name=name, daemon=True).start()

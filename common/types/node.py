@@ -7,6 +7,7 @@ from ipaddress import IPv4Network
 from typing import Annotated
 
 from pyswarm.common.types.base import EPOCH, Object, Since, Version
+from pyswarm.common.types.failures import Failure
 from pyswarm.common.types.network import network_of
 
 
@@ -219,6 +220,8 @@ class NodeDescription(Object, frozen=True):
     proxy_error: Annotated[str, Since(3)] = ""
     #: The source of each network file system that the host has mounted, by its mount point.
     shares: Annotated[dict[str, str], Since(5)] = {}
+    #: What fails in pyswarm's own processes on this host.
+    failures: Annotated[tuple[Failure, ...], Since(9)] = ()
 
 
 #: The message of a former manager that is down because the swarm was restored without it.

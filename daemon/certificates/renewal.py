@@ -87,18 +87,18 @@ class CertificateRenewal:
         self._on_renewed = on_renewed
         self._is_worker = is_worker
         self._owner = TaskGroupOwner("renewal")
-        self._moving = False
+        self._is_moving = False
         self._wanted_addr = ""
         #: The root certificates that the leader named last, and the roots to which this node has switched.
         self._roots = self._followed = b""
-        self._following = False
+        self._is_following = False
         # This lock serializes changes of the certificate files, because each change builds on their content.
         self._changing = asyncio.Lock()
         #: Set when the certificate files were replaced.
         self._taken = asyncio.Event()
 
     def start(self) -> None:
-        self._owner.spawn(self._run(), "loop")
+        self._owner.keep(self._run, "loop")
 
     async def stop(self) -> None:
         await self._owner.stop()
@@ -108,16 +108,14 @@ class CertificateRenewal:
         works.
         """
         self._wanted_addr = addr
-        if not self._moving:
-            self._moving = True
-            self._owner.spawn(self._move(), "move")
+        if not self._is_moving:
+            self._is_moving = True
+            self._owner.keep(self._move, "move")
 
     async def _move(self) -> None:
-        try:
-            while not await self._succeeds(self._ensure_addr(self._wanted_addr)):
-                await self._clock.sleep(MOVE_RETRY_S)
-        finally:
-            self._moving = False
+        while not await self._succeeds(self._ensure_addr(self._wanted_addr)):
+            await self._clock.sleep(MOVE_RETRY_S)
+        self._is_moving = False
 
     async def _ensure_addr(self, addr: str) -> bool:
         """Renews the certificate unless it already names ``addr``. Returns whether the certificate names the
@@ -131,19 +129,17 @@ class CertificateRenewal:
         roots, and gets a certificate from the first root. Retries in the background until both are done.
         """
         self._roots = roots_pem
-        if roots_pem and roots_pem != self._followed and not self._following:
-            self._following = True
-            self._owner.spawn(self._follow(), "follow")
+        if roots_pem and roots_pem != self._followed and not self._is_following:
+            self._is_following = True
+            self._owner.keep(self._follow, "follow")
 
     async def _follow(self) -> None:
-        try:
-            while (roots := self._roots) != self._followed:
-                if await self._succeeds(self._trust(roots)) and await self._succeeds(self._ensure_issuer(roots)):
-                    self._followed = roots
-                else:
-                    await self._clock.sleep(MOVE_RETRY_S)
-        finally:
-            self._following = False
+        while (roots := self._roots) != self._followed:
+            if await self._succeeds(self._trust(roots)) and await self._succeeds(self._ensure_issuer(roots)):
+                self._followed = roots
+            else:
+                await self._clock.sleep(MOVE_RETRY_S)
+        self._is_following = False
 
     async def _succeeds(self, work: Awaitable[bool]) -> bool:
         """Awaits ``work`` and returns its result. If ``work`` raises FailedPrecondition, logs that error and

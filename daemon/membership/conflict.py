@@ -9,6 +9,7 @@ machine.
 
 import socket
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 import grpc
@@ -98,8 +99,8 @@ class Conflict:
         """Begins, in the background, to stop the node's tasks and to tell the leader periodically that this host
         was refused as a duplicate of another node. The node's agent and manager must not be running.
         """
-        self._owner.spawn(self._stop_tasks(membership), "stop-tasks")
-        self._owner.spawn(self._report(membership), "report")
+        self._owner.keep(partial(self._stop_tasks, membership), "stop-tasks")
+        self._owner.keep(partial(self._report, membership), "report")
 
     async def stop(self) -> None:
         await self._owner.stop()

@@ -16,7 +16,7 @@ restart.
 
 import asyncio
 import socket
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 
@@ -32,6 +32,7 @@ from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.tls import TLSIdentity
+from pyswarm.common.system import strict_path
 from pyswarm.common.types import NetworkMap, timestamp
 from pyswarm.common.version import VERSION
 from pyswarm.daemon.addresses import (
@@ -39,6 +40,7 @@ from pyswarm.daemon.addresses import (
     host_addresses,
     port_of,
 )
+from pyswarm.daemon.failures import HostFailures
 from pyswarm.daemon.hostsettings import Defaults, HostSettings
 from pyswarm.daemon.managerlock import ManagerLock
 from pyswarm.daemon.membership.conflict import Conflict
@@ -98,7 +100,7 @@ class NodeService:
         defaults: Defaults,
         clock: Clock,
         collectors: CollectorRegistry,
-        on_failure: Callable[[str, BaseException], None],
+        failures: HostFailures,
     ) -> None:
         self._folders = folders
         self._engine_url = engine_url
@@ -115,14 +117,14 @@ class NodeService:
             lock=self._lock,
             clock=clock,
             collectors=collectors,
+            failures=failures,
             on_role=lambda role: self._roles.set_role(role),
-            on_failure=on_failure,
             on_conflict=self._on_conflict,
         )
         self.removals = AgentRemovals(self._current)
         self._conflict = Conflict(folders, self._engine, settings, clock)
-        self._owner = TaskGroupOwner("node", on_failure)
-        self._roles = RoleFollower(self._current, self._changing, clock, on_failure, self._check_promotion)
+        self._owner = TaskGroupOwner("node")
+        self._roles = RoleFollower(self._current, self._changing, clock, self._check_promotion)
         self._pending = False
 
     async def start(self) -> None:
@@ -135,7 +137,8 @@ class NodeService:
         finish_put_aside(self._folders.manager, done=membership is not None)
         if membership is not None:
             self._current.resume(membership)
-            if membership.role == "worker" and (self._folders.manager.exists() or self._folders.etcd.exists()):
+            manager_folders = (self._folders.manager, self._folders.etcd)
+            if membership.role == "worker" and any(map(strict_path.exists, manager_folders)):
                 self._current.remove_manager_data()  # a crash interrupted the demotion
             if await self._conflict.is_known(membership):
                 self._conflict.note(membership)
@@ -153,7 +156,7 @@ class NodeService:
         # managers.
         if (membership := self._current.membership) is not None:
             self._conflict.note(membership)
-            self._owner.spawn(self._stand_down(), "stand-down")
+            self._owner.keep(self._stand_down, "stand-down")
 
     async def _stand_down(self) -> None:
         """Stops the node's components on a host that the leader has refused as a duplicate of another node. Then

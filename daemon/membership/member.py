@@ -17,6 +17,7 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import Node
+from pyswarm.common.types.failures import Failure
 from pyswarm.daemon.addresses import port_of
 from pyswarm.daemon.hostsettings import HostSettings
 from pyswarm.daemon.membership.former_nodes import proofs_for
@@ -49,13 +50,13 @@ class MemberServices:
         settings: HostSettings,
         clock: Clock,
         collectors: CollectorRegistry,
+        failures: Callable[[], tuple[Failure, ...]],
         on_managers: Callable[[Sequence[str]], None],
         on_role: Callable[[str], None],
         on_new_addr: Callable[[str], None],
         on_roots: Callable[[bytes], None],
         on_removed: Callable[[str], None],
         on_conflict: Callable[[], None],
-        on_failure: Callable[[str, BaseException], None],
     ) -> None:
         self._identity = identity
         self._membership = membership
@@ -82,7 +83,6 @@ class MemberServices:
             on_draining=lambda task_ids: self.agent.set_draining(task_ids),
             on_wireguard=lambda key, error: self.agent.set_wireguard(key, error),
             on_applied=lambda fence, asked: self.agent.applied(fence, asked=asked),
-            on_failure=on_failure,
         )
         self.overlay = Overlay(parts)
         self._watcher = EtcdWatcher(
@@ -94,6 +94,7 @@ class MemberServices:
             engine=engine,
             engine_timeout_s=settings.engine_timeout_s,
             is_saturated=CpuSaturation(KernelCounters(), clock).is_saturated,
+            failures=failures,
             mtu=settings.mtu,
             public_addrs=settings.public_addrs,
             overlay=self.overlay,

@@ -85,8 +85,12 @@ class FutureCertificate:
             await self._clock.sleep(CHECK_S)
             if membership := self._membership_if_affected():
                 await manager.stop()
-                identity = await self._replacement(membership)
-                is_replaced = identity is not None and await take(identity)
+                try:
+                    identity = await self._replacement(membership)
+                    is_replaced = identity is not None and await take(identity)
+                except Exception:
+                    manager.start()
+                    raise
                 manager.start()
                 if not is_replaced:
                     await self._clock.sleep(RETRY_S)

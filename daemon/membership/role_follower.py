@@ -89,8 +89,8 @@ class RoleFollower:
     Each step that can fail either comes before anything is stopped, or is followed by further attempts to start
     the node's components, so that a failure does not leave the node stopped for good.
 
-    The lock ``changing`` is held while the node's swarm membership changes. ``on_failure`` is called with
-    unexpected errors. ``check_manager`` raises an error when a manager cannot run here.
+    The lock ``changing`` is held while the node's swarm membership changes.
+    ``check_manager`` raises an error when a manager cannot run here.
     """
 
     def __init__(
@@ -98,20 +98,20 @@ class RoleFollower:
         current: CurrentMembership,
         changing: asyncio.Lock,
         clock: Clock,
-        on_failure: Callable[[str, BaseException], None],
         check_manager: Callable[[], Awaitable[None]],
     ) -> None:
         self._current = current
         self._changing = changing
         self._clock = clock
         self._check_manager = check_manager
-        self._owner = TaskGroupOwner("role", on_failure)
+        self._owner = TaskGroupOwner("role")
         self._wanted = ""
         self._following = False
         self._refused_renewals = 0
 
     async def stop(self) -> None:
         await self._owner.stop()
+        self._following, self._refused_renewals = False, 0
 
     def set_role(self, role: str) -> None:
         """Records the role that the leader says this node has. If the node has another role, starts to switch in
@@ -134,19 +134,16 @@ class RoleFollower:
     def _begin(self) -> None:
         if not self._following:
             self._following = True
-            self._owner.spawn(self._follow(), "follow")
+            self._owner.keep(self._follow, "follow")
 
     async def _follow(self) -> None:
-        try:
-            backoff = Backoff(ROLE_RETRY_S, _LONGEST_RETRY_S)
-            wait_s = ROLE_RETRY_S
-            while not await self._try_to_take_role():
-                await self._pause(wait_s)
-                wait_s = backoff.next_s()
-            self._current.set_role_error("")
-        finally:
-            self._following = False
-            self._refused_renewals = 0
+        backoff = Backoff(ROLE_RETRY_S, _LONGEST_RETRY_S)
+        wait_s = ROLE_RETRY_S
+        while not await self._try_to_take_role():
+            await self._pause(wait_s)
+            wait_s = backoff.next_s()
+        self._current.set_role_error("")
+        self._following, self._refused_renewals = False, 0
 
     async def _pause(self, seconds: float) -> None:
         """Sleeps for ``seconds``, but returns early if the leader names another role for this node."""

@@ -5,6 +5,7 @@ manager process and the certificate's renewal.
 import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 
 import grpc.aio
 import msgspec
@@ -16,14 +17,17 @@ from pyswarm.agent.volumes.local.store import VolumeStore
 from pyswarm.common.errors import FailedPrecondition, Unavailable
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.metrics import CurrentMetrics
 from pyswarm.common.security.roots import root_ids, roots_in
 from pyswarm.common.security.tls import TLSIdentity, expires_s
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.durable import remove_tree_durably
 from pyswarm.daemon.certificates.recovery import CertificateRecovery
 from pyswarm.daemon.certificates.renewal import CertificateRenewal
 from pyswarm.daemon.children import Child
+from pyswarm.daemon.failures import HostFailures
 from pyswarm.daemon.hostsettings import HostSettings
 from pyswarm.daemon.managerlock import ManagerLock
 from pyswarm.daemon.membership.member import MemberServices
@@ -61,8 +65,8 @@ class RunningMembership:
         lock: ManagerLock,
         clock: Clock,
         collectors: CollectorRegistry,
+        failures: HostFailures,
         on_role: Callable[[str], None],
-        on_failure: Callable[[str, BaseException], None],
         on_conflict: Callable[[], None] = lambda: None,
     ) -> None:
         self._folders = folders
@@ -71,15 +75,15 @@ class RunningMembership:
         self._settings = settings
         self._clock = clock
         self._metrics = CurrentMetrics(collectors)
+        self._failures = failures
         self._on_role = on_role
         self._on_conflict = on_conflict
-        self._on_failure = on_failure
         self._membership: Membership | None = None
         self._member: MemberServices | None = None
         self._manager: Child | None = None
         self._renewal: CertificateRenewal | None = None
         self._address: OwnAddress | None = None
-        self._recovery_tasks = TaskGroupOwner("address", on_failure)
+        self._recovery_tasks = TaskGroupOwner("node")
         self.error = ""
         #: Whether the leader said that this node was removed from the cluster.
         self.is_removed = False
@@ -221,13 +225,13 @@ class RunningMembership:
         membership = self._membership
         if membership is None:
             return
-        self._recovery_tasks = TaskGroupOwner("address", self._on_failure)
+        self._recovery_tasks = TaskGroupOwner("node")
         self.error, self._join_error, self.is_locked, self.is_removed = "", "", False, False
         if membership.role == "manager":
             try:
                 self.is_locked = not await asyncio.to_thread(self._lock.open)
             except FailedPrecondition as exc:
-                self.error = str(exc)
+                self._fatal(str(exc))
         future = FutureCertificate(self._folders, lambda: self._membership, self._lock.keys, self._clock)
         if not self.is_locked and not self.error:
             await future.replace_before_start()
@@ -253,6 +257,7 @@ class RunningMembership:
                 self._folders.run / "manager.pid",
                 on_fatal=self._fatal,
                 on_failed=self._manager_failed,
+                on_crashed=partial(self._failures.crashed, "manager"),
                 failure_file=self._folders.manager_failure,
                 fds=(self._lock.keys.fileno(),),
             )
@@ -267,13 +272,13 @@ class RunningMembership:
             settings=self._settings,
             clock=self._clock,
             collectors=self._metrics.collectors,
+            failures=self._failures.current,
             on_managers=self._managers_changed,
             on_role=self._on_role,
             on_new_addr=lambda addr: self._renewal.move(addr) if self._renewal is not None else None,
             on_roots=lambda roots: self._renewal.follow(roots) if self._renewal is not None else None,
             on_removed=self._removed,
             on_conflict=self._on_conflict,
-            on_failure=self._on_failure,
         )
         self._report_role_error()
         # The renewal is created before the agent starts, as the agent's first session may name new roots.
@@ -286,7 +291,7 @@ class RunningMembership:
         )
         await self._member.start()
         renewal.start()
-        self._recovery_tasks.spawn(self._address.run(), "own-address")
+        self._recovery_tasks.keep(self._address.run, "own-address")
         self._recovery = CertificateRecovery(
             load=lambda: self._newest_identity,
             managers=lambda: self._member.agent.managers if self._member is not None else (),
@@ -295,10 +300,10 @@ class RunningMembership:
             take=renewal.take,
             on_removed=self._member.agent.removed,
         )
-        self._recovery_tasks.spawn(self._recovery.run(), "certificate-recovery")
+        self._recovery_tasks.keep(self._recovery.run, "certificate-recovery")
         if self._manager is not None:
-            self._recovery_tasks.spawn(future.watch(self._manager, renewal.take), "clock")
-            self._recovery_tasks.spawn(self._clear_join_error(), "join")
+            self._recovery_tasks.keep(partial(future.watch, self._manager, renewal.take), "clock")
+            self._recovery_tasks.keep(self._clear_join_error, "join")
 
     @property
     def agent(self) -> Agent:
@@ -320,6 +325,7 @@ class RunningMembership:
         """Stops the node's components, including the agent, etcd and the manager. Containers and their networks
         keep running.
         """
+        self._failures.set_manager_stopped("")
         renewal, self._renewal = self._renewal, None
         if renewal is not None:
             await renewal.stop()
@@ -449,15 +455,17 @@ class RunningMembership:
 
     def _manager_failed(self, reason: str) -> None:
         """Reports ``reason`` as why this node "cannot become a manager yet", if the failed manager process has not
-        joined the Raft group so far. The leader notices the failures of the group's members by itself. Nothing is
-        reported if the node already has an ``error`` and is in the list of managers.
+        joined the Raft group so far. For a member of the group, it is recorded as a failure of the process.
+        Nothing is reported if the node already has an ``error`` and is in the list of managers.
         """
         membership = self._membership
         if membership is None or (self.error and membership.manager_addr in membership.managers):
             return
-        if not self._folders.counted_in.exists():
+        if not strict_path.exists(self._folders.counted_in):
             self._join_error = f"cannot become a manager yet: {reason}"
             self._report_role_error()
+        elif not self.error:
+            FAILURES.note("manager.process", Unavailable(reason))
 
     async def _clear_join_error(self) -> None:
         """Waits until this node's manager has joined the Raft group, and then clears the error that says why it
@@ -466,7 +474,7 @@ class RunningMembership:
         It waits for a file that the manager writes. The list of managers cannot tell: a node that joins with the
         manager token is in that list before it is in the Raft group.
         """
-        while not self._folders.counted_in.exists():  # noqa: ASYNC110 - the manager process writes it
+        while not strict_path.exists(self._folders.counted_in):  # noqa: ASYNC110 - the manager process writes it
             await asyncio.sleep(POLL_S)
         self._join_error = ""
         self._report_role_error()
@@ -490,7 +498,7 @@ class RunningMembership:
         if self._member is not None and set(root_ids(before.ca_pem)) != set(root_ids(identity.ca_pem)):
             self._member.renew_trust()
         if self._manager is not None and identity.role == "manager":
-            self._recovery_tasks.spawn(self._renew_manager(self._manager), "identity")
+            self._recovery_tasks.keep(partial(self._renew_manager, self._manager), "identity")
         elif self._member is not None:
             self._member.set_identity(identity)
 
@@ -517,6 +525,7 @@ class RunningMembership:
 
     def _fatal(self, text: str) -> None:
         self.error = text
+        self._failures.set_manager_stopped(text)
 
 
 def register_expiry(identity: Callable[[], TLSIdentity], collectors: CollectorRegistry) -> None:

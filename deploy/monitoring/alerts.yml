@@ -56,6 +56,28 @@ groups:
           summary: The node {{ $labels.instance }} runs, but has no connection to the leader.
           remedy: Run `pyswarm doctor` on it, which checks its certificate, its clock and the managers' ports.
 
+      # The metric appears only after a minute of failures, or after three crashes. Its label `error` has the last error.
+      - alert: PyswarmPartFailing
+        expr: pyswarm_failure{kind="part"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The part {{ $labels.part }} of the {{ $labels.process }} on {{ $labels.instance }} keeps failing: {{ $labels.error }}"
+          remedy: "`pyswarm status` says what it affects, and `pyswarm support` collects the tracebacks."
+
+      - alert: PyswarmProcessCrashing
+        expr: pyswarm_failure{kind="crashes"} == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.process }} on {{ $labels.instance }} keeps crashing: {{ $labels.error }}"
+          remedy: Read `journalctl -u pyswarmd` there. `pyswarm support` collects the tracebacks.
+
+      - alert: PyswarmManagerStopped
+        expr: pyswarm_failure{kind="stopped"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The manager on {{ $labels.instance }} has stopped: {{ $labels.error }}"
+          remedy: Fix the error, and restart pyswarmd there.
+
       - alert: PyswarmEngineDown
         expr: pyswarm_agent_engine_up == 0
         for: 1m

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from pyswarm.common.errors import NotAManager, PermissionDenied, PyswarmError
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import User
 from pyswarm.common.types.user import ROLES
@@ -102,6 +103,9 @@ class Revocations:
                 if revoked:
                     await self._clock.sleep(GRACE_S)
                     _abort([requests[key] for key in revoked if key in requests])
+        except Exception as exc:  # noqa: BLE001 - requests whose rights nobody checks must not stay open
+            FAILURES.report("gateway.revocation", exc)
+            _abort(list(requests.values()))
         finally:
             del self._open[certificate]
 

@@ -149,7 +149,7 @@ class TLSListener:
         if reason := await self._listen():
             where = f"{self._host}:{self._port}"
             log.error("the API is not served over TCP yet", addr=where, reason=reason)
-            self._tasks.spawn(self._retry(), "listen")
+            self._tasks.keep(self._retry, "listen")
 
     async def stop(self) -> None:
         """Stops listening, and ends all connections."""

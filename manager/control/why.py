@@ -18,6 +18,7 @@ from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.task_names import tasks_in
 from pyswarm.manager.control.volumes.copies import VolumeCopies
 from pyswarm.manager.monitoring.status.collector import StatusCollector
+from pyswarm.manager.monitoring.status.own_failures import failure_notes
 from pyswarm.manager.monitoring.status.services import failure_problem
 from pyswarm.manager.monitoring.status.synchronous import service_notes
 from pyswarm.manager.tasks.orchestrator.why import last_failures, why_service, why_slot
@@ -90,7 +91,8 @@ class WhyControl:
                 found.append(own)
             else:
                 more += 1
-        advice = [*service_notes(view, service.id), *await self._advice_on_lost_hosts(view, service)]
+        failures = failure_notes(view, service, self._status.failures(), is_limited=view is not self._store.view)
+        advice = [*failures, *service_notes(view, service.id), *await self._advice_on_lost_hosts(view, service)]
         problem = failure_problem(view, service, {task.slot_key for task in asked}, now)
         if problem is not None:
             (problem,) = await self._status.tails.add_to([problem])

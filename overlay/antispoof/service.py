@@ -81,7 +81,6 @@ class AntiSpoofing:
         self,
         clock: Clock,
         on_repaired: Callable[[Iterable[Finding]], None],
-        on_failure: Callable[[str, BaseException], None] | None = None,
     ) -> None:
         self._clock = clock
         self._on_repaired = on_repaired
@@ -89,7 +88,7 @@ class AntiSpoofing:
         self._senders: dict[str, Sender] = {}
         self._reconciler = PortReconciler(self._known)
         self._thread = KernelThread("overlay-antispoof")
-        self._passes = PassLoop("antispoof", self._pass_and_pause, on_failure)
+        self._passes = PassLoop("antispoof", self._pass_and_pause, after_failure=self.resync)
         self._monitor = BridgeMonitor(self._passes.wake)
         self._watcher = AddressWatcher("overlay-antispoof-starts", self._address_added)
         self._is_compare_due = True

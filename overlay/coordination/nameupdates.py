@@ -6,8 +6,6 @@ long before it is ready. If they do not, they are made first. The entries of a t
 last.
 """
 
-from collections.abc import Callable
-
 from pyswarm.overlay.dns.service import NameService
 from pyswarm.overlay.forwarding.service import Forwarding
 from pyswarm.overlay.loops.passloop import PassLoop
@@ -29,7 +27,6 @@ class NameUpdates:
         forwarding: Forwarding,
         vips: VipService,
         names: NameService,
-        on_failure: Callable[[str, BaseException], None] | None,
     ) -> None:
         self._desired = desired
         self._order = order
@@ -37,7 +34,7 @@ class NameUpdates:
         self._forwarding = forwarding
         self._vips = vips
         self._names = names
-        self._passes = PassLoop("overlay-names", self._pass, on_failure)
+        self._passes = PassLoop("names", self._pass, after_failure=vips.resync)
 
     def start(self) -> None:
         """Starts the loop that applies the desired state to virtual IPs and DNS names."""

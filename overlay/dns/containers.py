@@ -10,7 +10,7 @@ import asyncio
 import math
 import socket
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -98,7 +98,6 @@ class ContainerListeners:
         metrics: DnsMetrics,
         clock: Clock,
         holder_path: Path | None = None,
-        on_failure: Callable[[str, BaseException], None] | None = None,
     ) -> None:
         self._resolver = resolver
         resolver.sockets_in = self._sockets_in
@@ -113,7 +112,7 @@ class ContainerListeners:
         self._thread = KernelThread("overlay-dns")
         # A query must not wait behind slow work. Nor may the main thread enter a namespace: /proc/self follows it.
         self._query_thread = KernelThread("overlay-dns-queries")
-        self._passes = PassLoop("dns-containers", self._pass, on_failure)
+        self._passes = PassLoop("dns-containers", self._pass, after_failure=self.resync)
         self._watcher: AddressWatcher | None = None
         self._logged_errors: set[str] = set()
         self._is_resync_due = False
@@ -247,7 +246,7 @@ class ContainerListeners:
             ):
                 unused.append(inode)
         await self._close(unused)
-        for listener in list(self._listeners.values()):
+        for inode, listener in list(self._listeners.items()):
             if listener.handler is not None:
                 listener.handler.client_id = listener.client_id
             elif listener.client_id:
@@ -256,7 +255,12 @@ class ContainerListeners:
                     self._resolver, self._metrics, self._open_queries, listener.client_id, engine
                 )
                 listener.handler = handler
-                await handler.start(listener.redirect.udp, listener.redirect.tcp)
+                try:
+                    await handler.start(listener.redirect.udp, listener.redirect.tcp)
+                except Exception:
+                    # Nobody would answer on these sockets. The next pass opens new sockets.
+                    await self._close([inode])
+                    raise
 
     def _engine_of(self, redirect: DnsRedirect) -> Upstream:
         async def new_socket(_family: socket.AddressFamily, kind: socket.SocketKind) -> socket.socket:

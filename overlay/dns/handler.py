@@ -7,6 +7,7 @@ from collections import Counter
 
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, uninterrupted
 from pyswarm.common.runtime.connection_limit import ConnectionLimit
+from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.dns import messages
 from pyswarm.overlay.dns.messages import DnsQuery, DnsRefusal
@@ -205,8 +206,8 @@ class _Datagrams(asyncio.DatagramProtocol):
             return
         try:
             self._server.datagram(self._transport, data, addr)
-        except Exception:
-            log.exception("cannot answer a packet", size_bytes=len(data), source=addr[0])
+        except Exception as exc:  # noqa: BLE001 - the socket must go on for the next query
+            FAILURES.report("dns.packet", exc)
 
 
 def _decrement(counts: Counter[str], key: str) -> None:

@@ -9,6 +9,7 @@ from prometheus_client import CollectorRegistry
 
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.dns.containers import ContainerListeners
 from pyswarm.overlay.dns.metrics import DnsMetrics
@@ -23,6 +24,7 @@ log = get_logger("dns")
 
 RESOLV_CONF = "/etc/resolv.conf"
 RETRY_S = 5.0
+_LISTENING = "overlay.dns-listener"
 _CONTAINERS_HOLDER = "dns.sock"
 
 
@@ -49,7 +51,6 @@ class NameService:
         resolv_conf: str = RESOLV_CONF,
         upstream_dns: Sequence[str] = (),
         network_names: Callable[[], Iterable[str]] = tuple,
-        on_failure: Callable[[str, BaseException], None] | None = None,
     ) -> None:
         metrics = DnsMetrics(collectors)
         self._clock = clock
@@ -58,9 +59,9 @@ class NameService:
         servers = (lambda: given) if given else ResolvConf(resolv_conf, addr)
         self._resolver = Resolver(Upstream(servers), metrics, own_addr=addr, network_names=network_names)
         holder_path = None if holder_socket is None else holder_socket.with_name(_CONTAINERS_HOLDER)
-        self._containers = ContainerListeners(self._resolver, metrics, clock, holder_path, on_failure)
+        self._containers = ContainerListeners(self._resolver, metrics, clock, holder_path)
         self._server = DnsServer(self._resolver, metrics, addr, port, holder_socket)
-        self._tasks = TaskGroupOwner("names", on_failure)
+        self._tasks = TaskGroupOwner("overlay")
         self._listening = False
         self._last_error = ""
 
@@ -70,7 +71,7 @@ class NameService:
         """
         await self._containers.start()
         await self._try_to_listen()
-        self._tasks.spawn(self._retry_forever(), "keep")
+        self._tasks.keep(self._retry_forever, "dns-upkeep")
 
     async def stop(self, *, for_good: bool = False) -> None:
         """Stops answering DNS queries. ``for_good`` means that no other daemon will take over, so containers'
@@ -131,6 +132,7 @@ class NameService:
                 await self._server.start()
                 self._listening = True
         except (OverlayError, OSError) as exc:
+            FAILURES.note(_LISTENING, exc)
             if str(exc) != self._last_error:
                 self._last_error = str(exc)
                 log.warning(
@@ -139,6 +141,7 @@ class NameService:
                     reason=str(exc),
                 )
             return
+        FAILURES.succeeded(_LISTENING)
         if self._last_error:
             self._last_error = ""
             log.info("containers find services by name again")

@@ -16,6 +16,7 @@ import msgspec
 
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Finding
 from pyswarm.overlay.enginerules import plan, rebuild
@@ -44,6 +45,7 @@ CHAINS_SETTLED_S, RULES_SETTLED_S = 0.4, 2.0
 #: After so many comparisons, `check` reports what is still missing.
 _CHECKS = 10
 _RETRY_S = 2.0
+_RESTORING = "overlay.engine-rules-repair"
 #: After so many failures in a row, a warning is logged.
 _FAILURES = 3
 #: After this time, the restored rules are compared with the running containers.
@@ -98,13 +100,12 @@ class EngineRules:
         thread: KernelThread,
         ask: AskEngine,
         on_repaired: Callable[[list[Finding]], None],
-        on_failure: Callable[[str, BaseException], None] | None = None,
     ) -> None:
         self._clock = clock
         self._ask = ask
         self._on_repaired = on_repaired
         self._thread = thread
-        self._passes = PassLoop("engine-rules", self._pass, on_failure)
+        self._passes = PassLoop("engine-rules", self._pass)
         self._failures = 0  # consecutive failures of a comparison
         self._engine: EngineProcess | None = None
         self._known: Rules | None = None  # all rules of the host, as of when the engine's were complete
@@ -138,11 +139,13 @@ class EngineRules:
             if not await self.reconcile() or self._put_back:
                 self._passes.wake()
             self._failures = 0
+            FAILURES.succeeded(_RESTORING)
         except PyswarmError as exc:
             # A silent engine is reported elsewhere. A single refusal may mean that somebody else has just made a
             # chain.
             if isinstance(exc, OverlayError):
                 self._failures += 1
+                FAILURES.note(_RESTORING, exc)
             if self._failures == _FAILURES:
                 log.warning("the engine's iptables rules cannot be restored", reason=f"{exc}; {_REMEDY}")
             self._passes.wake()

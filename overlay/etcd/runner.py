@@ -7,10 +7,12 @@ import re
 import shutil
 from pathlib import Path
 
+from pyswarm.common.errors import Unavailable
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, wait_at_most
 from pyswarm.common.runtime.backoff import Backoff
 from pyswarm.common.runtime.child_process import ChildProcess
 from pyswarm.common.runtime.clock import Clock, SystemClock
+from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.tls import manager_name
 from pyswarm.overlay.etcd.installed import InstalledEtcd
@@ -64,7 +66,7 @@ class EtcdRunner:
         self._manager_name = manager_name(cluster_id)
         self._installed = installed or InstalledEtcd()
         self._clock: Clock = clock or SystemClock()
-        self._tasks = TaskGroupOwner("etcd-runner")
+        self._tasks = TaskGroupOwner("etcd")
         self._started = False
         self._wanted: EtcdAssignment | None = None
         self._changed = asyncio.Event()
@@ -106,8 +108,8 @@ class EtcdRunner:
         self._changed.set()
         if not self._started:
             self._started = True
-            self._tasks.spawn(self._run(), "run")
-            self._tasks.spawn(self._limit_log(), "log")
+            self._tasks.keep(self._run, "runner")
+            self._tasks.keep(self._limit_log, "log")
 
     async def stop(self) -> None:
         """Stops etcd and keeps its data."""
@@ -201,6 +203,7 @@ class EtcdRunner:
         """
         self._failures += 1
         self._failure = failure
+        FAILURES.note("etcd.process", Unavailable(failure))
         log.warning("etcd does not run", reason=failure, attempt=self._failures)
         await wait_at_most(self._changed, self._clock, self._backoff.next_s())
 

@@ -75,12 +75,12 @@ class EtcdWatcher:
         self._mirror = Mirror(self._keys)
         self._delivered: OverlayState | None = None
         self._dirty = asyncio.Event()
-        self._tasks = TaskGroupOwner("etcd-watcher")
+        self._tasks = TaskGroupOwner("overlay")
 
     def start(self) -> None:
         """Starts the background tasks that watch etcd and deliver its state."""
-        self._tasks.spawn(self._follow(), "follow")
-        self._tasks.spawn(self._deliver(), "deliver")
+        self._tasks.keep(self._follow, "etcd-watch")
+        self._tasks.keep(self._deliver, "etcd-delivery")
 
     async def stop(self) -> None:
         """Stops watching and closes the connections."""
@@ -127,8 +127,11 @@ class EtcdWatcher:
             if not self._mirror.complete:
                 log.info("etcd is being filled; keeping the last known state")
                 continue
-            state = self._mirror.snapshot()
-            if state == self._delivered:
-                continue
-            self._delivered = state
-            self._on_state(state)
+            try:
+                if (state := self._mirror.snapshot()) != self._delivered:
+                    self._delivered = None
+                    self._on_state(state)
+                    self._delivered = state
+            except BaseException:
+                self._dirty.set()  # The state is still to be delivered.
+                raise

@@ -2,7 +2,6 @@
 blocks.
 """
 
-from collections.abc import Callable
 from functools import partial
 
 from pyswarm.common.runtime.clock import Clock
@@ -25,10 +24,10 @@ class HostFirewall:
     traffic that is still blocked. A background loop does so after `start`, and again after each call of `resync`.
     """
 
-    def __init__(self, clock: Clock, on_failure: Callable[[str, BaseException], None] | None = None) -> None:
+    def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._thread = KernelThread("overlay-firewall")
-        self._passes = PassLoop("firewall", self._pass, on_failure)
+        self._passes = PassLoop("firewall", self._pass)
         self._errors: list[str] = []
         #: The firewall's faults as of the last pass: necessary traffic that it drops, or that iptables cannot read
         #: its table ``filter``.

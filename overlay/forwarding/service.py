@@ -20,6 +20,7 @@ from pyswarm.common.election_times import LONGEST_ELECTION_S
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, wait_at_most
 from pyswarm.common.runtime.backoff import Backoff
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.pace import Pace
 from pyswarm.common.types import Finding
@@ -45,6 +46,7 @@ from pyswarm.overlay.types.proxy import ProxyRoute
 
 log = get_logger("overlay")
 
+_STALE_FLOWS = "overlay.stale-flows"
 _DEBOUNCE_S = 0.01
 _BUSY_FACTOR = 4.0  # a stream of new states takes a fifth of a core
 _PAUSE_CREDIT_S = 0.5  # one or two passes, as a starting task needs, cause no pause
@@ -106,7 +108,6 @@ class Forwarding:
         metrics: OverlayMetrics,
         repairs: Repairs,
         longest_retry_s: float,
-        on_failure: Callable[[str, BaseException], None] | None,
     ) -> None:
         self._clock = clock
         self._thread = thread
@@ -118,8 +119,10 @@ class Forwarding:
         self._on_routes = on_routes
         self._metrics = metrics
         self._repairs = repairs
-        self._passes = PassLoop("overlay", self._pass_and_retry, on_failure, collect=self._collect)
-        self._searches = PassLoop("overlay-flows", self._search_and_retry, on_failure)
+        self._passes = PassLoop(
+            "forwarding", self._pass_and_retry, collect=self._collect, after_failure=self.resync
+        )
+        self._searches = PassLoop("flows", self._search_and_retry)
         self._search_thread = KernelThread("overlay-flows")
         #: The leader's last write that published ports have applied, and the last whose stale flows are gone too.
         self._applied_write: Synced | None = None
@@ -140,7 +143,7 @@ class Forwarding:
         self._backoff = Backoff(_RETRY_FIRST_S, longest_retry_s)
         #: Set to have the next pass begin at once.
         self._hurry = asyncio.Event()
-        self._retries = TaskGroupOwner("overlay-retries", on_failure)
+        self._retries = TaskGroupOwner("overlay-retries")
         self._retrying = False
 
     def start(self) -> None:
@@ -364,7 +367,9 @@ class Forwarding:
             except OverlayError as exc:
                 self._metrics.failures.inc()
                 log.warning("clients may stay with tasks that are gone", reason=str(exc))
+                FAILURES.note(_STALE_FLOWS, exc)
                 return str(exc)
+            FAILURES.succeeded(_STALE_FLOWS)
             self._searched_write = applied
         self._report_routes(self._applied_write)
         self._force_pass()  # their routes can go now
@@ -482,7 +487,7 @@ class Forwarding:
                 self._publish()
         except OverlayError as exc:
             self._metrics.failures.inc()
-            self._reports.mesh_failed(str(exc))
+            self._reports.mesh_failed(exc)
             return False
         finally:
             if self._mesh.has_stale_flows:

@@ -2,7 +2,7 @@
 relayed or exceed the host's limit.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
@@ -35,13 +35,11 @@ class Ipv6Relays:
     `resync`, and shortly after a relay has failed.
     """
 
-    def __init__(
-        self, run_dir: Path, clock: Clock, on_failure: Callable[[str, BaseException], None] | None = None
-    ) -> None:
+    def __init__(self, run_dir: Path, clock: Clock) -> None:
         self._clock = clock
         self._processes = RelayProcesses(run_dir, self._restart_later)
-        self._passes = PassLoop("ipv6-relays", self._pass, on_failure)
-        self._retries = TaskGroupOwner("ipv6-retries", on_failure)
+        self._passes = PassLoop("ipv6-relays", self._pass)
+        self._retries = TaskGroupOwner("ipv6-retries")
         self._is_retry_due = False
         #: None before the first state is known, so that the relays of an earlier daemon stay.
         self._wanted: dict[RelayPort, int] | None = None

@@ -5,6 +5,7 @@ import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from pyswarm.common.runtime.process_end import abort
 from pyswarm.overlay.errors import OverlayError
 
 _CLONE_NEWNET = 0x40000000
@@ -31,9 +32,19 @@ def entered(path: str) -> Iterator[None]:
         try:
             yield
         finally:
-            _set(own, _OWN)
+            _return_to(own)
     finally:
         os.close(own)
+
+
+def _return_to(own: int) -> None:
+    """Takes this thread back to its own network namespace, or else ends the process. The thread would otherwise
+    make the host's devices, rules and sockets inside a container.
+    """
+    try:
+        _set(own, _OWN)
+    except OverlayError as exc:
+        abort(OverlayError(f"a thread cannot leave a container's network namespace: {exc}"))
 
 
 def _set(fd: int, path: str) -> None:

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import ClassVar
 
+from pyswarm.common.runtime.failures import Isolation
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux import nsid
@@ -71,7 +72,15 @@ class KernelNotifications:
 
     def _listen(self) -> None:
         if self._socket is not None and self._loop is not None and not self._is_held:
-            self._loop.add_reader(self._socket.fileno(), self._readable)
+            self._loop.add_reader(self._socket.fileno(), self._read)
+
+    def _read(self) -> None:
+        """Reads the waiting notifications. A notification that cannot be handled counts as lost."""
+        with Isolation("overlay.kernel-notifications", None) as attempt:
+            self._readable()
+        if attempt.failure is not None:
+            self._lost = True
+            self._on_change()
 
     def _pause(self) -> None:
         if self._socket is not None and self._loop is not None:

@@ -1,12 +1,12 @@
 """A thread that acts on a container's network namespace before the container's first process runs."""
 
 import os
-import threading
 from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple
 
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.runtime.threads import keep_in_thread
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux.sandboxes import Sandboxes
 
@@ -50,7 +50,7 @@ class AddressWatcher:
         except OverlayError as exc:
             log.warning("containers are set up only once they run", thread=self._name, reason=str(exc))
             return
-        threading.Thread(target=self._run, args=(self._sandboxes,), name=self._name, daemon=True).start()
+        keep_in_thread(partial(self._run, self._sandboxes), self._name)
 
     def stop(self) -> None:
         """Tells the thread to end, without waiting for it."""
@@ -63,17 +63,12 @@ class AddressWatcher:
             os.sched_setscheduler(0, os.SCHED_FIFO | os.SCHED_RESET_ON_FORK, os.sched_param(_PRIORITY))
         except OSError as exc:
             log.info("starting containers are set up without priority", thread=self._name, reason=exc.strerror)
-        try:
-            for addr, number in sandboxes.given():
-                self._added(addr, OtherNamespace(number, partial(sandboxes.path_of, number)))
-        finally:
-            sandboxes.free()
+        for addr, number in sandboxes.given():
+            self._added(addr, OtherNamespace(number, partial(sandboxes.path_of, number)))
+        sandboxes.free()
 
     def _added(self, addr: str, namespace: OtherNamespace) -> None:
         try:
             self._on_added(addr, namespace)
         except OverlayError as exc:
             log.info("a container is not set up before its start", thread=self._name, addr=addr, reason=str(exc))
-        except Exception:
-            # The thread must go on for the next container.
-            log.exception("a container is not set up before its start", thread=self._name, addr=addr)

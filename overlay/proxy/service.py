@@ -53,7 +53,6 @@ class ProxyService:
         on_applied: Callable[[Synced | None], None],
         on_error: Callable[[str], None],
         on_draining: Callable[[frozenset[str]], None],
-        on_failure: Callable[[str, BaseException], None] | None = None,
     ) -> None:
         self._clock = clock
         self._on_applied = on_applied
@@ -68,7 +67,7 @@ class ProxyService:
         #: The backends that hold requests while a task of theirs still runs.
         self._holding: set[int] = set()
         self._draining: frozenset[str] = frozenset()
-        self._tasks = TaskGroupOwner("overlay-proxy", on_failure)
+        self._tasks = TaskGroupOwner("overlay")
         self._backoff = Backoff(_RETRY_FIRST_S, _RETRY_LONGEST_S)
         self._wake = asyncio.Event()
         self._settings: ProxySettings | None = None
@@ -90,7 +89,7 @@ class ProxyService:
             if self._certificates is None:
                 self._settings = state.settings
                 self._has_changed |= bool(state.settings.passwords)  # A pass starts the password checker.
-        self._tasks.spawn(self._run(), "passes")
+        self._tasks.keep(self._run, "proxy")
 
     async def stop(self) -> None:
         """Stops the background loop and the password checker. haproxy goes on serving."""
@@ -129,17 +128,27 @@ class ProxyService:
     async def _run(self) -> None:
         while True:
             self._wake.clear()
-            if not await self._is_needed() and self._ending_since_s is not None:
-                self._settings = None
-                self.configure(None, {})
-            applying, self._unapplied = self._unapplied, []
-            withdrawn = await self._pass() if self._needs_pass() else []
-            for synced in applying:
-                self._drains.add(synced, withdrawn, self._clock.monotonic())
-            await self._update_draining(withdrawn)
-            for synced in self._drains.finish(self._busy, self._clock.monotonic()):
-                self._on_applied(synced)
+            try:
+                await self._follow_changes()
+            except BaseException:
+                self._has_changed = True  # The pass stays due.
+                raise
+            self._tasks.succeeded("proxy")
             await wait_at_most(self._wake, self._clock, self._pause_s())
+
+    async def _follow_changes(self) -> None:
+        """Applies what has changed to haproxy, and reports the updates that are applied and drained."""
+        if not await self._is_needed() and self._ending_since_s is not None:
+            self._settings = None
+            self.configure(None, {})
+        applying = list(self._unapplied)
+        withdrawn = await self._pass() if self._needs_pass() else []
+        del self._unapplied[: len(applying)]
+        for synced in applying:
+            self._drains.add(synced, withdrawn, self._clock.monotonic())
+        await self._update_draining(withdrawn)
+        for synced in self._drains.finish(self._busy, self._clock.monotonic()):
+            self._on_applied(synced)
 
     async def _is_needed(self) -> bool:
         """Returns False if the proxy's settings were removed and it has no requests left to wait for, so that it

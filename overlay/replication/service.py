@@ -4,6 +4,7 @@ from collections.abc import Callable
 
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState, replicates
@@ -19,6 +20,7 @@ log = get_logger("overlay")
 #: The interval between comparisons with the kernel. It is short, as writes to volumes wait while the path is
 #: broken.
 RESYNC_S = 2.0
+_PATH = "overlay.replication-path"
 
 
 class ReplicationService:
@@ -37,7 +39,6 @@ class ReplicationService:
         clock: Clock,
         transport: Callable[[], Transport | None],
         on_change: Callable[[], None],
-        on_failure: Callable[[str, BaseException], None] | None = None,
     ) -> None:
         self._node_id = node_id
         self._underlay_addr = underlay_addr
@@ -46,8 +47,8 @@ class ReplicationService:
         self._on_change = on_change
         self._reconciler = PathReconciler()
         self._thread = KernelThread("overlay-replication")
-        self._loop = PassLoop("replication", self._pass, on_failure)
-        self._tasks = TaskGroupOwner("replication", on_failure)
+        self._loop = PassLoop("replication", self._pass)
+        self._tasks = TaskGroupOwner("overlay")
         self._state: OverlayState | None = None
         #: None until the first pass, as an earlier daemon may have left a path.
         self._exists: bool | None = None
@@ -60,7 +61,7 @@ class ReplicationService:
         """
         self._thread.start()
         self._loop.start()
-        self._tasks.spawn(self._resync_regularly(), "resync")
+        self._tasks.keep(self._resync_regularly, "replication-resync")
 
     async def stop(self) -> None:
         """Stops the loop that maintains the network device, routing and firewall table for DRBD. They stay in the
@@ -106,7 +107,9 @@ class ReplicationService:
                 if str(exc) != self._failure:
                     log.warning("the path for synchronous volumes is not as it should be", reason=str(exc))
                 self._failure = str(exc)
+                FAILURES.note(_PATH, exc)
             else:
+                FAILURES.succeeded(_PATH)
                 self._failure = ""
 
     async def _reconcile(self) -> None:

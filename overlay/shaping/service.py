@@ -59,12 +59,11 @@ class ShapingService:
         self,
         collectors: CollectorRegistry | None,
         on_repaired: Callable[[Iterable[Finding]], None],
-        on_failure: Callable[[str, BaseException], None] | None = None,
     ) -> None:
         self._on_repaired = on_repaired
         collectors = CollectorRegistry() if collectors is None else collectors
         self._thread = KernelThread("overlay-shaping")
-        self._passes = PassLoop("shaping", self._pass, on_failure)
+        self._passes = PassLoop("shaping", self._pass)
         self._monitor = TrafficMonitor(self.resync)
         self._clients: dict[str, LimitedContainer] = {}
         #: Limits that were in effect at some time; they still are if `_errors` has no entry for the task.

@@ -8,7 +8,9 @@ from typing import Generic, TypeVar
 
 import msgspec
 
+from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.vips.messages import VipMessages
 from pyswarm.overlay.vips.namespace import Namespace, NamespaceGone
@@ -127,9 +129,9 @@ def apply_batch(
             job.have = job.want  # the container's end will be reported; nothing is left to do here
         except OverlayError as exc:
             job.have, job.error = None, str(exc)
-        except Exception as exc:
+        except Exception as exc:  # noqa: BLE001
             # A container's root may put anything into its namespace, which must not affect the other containers.
-            log.exception("a container's virtual IPs cannot be read", task=job.client_id)
+            FAILURES.report("overlay.vips-table", exc, FailedObject("task", job.client_id))
             job.have, job.error = None, f"unexpected: {exc!r}"[:200]
     for job in jobs:
         try:

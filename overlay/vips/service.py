@@ -67,7 +67,6 @@ class VipService:
         self,
         collectors: CollectorRegistry | None,
         on_loaded: Callable[[str], None],
-        on_failure: Callable[[str, BaseException], None] | None = None,
         *,
         on_repaired: Callable[[list[Finding]], None] = lambda _found: None,
         clock: Clock | None = None,
@@ -77,11 +76,11 @@ class VipService:
         self._on_loaded = on_loaded
         self._on_repaired = on_repaired
         self._thread = KernelThread("overlay-vips")
-        self._passes = PassLoop("vips", self._pass, on_failure)
-        self._damages = PassLoop("vips-damages", self._recheck, on_failure)
-        self._additions = PassLoop("vips-additions", self._add_later, on_failure)
-        self._retries = PassLoop("vips-retries", self._retry_later, on_failure)
-        self._closings = PassLoop("vips-closings", self._close_forgotten, on_failure)
+        self._passes = PassLoop("vips", self._pass, after_failure=self.resync)
+        self._damages = PassLoop("vips-damages", self._recheck)
+        self._additions = PassLoop("vips-additions", self._add_later)
+        self._retries = PassLoop("vips-retries", self._retry_later)
+        self._closings = PassLoop("vips-closings", self._close_forgotten)
         self._backoff = Backoff(_RETRY_FIRST_S, _RETRY_LONGEST_S)
         self._failed_again = asyncio.Event()
         self._pace = Pace(
@@ -302,8 +301,9 @@ class VipService:
             self._clients[client_id].networks in self._wanted for client_id in self._due
         ):
             return
-        before, self._wanted_by = self._wanted, state
+        before = self._wanted
         self._wanted = tables(state, (client.networks for client in self._clients.values()), self._ready)
+        self._wanted_by = state
         for networks, want in self._wanted.items():
             if networks in before and want == before[networks]:
                 self._wanted[networks] = before[networks]  # what is found for two tables is cached by identity

@@ -13,7 +13,9 @@ from prometheus_client import CollectorRegistry
 
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.system import strict_path
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState, needs_tunnel, replicates
 from pyswarm.overlay.linux.links import find_underlay
@@ -31,6 +33,7 @@ from pyswarm.overlay.wireguard.reconcile import TunnelReconciler
 log = get_logger("overlay")
 
 RESYNC_S = 5.0
+_TUNNEL = "overlay.wireguard-tunnel"
 #: How long peers wait before they switch to a host's new key. The host itself switches as soon as etcd has the
 #: key. In that order WireGuard queues the host's packets meanwhile; in the other order, the peers would drop them.
 ROTATION_DELAY_S = 0.1
@@ -68,7 +71,6 @@ class WireGuard:
         collectors: CollectorRegistry | None = None,
         on_change: Callable[[str, str], None],
         on_namespace: Callable[[], None],
-        on_failure: Callable[[str, BaseException], None] | None = None,
     ) -> None:
         self.key = ""
         self.error = ""
@@ -85,8 +87,8 @@ class WireGuard:
         self._metrics = TunnelMetrics(collectors)
         self._reconciler = TunnelReconciler(self.device, transport.wireguard_port)
         self._thread = KernelThread("overlay-wireguard")
-        self._loop = PassLoop("wireguard", self._pass, on_failure)
-        self._tasks = TaskGroupOwner("wireguard", on_failure)
+        self._loop = PassLoop("wireguard", self._pass)
+        self._tasks = TaskGroupOwner("overlay")
         self._keys: WireguardKeys | None = None
         self._state: OverlayState | None = None
         self._attached: set[str] = set()
@@ -103,8 +105,8 @@ class WireGuard:
         self._thread.start()
         await self._find_key()
         self._loop.start()
-        self._tasks.spawn(self._resync(), "resync")
-        if self._rotation_file.exists():
+        self._tasks.keep(self._resync, "wireguard-resync")
+        if strict_path.exists(self._rotation_file):
             self.rotate(ROTATION_START_S)
 
     async def stop(self) -> None:
@@ -227,7 +229,9 @@ class WireGuard:
                 if str(exc) != self._failure:
                     log.warning("the WireGuard tunnel is not as it should be", reason=str(exc))
                 self._failure = str(exc)
+                FAILURES.note(_TUNNEL, exc)
             else:
+                FAILURES.succeeded(_TUNNEL)
                 self._failure = ""
 
     async def _renew_key(self) -> None:

@@ -40,6 +40,20 @@ tests:
           - {labels: '{alertname="PyswarmManagerMissing"}', value: 1}
           - {labels: '{alertname="PyswarmManagerDiskFull",instance="m2"}', value: 1}
 
+  - name: a part fails, a daemon crashes, and a manager has stopped
+    interval: 1m
+    input_series:
+      - {series: 'pyswarm_failure{instance="w1",kind="part",process="daemon",part="agent.trash",error="OSError"}', values: 1x1}
+      - {series: 'pyswarm_failure{instance="w2",kind="crashes",process="daemon",error="killed"}', values: 1x1}
+      - {series: 'pyswarm_failure{instance="m1",kind="stopped",process="manager",error="damaged"}', values: 1x1}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1m
+        exp_samples:
+          - {labels: '{alertname="PyswarmPartFailing",instance="w1",kind="part",process="daemon",part="agent.trash",error="OSError"}', value: 1}
+          - {labels: '{alertname="PyswarmProcessCrashing",instance="w2",kind="crashes",process="daemon",error="killed"}', value: 1}
+          - {labels: '{alertname="PyswarmManagerStopped",instance="m1",kind="stopped",process="manager",error="damaged"}', value: 1}
+
   - name: a lost node keeps firing through a change of leader
     interval: 1m
     input_series:

@@ -311,3 +311,18 @@ async def test_a_standby_that_leaves_keeps_a_usable_copy(
     host.drbd.change(disk=disk)
     assert await host.agent.leave() == ""
     assert [volume.name for volume in await host.volumes.all()] == host.store.names() == kept
+
+
+@pytest.mark.usefixtures("failures")
+async def test_no_task_starts_on_a_copy_while_its_loop_fails(
+    primary: SynchronousHost, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(volumes, "READY_TIMEOUT_S", 0.1)
+    with mock.patch.object(primary.drbd, "read", side_effect=KeyError("a bug")) as read:
+        primary.order()
+        await until(lambda: read.call_count >= 2, "the loop has failed and run again")
+        with pytest.raises(NotPrimary):
+            await primary.volumes.mount("data", is_synchronous=True)
+        assert primary.drbd.commands == []
+    await primary.until(lambda copy: copy.is_mounted)
+    assert os.listdir(await primary.volumes.mount("data", is_synchronous=True)) == ["kept"]

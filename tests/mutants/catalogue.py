@@ -67,6 +67,7 @@ import of_start_waits
 import of_status
 import of_store
 import of_stray_keys
+import of_supervision
 import of_support
 import of_transport_options
 import of_trash
@@ -150,4 +151,5 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_domain_status.MUTANTS,
     *of_support.MUTANTS,
     *of_status.MUTANTS,
+    *of_supervision.MUTANTS,
 )

@@ -39,7 +39,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "moved-in-silence",
         "a manager that starts at another address than the leader knows has it stored",
         "Manager.start",
-        'self._owner.spawn(self._membership.announce_address(raft), "address")',
+        'self._owner.keep(partial(self._membership.announce_address, raft), "address")',
         "pass",
         "component/manager/cluster/test_new_address.py",
     ),

@@ -99,7 +99,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "withdrawal-reported-at-once",
         "a withdrawal is reported after the task's requests in flight",
-        "ProxyService._run",
+        "ProxyService._follow_changes",
         "self._drains.finish(self._busy,",
         "self._drains.finish((),",
         f"{_CHANGES}::test_a_withdrawal_is_reported_after_the_requests_in_flight",

@@ -220,7 +220,7 @@ async def running_gateway(folder: Path, engine_socket: Path | None = None) -> An
     Behind it are fakes, or the engine at ``engine_socket``.
     """
     rig = Rig(folder, engine_socket)
-    tasks = TaskGroupOwner("test-gateway")
+    tasks = TaskGroupOwner("test-gateway", on_failure=lambda _name, _error: None)
     engine = EngineProxy()
 
     async def connect(_info):

@@ -15,6 +15,7 @@ from typing import Any
 
 from pyswarm.agent.volumes.drbd import fence_peer
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.durable import link_durably, write_durably
 
 #: The handler's shell script. DRBD would also resume writes after the exit codes 3, 5 and 7, so the script exits
@@ -131,7 +132,7 @@ class FenceHandler:
             await writer.drain()
 
     async def _is_granted(self, uid: str) -> bool:
-        if uid in self._refused or not self._configuration(uid).exists():
+        if uid in self._refused or not strict_path.exists(self._configuration(uid)):
             return False
         call = asyncio.current_task()
         self._waiting[call] = uid

@@ -15,6 +15,7 @@ from pyswarm.common.errors import PyswarmError, VolumeInUse
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, wait_at_most
 from pyswarm.common.runtime.backoff import Backoff
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.failures import describe
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types.synchronous import DrbdConnection, DrbdCopy, SyncOrder, SyncReport
 
@@ -47,6 +48,8 @@ class VolumeLoop:
         self.order: SyncOrder | None = None
         #: None until the copy was read.
         self.report: SyncReport | None = None
+        #: Whether the loop has failed since it last read the copy. No task starts on the volume meanwhile.
+        self._is_state_unknown = False
         self._woken = asyncio.Event()
         self._running: asyncio.Task[None] | None = None
         self._failure: tuple[DrbdStep, str] | None = None
@@ -72,7 +75,9 @@ class VolumeLoop:
     @property
     def is_writable(self) -> bool:
         """Whether the volume is mounted through DRBD, and may be used."""
-        if (report := self.report) is None or self._release is not None or not report.copy.metadata_generation:
+        if self._is_state_unknown or self._release is not None:
+            return False
+        if (report := self.report) is None or not report.copy.metadata_generation:
             return False
         return may_start_task(self._node_id, self.order, report.copy)
 
@@ -104,6 +109,11 @@ class VolumeLoop:
                 log.warning("a synchronous copy cannot be read", volume=self.files.name, reason=str(exc))
                 self._end_release(str(exc))
                 delay_s = _RETRY_LONGEST_S
+            except Exception as exc:
+                # No step is resumed. The next run reads the copy and decides afresh, as a new daemon does.
+                self._is_state_unknown = True
+                self._end_release(describe(exc)[0])
+                raise
             if delay_s:
                 await wait_at_most(self._woken, self._clock, delay_s)
 
@@ -173,7 +183,8 @@ class VolumeLoop:
             log.info("a synchronous copy has taken a step", volume=name, step=step.value)
             if self._failure is not None and self._failure[0] is step:
                 self._failure = None
-        self._due_s[step] = self._clock.monotonic() + self._backoffs[step].next_s()
+        finally:
+            self._due_s[step] = self._clock.monotonic() + self._backoffs[step].next_s()
 
     def _with_error(self, copy: DrbdCopy) -> DrbdCopy:
         return replace(copy, error=self._failure[1] if self._failure is not None else "")
@@ -185,7 +196,8 @@ class VolumeLoop:
             counter=order.state.counter if order is not None else 0,
             copy=self._with_error(copy),
         )
-        if report != self.report:
+        was_unknown, self._is_state_unknown = self._is_state_unknown, False
+        if report != self.report or was_unknown:
             self.report = report
             self._on_report()
 

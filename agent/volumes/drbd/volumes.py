@@ -8,6 +8,7 @@ and no order for such a volume since its daemon started.
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from functools import partial
 from typing import Protocol
 
 from pyswarm.agent.engine import Engine
@@ -23,6 +24,7 @@ from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, wait_at_most
 from pyswarm.common.runtime.backoff import Backoff
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.synchronous import (
     DrbdCopy,
     FenceRequest,
@@ -106,11 +108,11 @@ class SynchronousVolumes(Replicas):
     def _add(self, uid: str, saved: Saved) -> None:
         steps = DrbdSteps(self._host, CopyFiles(self._store, self._host.node_id, uid, saved))
         loop = self._loops[uid] = VolumeLoop(self._host.node_id, steps, self._clock, self._tasks, self._on_report)
-        self._runs[uid] = self._tasks.spawn(loop.run(), saved.name)
+        self._runs[uid] = self._tasks.keep(loop.run, "copy", FailedObject("volume", saved.name))
         if not self._is_watching:
             self._is_watching = True
-            self._tasks.spawn(self._watch_kernel(), "events")
-            self._tasks.spawn(self._send_reports(), "reports")
+            self._tasks.keep(self._watch_kernel, "events")
+            self._tasks.keep(self._send_reports, "reports")
 
     # --- the managers ---
 
@@ -168,6 +170,9 @@ class SynchronousVolumes(Replicas):
                 log.debug("synchronous copies cannot be reported", reason=str(exc))
                 await wait_at_most(self._must_report, self._clock, backoff.next_s())
                 self.report()
+            except BaseException:
+                self.report()
+                raise
 
     # --- the kernel ---
 
@@ -275,7 +280,7 @@ class SynchronousVolumes(Replicas):
         for loop in list(self._loops.values()):
             loop.take_order(None)
             await self._thaw(loop)
-            self._tasks.spawn(self._thaw_once_frozen(loop), "thaw")
+            self._tasks.keep(partial(self._thaw_once_frozen, loop), "thaw")
 
     async def _thaw_once_frozen(self, loop: VolumeLoop) -> None:
         """Waits until DRBD freezes the volume's writes, and then makes them fail. After this host has left the

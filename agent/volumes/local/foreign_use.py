@@ -18,7 +18,7 @@ from pathlib import Path
 
 import msgspec
 
-from pyswarm.agent.engine import Engine, EngineError, EngineEvent, MountUser
+from pyswarm.agent.engine import Engine, EngineError, EngineEvent, EngineUnavailable, MountUser
 from pyswarm.agent.engine.api import VOLUME_REMOVED
 from pyswarm.common.docker.recorded_paths import is_within
 from pyswarm.common.errors import FailedPrecondition
@@ -124,8 +124,13 @@ class ForeignUseWatcher:
             try:
                 await self._scan()
             except EngineError as exc:
-                # The agent requests a scan when the engine answers again.
                 log.debug("cannot list the mounts of containers", reason=str(exc))
+                # The agent requests a scan when an engine that was away answers again.
+                if not isinstance(exc, EngineUnavailable):
+                    self.request_scan()
+            except BaseException:
+                self.request_scan()
+                raise
             await clock.sleep(SCAN_PAUSE_S)
 
     async def report(self, names: Sequence[str]) -> dict[str, ForeignUse]:

@@ -14,12 +14,13 @@ from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.local.space import has_room_for_snapshots, is_nearly_full, is_news
 from pyswarm.agent.volumes.local.store import SizedVolume
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.runtime.asyncio_tasks import until_first_ends
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.failures import Isolation
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.threads import run_in_own_thread
 from pyswarm.common.system import strict_path
 from pyswarm.common.system.programs import find_program
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.node import MAX_REPORTED_VOLUMES, VolumeSpace
 
 log = get_logger("agent")
@@ -51,25 +52,26 @@ class VolumeMonitor(Collector):
 
     async def run(self) -> None:
         """Mounts the fixed-size volumes of this host, except those that DRBD replicates, and then measures their
-        usage periodically until it is cancelled. Meanwhile it has the trash and the shelter looked after.
+        usage periodically until it is cancelled.
         """
-        await until_first_ends(self._watch(), self._host.upkeep.run(), self._store.trash.run())
-
-    async def _watch(self) -> None:
         self._collectors.register(self)
         try:
             await self._store.recovered()
             for name in self._store.names():
-                try:
-                    if not self._store.is_replicated(name):
-                        await self._host.mount(name)
-                except PyswarmError as exc:
-                    log.error("a volume cannot be mounted", volume=name, reason=str(exc))
+                with Isolation("agent.volume-mount", FailedObject("volume", name)):
+                    await self._mount(name)
             while True:
                 await self.check()
                 await self._clock.sleep(POLL_INTERVAL_S if self._used else IDLE_POLL_INTERVAL_S)
         finally:
             self._collectors.unregister(self)
+
+    async def _mount(self, name: str) -> None:
+        try:
+            if not self._store.is_replicated(name):
+                await self._host.mount(name)
+        except PyswarmError as exc:
+            log.error("a volume cannot be mounted", volume=name, reason=str(exc))
 
     async def check(self) -> None:
         """Measures the fixed-size volumes and their disk once. If the result differs enough from ``space``, the
@@ -78,11 +80,7 @@ class VolumeMonitor(Collector):
         Also logs a warning for each volume that has become nearly full, and deletes the btrfs snapshots of volumes
         that have no room for them. Copies that tasks may not mount yet keep their snapshots.
         """
-        try:
-            space, self._used = await run_in_own_thread(self._measure, "volumes")
-        except OSError as exc:
-            log.warning("cannot see how full the volumes are", reason=str(exc))
-            return
+        space, self._used = await run_in_own_thread(self._measure, "volumes")
         self._free_bytes = space.free_bytes
         for volume, used in self._used:
             if volume.name in space.nearly_full and volume.name not in (self.space or VolumeSpace()).nearly_full:

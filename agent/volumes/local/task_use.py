@@ -87,12 +87,14 @@ class TaskUseRecord:
                 if remembered != self._saved:
                     await asyncio.to_thread(write_durably, self._path, msgspec.msgpack.encode(remembered))
                     self._saved = remembered
-            except (EngineError, OSError) as exc:
+            except EngineError as exc:
                 # The outage of an engine is logged elsewhere.
-                report = log.debug if isinstance(exc, EngineError) else log.warning
-                report("cannot record which volumes tasks have mounted", reason=str(exc))
+                log.debug("cannot record which volumes tasks have mounted", reason=str(exc))
                 self.request_scan()
                 pause_s = RETRY_S
+            except BaseException:
+                self.request_scan()
+                raise
             await clock.sleep(pause_s)
 
     async def _scan(self) -> Volumes:

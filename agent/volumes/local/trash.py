@@ -29,7 +29,6 @@ from pyswarm.agent.volumes.local.directories import used_bytes, used_inodes
 from pyswarm.agent.volumes.local.marks import VolumeData
 from pyswarm.agent.volumes.local.space import kept_free_by_trash_inodes
 from pyswarm.common.decoding import UNREADABLE_DATA
-from pyswarm.common.errors import PyswarmError
 from pyswarm.common.ids import new_id
 from pyswarm.common.nodes.ballast import with_room
 from pyswarm.common.nodes.disk_space import is_nearly_full
@@ -350,10 +349,7 @@ class Trash:
         """
         while True:
             self._changed.clear()
-            try:
-                await self.check()
-            except (OSError, PyswarmError) as exc:
-                log.warning("the trash cannot be cleaned up", reason=str(exc))
+            await self.check()
             await wait_at_most(self._changed, self._clock, CHECK_INTERVAL_S if self._parcels else None)
 
     async def check(self) -> None:

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import AsyncExitStack, contextmanager
 
-from pyswarm.agent.engine import DockerEngine, Engine, EngineUnavailable
+from pyswarm.agent.engine import DockerEngine, Engine, EngineError, EngineUnavailable
 from pyswarm.agent.volumes.local.marks import plain_data
 from pyswarm.agent.volumes.local.migration import migrate
 from pyswarm.agent.volumes.local.set_aside import SetAsideCopies
@@ -129,7 +129,7 @@ class Upkeep:
             self._due.clear()
             try:
                 is_waiting = await self.check()
-            except (PyswarmError, OSError) as exc:
+            except EngineError as exc:
                 # The outage of an engine is logged elsewhere.
                 log.debug("the copies that are set aside cannot be checked", reason=str(exc))
                 is_waiting = True

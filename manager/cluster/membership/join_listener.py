@@ -6,6 +6,7 @@ import socket
 import ssl
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
@@ -57,7 +58,7 @@ class JoinListener:
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
         self._listener = socket.create_server((host, port), family=family, backlog=_BACKLOG)
         self._listener.setblocking(False)
-        self._tasks.spawn(self._accept(self._listener), "accept")
+        self._tasks.keep(partial(self._accept, self._listener), "accept")
 
     async def close(self) -> None:
         """Stops accepting connections, and cancels unfinished handshakes."""

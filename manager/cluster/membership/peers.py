@@ -8,6 +8,7 @@ queue. Messages that do not fit are dropped, as on any network, and Raft sends t
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable
+from functools import partial
 from typing import Any
 
 import grpc
@@ -139,7 +140,9 @@ class PeerNetwork:
         if peer is None or peer.addr != addr:
             self._drop(node_id)
             peer = self._peers[node_id] = _Peer(node_id, addr)
-            peer.task = self._owner.spawn(self._run(peer), f"to-{node_id}")
+            peer.task = self._owner.keep(
+                partial(self._run, peer), f"to-{node_id}", longest_pause_s=REFUSED_DELAY_S
+            )
             if not self._greeting:
                 self._greeting = True
                 self._owner.spawn(self._greet(), "greet")

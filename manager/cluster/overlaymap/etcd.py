@@ -1,6 +1,5 @@
 """Manages etcd and its content on the leader, and sends each node its etcd configuration."""
 
-import asyncio
 import zlib
 from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol
@@ -8,9 +7,9 @@ from typing import Protocol
 import msgspec
 from prometheus_client import CollectorRegistry
 
-from pyswarm.common.errors import PyswarmError
+from pyswarm.common.errors import PyswarmError, Unavailable
 from pyswarm.common.network.fence import Fence
-from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.asyncio_tasks import until_first_ends
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.metrics import CurrentMetrics
@@ -30,6 +29,7 @@ from pyswarm.overlay.etcd.controller import (
     decode_plan,
     encode_plan,
 )
+from pyswarm.overlay.etcd.errors import EtcdFenced
 from pyswarm.overlay.etcd.plan import EtcdStep, Settled, why_no_member
 from pyswarm.overlay.etcd.server import Release, release_of
 from pyswarm.overlay.etcd.writer import EtcdWriter
@@ -156,10 +156,13 @@ class EtcdManagement:
         the user runs etcd.
         """
         cluster = self._store.view.cluster
-        if cluster is not None and cluster.etcd_endpoints:
-            await self._run_with_given(cluster.etcd_endpoints)
-        else:
-            await self._run_with_own()
+        try:
+            if cluster is not None and cluster.etcd_endpoints:
+                await self._run_with_given(cluster.etcd_endpoints)
+            else:
+                await self._run_with_own()
+        except EtcdFenced as exc:
+            raise Unavailable(str(exc)) from exc  # This manager is about to learn that it no longer leads.
 
     async def _run_with_given(self, endpoints: Sequence[str]) -> None:
         """Keeps the overlay map up to date in an etcd that the user runs."""
@@ -177,22 +180,12 @@ class EtcdManagement:
         collectors = CollectorRegistry()
         controller = EtcdController(self._identity, self._persist, clock=self._clock, collectors=collectors)
         self._figures.collectors, self._controller = collectors, controller
-        failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-
-        def on_failure(_name: str, error: BaseException) -> None:
-            if not failed.done():
-                failed.set_exception(error)
-
-        owner = TaskGroupOwner("etcd", on_failure)
         try:
-            owner.spawn(
+            await until_first_ends(
                 run_controller(controller, self._store, self._identity.node_id, self._clock, self._releases),
-                "keeper",
+                self._sync(controller.client).run(),
             )
-            owner.spawn(self._sync(controller.client).run(), "sync")
-            await failed
         finally:
-            await owner.stop()
             await controller.close()
             self._figures.collectors = self._controller = None
 

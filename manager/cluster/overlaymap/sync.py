@@ -11,6 +11,7 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 from pyswarm.common.network.fence import Fence
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.pace import Pace
 from pyswarm.manager.cluster.overlaymap.bursts import may_wait
@@ -38,6 +39,7 @@ RETRY_S = 0.5
 WARN_AFTER_S = 10.0
 #: How often etcd's content is compared with the whole store.
 FULL_SYNC_S = 60.0
+_WRITING = "leader.etcd-writes"
 
 
 class OverlaySyncMetrics:
@@ -158,6 +160,7 @@ class OverlaySync:
             raise
         except EtcdError as exc:
             self._metrics.up_to_date.set(0)
+            FAILURES.note(_WRITING, exc)
             now_s = self._clock.monotonic()
             if self._failing_since_s is None:
                 self._failing_since_s = now_s
@@ -165,6 +168,7 @@ class OverlaySync:
                 log.warning("cannot write to etcd; hosts keep their current network state", reason=str(exc))
                 self._warned = True
             return False
+        FAILURES.succeeded(_WRITING)
         if self._warned:
             log.info("can write to etcd again")
         self._pace.worked(began_s, self._clock.monotonic())

@@ -4,15 +4,18 @@ manager becomes the leader, and stops them when it loses the leadership.
 
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
+from functools import partial
 from typing import Any, Protocol
 
-from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.manager.consensus.state.loop import PASSING_ERRORS
 
 log = get_logger("leader")
 
 RESTART_DELAY_S = 1.0
+#: The longest pause after a failure. It is short, because the whole swarm waits for these loops.
+_LONGEST_PAUSE_S = 2.0
 
 
 class Component(Protocol):
@@ -54,7 +57,7 @@ class LeaderComponents:
             if self._owner is not None:
                 return
             self._owner = TaskGroupOwner("leader")
-            self._owner.spawn(self._run_all(self._owner), "start")
+            self._owner.keep(partial(self._run_all, self._owner), "start", longest_pause_s=_LONGEST_PAUSE_S)
             log.info("became leader", term=term)
 
     async def stop(self) -> None:
@@ -73,25 +76,21 @@ class LeaderComponents:
             try:
                 await self._prepare()
                 break
-            except (PyswarmError, OSError) as exc:
+            except PASSING_ERRORS as exc:
                 log.warning("cannot start the leader's components yet", reason=str(exc))
-            except Exception:
-                log.exception("cannot start the leader's components yet")
             await asyncio.sleep(RESTART_DELAY_S)
         for name, component in self._components:
-            owner.spawn(self._keep_running(name, component), name)
+            owner.keep(partial(_run_while_leading, name, component), name, longest_pause_s=_LONGEST_PAUSE_S)
 
-    async def _keep_running(self, name: str, component: Component) -> None:
-        """Runs one of the leader's background loops until cancelled, and restarts it after a delay whenever it
-        fails or returns. The other loops are not affected.
-        """
-        while True:
-            try:
-                await component.run()
-            except asyncio.CancelledError:
-                raise
-            except PyswarmError as exc:
-                log.warning("component failed; restarting it", part=name, reason=str(exc))
-            except Exception:
-                log.exception("component failed; restarting it", part=name)
-            await asyncio.sleep(RESTART_DELAY_S)
+
+async def _run_while_leading(name: str, component: Component) -> None:
+    """Runs one of the leader's background loops until it is cancelled. The loop starts again after a delay if it
+    returns, or if it cannot go on for the moment, as while the leadership is being lost. Other errors are passed
+    on.
+    """
+    while True:
+        try:
+            await component.run()
+        except PASSING_ERRORS as exc:
+            log.warning("a loop of the leader is interrupted", part=name, reason=str(exc))
+        await asyncio.sleep(RESTART_DELAY_S)

@@ -53,7 +53,10 @@ class Disk:
 
     def read(self, path: Path) -> bytes:
         """Returns the whole content of a file."""
-        return path.read_bytes()
+        with path.open("rb") as file:
+            # After a failed sync, the kernel's cache may keep data that was never written to the disk.
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+            return file.read()
 
     def exists(self, path: Path) -> bool:
         return strict_path.exists(path)

@@ -23,6 +23,9 @@ from pyswarm.manager.consensus.state.watch import Watch
 log = get_logger("loop")
 
 RETRY_DELAY_S = 0.2
+#: The errors that say nothing about a loop or an object: the leadership is being lost, or the store or another
+#: manager cannot be reached at the moment.
+PASSING_ERRORS = (NotLeader, OutcomeUnknown, Unavailable)
 #: How long a computation may run before it yields to the event loop.
 SLICE_S = 0.01
 

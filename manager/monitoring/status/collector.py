@@ -11,6 +11,8 @@ from msgspec.structs import replace
 
 from pyswarm.common.errors import NotLeader
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.failures import FAILURES
+from pyswarm.common.runtime.shared_failures import as_failure
 from pyswarm.common.types import TaskDiagnosis, User, timestamp
 from pyswarm.common.types.operation import OperationProgress
 from pyswarm.common.types.status import Severity, SwarmStatus
@@ -26,6 +28,7 @@ from pyswarm.manager.monitoring.status.log_tails import LogTails, ReadLogs
 from pyswarm.manager.monitoring.status.nodes import NoLeader
 from pyswarm.manager.monitoring.status.observer import NodeObserver
 from pyswarm.manager.monitoring.status.operations import running_operations
+from pyswarm.manager.monitoring.status.own_failures import NodeFailure, failures_in
 from pyswarm.manager.monitoring.status.promotions import pending_promotions
 from pyswarm.manager.monitoring.status.report import MAX_PROBLEMS, StatusFacts, swarm_status
 from pyswarm.manager.monitoring.status.services import ServiceHealth, examine
@@ -158,6 +161,11 @@ class StatusCollector:
         managers = self._store.view.nodes.managers()
         return 2 * sum(self._is_reachable(node.id) for node in managers) > len(managers)
 
+    def failures(self) -> list[NodeFailure]:
+        """Returns what fails in pyswarm's own processes on all hosts, also if it has only just begun."""
+        own = (as_failure("manager", failing) for failing in FAILURES.failing())
+        return failures_in(self._store.view, self._node_id, own)
+
     async def current(self, caller: User | None) -> SwarmStatus:
         """Returns the status as the leader knows it, limited to the caller's stacks. The first few problems that
         name a failed task get its last log lines.
@@ -241,6 +249,8 @@ class StatusCollector:
             # The engine's error may name the volumes of any stack.
             keeper_faults=observer.keeper_faults if view is self._store.view else {},
             unsaved_images=self._unsaved_images() if no_leader is None else frozenset(),
+            failures=self.failures(),
+            is_limited=view is not self._store.view,
         )
         # A user who is limited to stacks is not told about the load of others.
         can_rebalance = no_leader is None and view is self._store.view and await would_help(view, slices)

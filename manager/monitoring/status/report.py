@@ -6,8 +6,8 @@ The checks run in three groups, and the group decides whether a problem can expl
    service whose troubles are all explained by these problems, or by a service that it depends on, is listed as
    affected by one of them and gets no problem of its own. Firewalls and clocks are checked there too, but explain
    no service.
-2. Every other service has at most one problem of its own. Certificates and the requests to domains are checked
-   next.
+2. Every other service has at most one problem of its own. Certificates, the requests to domains and the
+   failures of pyswarm's own processes are checked next.
 3. The remaining checks, such as those of backups, notification targets and DNS zones, explain nothing. They are
    skipped while there is no leader, as the work that they check cannot be done then.
 
@@ -56,6 +56,7 @@ from pyswarm.manager.monitoring.status.missing_volumes import missing_volumes
 from pyswarm.manager.monitoring.status.notify_targets import delivery_problems
 from pyswarm.manager.monitoring.status.open_ports import open_ports
 from pyswarm.manager.monitoring.status.outdated_use import outdated_use_problems
+from pyswarm.manager.monitoring.status.own_failures import NodeFailure, own_failure_problems
 from pyswarm.manager.monitoring.status.promotions import stalled_promotions
 from pyswarm.manager.monitoring.status.prunes import keeper_problems, unsaved_image_problems
 from pyswarm.manager.monitoring.status.services import ServiceHealth, explain_trouble, service_problem
@@ -136,6 +137,9 @@ class StatusFacts:
     keeper_faults: Mapping[str, str] = field(default_factory=dict)
     #: The needed images that are not saved, once for each node that would have to save them.
     unsaved_images: Set[SavingNeed] = frozenset()
+    #: What fails in pyswarm's own processes, and whether the caller is limited to stacks.
+    failures: Sequence[NodeFailure] = ()
+    is_limited: bool = False
 
 
 def swarm_status(view: View, facts: StatusFacts) -> SwarmStatus:
@@ -160,7 +164,8 @@ def swarm_status(view: View, facts: StatusFacts) -> SwarmStatus:
     # A dependency is blamed as ``service/ID``, but the problem of its lost image has another ID.
     affected = {own_ids.get(root, root): names for root, names in affected.items()}
     found = [*causes.problems, *own, *certificate_problems(view, facts.now)]
-    for problem in request_problems(view, facts.availability):
+    of_pyswarm = own_failure_problems(view, facts.failures, is_limited=facts.is_limited)
+    for problem in (*request_problems(view, facts.availability), *of_pyswarm):
         found.append(problem)
         broken.update(problem.affected)
     found += repeated_elections(facts.stalled_leaders)

@@ -14,6 +14,8 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing, suppress
 from typing import Any
 
+import grpc.aio
+
 from pyswarm.common.errors import InvalidArgument, PermissionDenied, Unavailable
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends, wait_at_most
@@ -221,7 +223,9 @@ async def _copy_both_ways(connection: _Connection, sock: socket.socket) -> None:
             await write_to(sock, first)
             await receive_into(sock, connection.call)
 
-    await until_first_ends(from_user(), from_engine())
+    # That is how gRPC refuses a write to a stream that the node has just ended.
+    with suppress(grpc.aio.InternalError):
+        await until_first_ends(from_user(), from_engine())
 
 
 async def _until_closed(sock: socket.socket) -> None:

@@ -7,6 +7,7 @@ the client gets an error response of that API.
 import asyncio
 import socket
 from contextlib import suppress
+from functools import partial
 from http import HTTPStatus
 from pathlib import Path
 
@@ -61,8 +62,8 @@ class EngineSockets:
                 listener = bind_socket(path, group="")
             except OSError as exc:
                 raise Unavailable(f"cannot listen at {path}: {exc.strerror or exc}") from exc
-            task = self._listeners[path] = self._accepting.spawn(
-                self._accept(node_id, listener, for_user), "accept"
+            task = self._listeners[path] = self._accepting.keep(
+                partial(self._accept, node_id, listener, for_user), "accept"
             )
             task.add_done_callback(lambda _task: self._remove(path, listener))
         return str(path)

@@ -11,10 +11,12 @@ from pyswarm.common.domains.labels import PROXY_PORTS
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.own_certificate import read_own_certificate
 from pyswarm.common.types import Cluster, Secret, Service, timestamp
 from pyswarm.common.types.domain_certificate import DomainCertificate, SecretError
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.resources.domains import local_ca, plan
 from pyswarm.manager.resources.domains.issuers import AcmeServer
@@ -133,9 +135,9 @@ class CertificateLoop(StoreLoop):
                 await self._orders.order(record, server)
             else:
                 await self._orders.ask_renewal_info(record, server)
-        except Exception:
+        except Exception as exc:  # noqa: BLE001 - only this domain waits
             # No backoff was stored, and repeating at once would use up the CA's rate limits.
-            log.exception("certificate order failed", domain=record.name)
+            FAILURES.report("leader.certificates", exc, FailedObject("domain", record.name))
             await self.clock.sleep(_PAUSE_AFTER_BUG_S)
 
     def _job_ended(self, name: str, _task: asyncio.Task[None]) -> None:

@@ -15,9 +15,11 @@ from pyswarm.common.errors import InvalidArgument, NotFound, NotLeader, OutcomeU
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.backoff import Backoff
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Node, Secret, Service
 from pyswarm.common.types.domain_certificate import DomainCertificate
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.zone import Zone
 from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.resources.zones import hosts, stored
@@ -159,9 +161,9 @@ class ZoneLoop(StoreLoop):
         except (NotFound, NotLeader, OutcomeUnknown, Unavailable):
             progress.inputs = None
             await self.clock.sleep(_FIRST_RETRY_S)
-        except Exception:
+        except Exception as exc:  # noqa: BLE001 - only this zone waits
             # Repeating at once would use up the provider's rate limits.
-            log.exception("DNS update failed", zone=zone.name)
+            FAILURES.report("leader.zones", exc, FailedObject("zone", zone.id))
             progress.inputs = None
             await self.clock.sleep(_LONGEST_RETRY_S)
 

@@ -288,10 +288,13 @@ class Dispatcher:
         """
         if given.shares and self._store.format < features.HOST_PATHS:
             given = replace(given, shares={})
-        # A swarm's only manager never raises the format by itself, but must still report what a trash has lost.
+        # A swarm's only manager never raises the format by itself, but must still report what a trash has lost,
+        # and what fails.
         if given.volume_space is not None and not self._store.can_store(features.TRASH_REPORTS):
             space = replace(given.volume_space, trash_margin_bytes=None, trash_losses=())
             given = given if space == given.volume_space else replace(given, volume_space=space)
+        if given.failures and not self._store.can_store(features.REPORTED_FAILURES):
+            given = replace(given, failures=())
         if given.volume_space is not None and self._store.format < features.LARGE_BACKUPS:
             given = replace(given, volume_space=replace(given.volume_space, disk_bytes=0, reserve_bytes=0))
         if self._store.format >= features.MANAGED_VOLUMES:

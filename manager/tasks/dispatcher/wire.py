@@ -24,6 +24,7 @@ from pyswarm.common.types import (
     TaskState,
     TaskStatus,
 )
+from pyswarm.common.types.failures import MAX_FAILURES, Failure
 from pyswarm.common.types.node import (
     MAX_LISTENING,
     MAX_REPORTED_VOLUMES,
@@ -145,6 +146,22 @@ def decode_description(data: bytes) -> NodeDescription:
             one_line(path, MAX_TEXT_CHARS): one_line(source, MAX_TEXT_CHARS)
             for path, source in sorted(given.shares.items())[:MAX_REPORTED_VOLUMES]
         },
+        failures=tuple(map(_failure, given.failures[:MAX_FAILURES])),
+    )
+
+
+def _failure(given: Failure) -> Failure:
+    """Returns a failure that a node has reported, with short texts of one line. The names become part of a
+    problem's ID, in which a slash has a meaning.
+    """
+    return replace(
+        given,
+        process=one_line(given.process, MAX_WORD_CHARS).replace("/", "-"),
+        part=one_line(given.part, MAX_WORD_CHARS).replace("/", "-"),
+        object_kind=one_line(given.object_kind, MAX_WORD_CHARS),
+        object_id=one_line(given.object_id, MAX_TEXT_CHARS),
+        error=one_line(given.error, MAX_TEXT_CHARS),
+        detail=one_line(given.detail, MAX_TEXT_CHARS),
     )
 
 

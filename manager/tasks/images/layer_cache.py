@@ -214,8 +214,8 @@ class LayerCache:
     async def run(self) -> None:
         """Periodically removes the layers that were not used for a while, until it is cancelled."""
         while True:
-            await self._clock.sleep(self._limits.unused_s / 10)
             self.tidy()
+            await self._clock.sleep(self._limits.unused_s / 10)
 
     def tidy(self) -> None:
         """Removes the layers that were not used for ``unused_s``, and the images that need them."""

@@ -11,9 +11,11 @@ from prometheus_client import CollectorRegistry, Counter
 from pyswarm.common.errors import FailedPrecondition, NotLeader, OutcomeUnknown, PyswarmError
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, until_first_ends, wait_at_most
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.text import one_line
 from pyswarm.common.types import Task, timestamp
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.operation import NodeJobStatus, Operation, OperationProgress, OperationState
 from pyswarm.manager.consensus.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.resources.volume_records.stopped import tasks_using
@@ -133,7 +135,9 @@ class OperationLoop(StoreLoop):
             self._driven = {op_id: task for op_id, task in self._driven.items() if not task.done()}
             for op in steps.unfinished(self.store.view):
                 if op.id not in self._driven:
-                    self._driven[op.id] = self._tasks.spawn(self._drive(op.id), op.spec.kind)
+                    self._driven[op.id] = self._tasks.keep(
+                        partial(self._drive, op.id), op.spec.kind, FailedObject("operation", op.id)
+                    )
             if steps.expired(self.store.view.operations.values(), timestamp(self.clock.now())):
                 await self.store.update(_prune, reason="prune operations")
         self.wake_in(self._prune_at_s - self.clock.monotonic())
@@ -195,8 +199,8 @@ class OperationLoop(StoreLoop):
                 await self._save(op, lambda _tx: steps.with_step_retried(op))
             else:
                 await self._save(op, lambda _tx: on_error(reason))
-        except Exception:
-            log.exception("an operation has failed", what=steps.title(op))
+        except Exception as exc:  # noqa: BLE001 - the step may be half done, so it is not repeated
+            FAILURES.report("operations.step", exc, FailedObject("operation", op.id))
             await self._save(op, lambda _tx: steps.aborted(op, "internal error of the manager"))
 
     async def _wait(self, op: Operation, why: str) -> None:
@@ -237,8 +241,8 @@ class OperationLoop(StoreLoop):
             orders = list(self._kind(op).cleanup(self.store.view, op))
         except PyswarmError as exc:
             warnings.append(f"nothing was cleaned up: {exc}")
-        except Exception:
-            log.exception("an operation cannot be cleaned up", what=steps.title(op))
+        except Exception as exc:  # noqa: BLE001 - the operation must end all the same
+            FAILURES.report("operations.cleanup", exc, FailedObject("operation", op.id))
         orders += [
             Order.of(node_id, actions.NOTHING, None)
             for node_id in sorted(busy - {order.node_id for order in orders})

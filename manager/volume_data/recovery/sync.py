@@ -128,7 +128,7 @@ class StoreSync(StoreLoop):
                 target = self._targets[store.name] = _Target(store, *parts)
                 for part in parts:
                     part.is_due.set()
-                    target.tasks.spawn(self._keep_current(part), store.name)
+                    target.tasks.keep(partial(self._keep_current, part), store.name)
 
     async def _stop(self, names: set[str]) -> None:
         for name in names:
@@ -148,7 +148,11 @@ class StoreSync(StoreLoop):
                     log.warning("a backup store is not up to date", reason=str(exc))
                 part.error = str(exc)
                 part.is_due.set()
-            part.is_saving = False
+            except BaseException:
+                part.is_due.set()
+                raise
+            finally:
+                part.is_saving = False
             await self.clock.sleep(INTERVAL_S)
 
     async def _save_swarm(self, store: BackupStore) -> None:

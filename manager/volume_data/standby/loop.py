@@ -3,6 +3,7 @@ copies of volumes that nodes have.
 """
 
 import asyncio
+from functools import partial
 
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
@@ -15,6 +16,7 @@ from pyswarm.common.runtime.backoff import Backoff
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Node, NodeState, Volume, timestamp
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.replication import Replication
 from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction, View
@@ -127,9 +129,8 @@ class StandbyLoop(StoreLoop):
             task.cancel()
             await asyncio.wait([task])
         for key in sorted(wanted.keys() - self._replicating.keys()):
-            self._replicating[key] = self._tasks.spawn(
-                self._rounds.run({v.id: v.uid for v in wanted[key]}), "rounds"
-            )
+            rounds = partial(self._rounds.run, {v.id: v.uid for v in wanted[key]})
+            self._replicating[key] = self._tasks.keep(rounds, "rounds", FailedObject("volume", wanted[key][0].id))
 
     async def _keep_state(self, volume: Volume) -> None:
         """Updates a volume's stored replication state, and stops its tasks while another node has a newer copy."""

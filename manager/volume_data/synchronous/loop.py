@@ -6,6 +6,7 @@ import asyncio
 import math
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -272,7 +273,7 @@ class SynchronousLoop(StoreLoop):
         before, self._orders = self._orders, orders
         for node_id in orders.keys() - self._resend.keys():
             self._resend[node_id] = asyncio.Event()
-            self._tasks.spawn(self._keep_sending(node_id), "orders")
+            self._tasks.keep(partial(self._keep_sending, node_id), "orders")
         for node_id, resend in self._resend.items():
             if before.get(node_id) != orders.get(node_id):
                 resend.set()

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from support.managers import eventually
 
+from pyswarm.common.runtime.process_end import KILLED
 from pyswarm.daemon.children import Child
 
 PROGRAM = """\
@@ -32,7 +33,14 @@ class Host:
     def __init__(self, folder: Path, pid_file: Path) -> None:
         self.trouble: OSError | None = None
         self.deaf = False
-        self.child = Child("child", "waiting_child", self._args, pid_file)
+        self.crashes: list[str] = []
+        self.child = Child(
+            "child",
+            "waiting_child",
+            self._args,
+            pid_file,
+            on_crashed=lambda why, _: self.crashes.append(why),
+        )
         self._folder = folder
 
     def _args(self) -> Sequence[str]:
@@ -102,3 +110,12 @@ async def test_a_child_is_not_taken_from_the_working_directory(
     monkeypatch.chdir(clone)
     await host.child.replace()
     assert await host.next_pid()
+
+
+async def test_only_an_end_that_nobody_has_asked_for_is_a_crash(host: Host) -> None:
+    await host.next_pid()
+    host.child.restart()
+    os.kill(await host.next_pid(), signal.SIGKILL)
+    await host.next_pid()
+    await host.child.stop()
+    assert host.crashes == [KILLED]

@@ -66,7 +66,7 @@ async def test_autolock_neither_loses_the_key_nor_leaves_it_on_the_disk(tmp_path
 
 
 async def test_a_locked_manager_that_has_left_is_no_longer_locked(tmp_path: Path) -> None:
-    parts = dict.fromkeys(("engine", "settings", "lock", "collectors", "on_role", "on_failure"), Mock())
+    parts = dict.fromkeys(("engine", "settings", "lock", "collectors", "on_role", "failures"), Mock())
     node = RunningMembership(folders=await stopped_manager(tmp_path), clock=CLOCK, **parts)
     node.is_locked = True
     node.forget()

@@ -5,10 +5,12 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
+from support.managers import eventually
 from support.pki import Pki
 from support.virtual_clock import VirtualClock
 
@@ -16,7 +18,9 @@ from pyswarm.agent.engine import DockerEngine
 from pyswarm.common.errors import FailedPrecondition, PyswarmError, Unavailable
 from pyswarm.common.nodes.control import InitOptions
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.failures import FailureRecord
 from pyswarm.daemon.controlserver import serve_node_control
+from pyswarm.daemon.failures import HostFailures
 from pyswarm.daemon.hostsettings import Defaults, HostSettings
 from pyswarm.daemon.managerlock import ManagerLock
 from pyswarm.daemon.membership.former_nodes import proofs_for
@@ -41,7 +45,6 @@ class ScriptedNode:
         self.steps: list[str] = []
         self.failures: dict[str, list[Exception | None]] = {}
         self.refused_renewals = 0
-        self.failed: list[BaseException] = []
         self.reported: list[str] = []
 
     @property
@@ -104,9 +107,7 @@ class ScriptedNode:
 
 @asynccontextmanager
 async def following(node: ScriptedNode, clock: VirtualClock) -> AsyncIterator[RoleFollower]:
-    follower = RoleFollower(
-        node, asyncio.Lock(), clock, lambda _task, error: node.failed.append(error), check_manager=node.check
-    )
+    follower = RoleFollower(node, asyncio.Lock(), clock, check_manager=node.check)
     try:
         yield follower
     finally:
@@ -143,7 +144,6 @@ async def test_a_node_keeps_running_in_its_old_role_until_the_new_one_can_be_sav
         assert "halt" not in node.steps
         await clock.advance(ROLE_RETRY_S)
         assert (node.runs, node.membership) == (True, replace(before, role=role))
-        assert node.failed == []
 
 
 @pytest.mark.parametrize(
@@ -226,13 +226,14 @@ async def test_a_missing_certificate_for_a_new_role_is_reported_only_after_a_whi
         assert (node.membership, cleared) == (WORKER, "")
 
 
-async def test_an_unexpected_error_during_a_role_change_is_reported_to_the_daemon() -> None:
+async def test_a_role_change_goes_on_after_an_unexpected_error(failures: FailureRecord) -> None:
     node, clock = ScriptedNode(WORKER), VirtualClock()
     node.failures["run as manager"] = [ZeroDivisionError()]
     async with following(node, clock) as follower:
         follower.set_role("manager")
         await clock.advance(ROLE_RETRY_S)
-        assert [type(error) for error in node.failed] == [ZeroDivisionError]
+        assert [failing.part for failing in failures.failing()] == ["role.follow"]
+        await eventually(lambda: node.runs, "the node runs as a manager")
 
 
 @asynccontextmanager
@@ -257,7 +258,7 @@ async def serving(
         defaults=Defaults(),
         clock=clock,
         collectors=CollectorRegistry(),
-        on_failure=lambda _part, error: node.failed.append(error),
+        failures=HostFailures(folder / "run", clock),
     )
     try:
         yield service
@@ -342,7 +343,7 @@ async def test_a_membership_that_cannot_be_saved_does_not_take_effect(tmp_path: 
         clock=VirtualClock(),
         collectors=CollectorRegistry(),
         on_role=lambda _role: None,
-        on_failure=lambda _part, _error: None,
+        failures=Mock(),
     )
     current.adopt(WORKER)
     current.set_role_error("cannot become a manager yet")

@@ -38,7 +38,7 @@ async def test_an_idle_gateway_ends_and_comes_back_and_a_managers_stays_longer(t
     folders.api_socket.touch()  # left behind by a daemon that was killed
     server = await serve_node_control(node, node, folders.node_socket, TaskGroupOwner("test"))
     with bind_socket(for_containers) as containers:
-        gateway = Gateway(options, containers, idle_s=0.2, manager_idle_s=1.5)
+        gateway = Gateway(options, containers, lambda _reason, _traceback: None, idle_s=0.2, manager_idle_s=1.5)
         gateway.start()
         try:
             assert stat.S_IMODE(folders.api_socket.stat().st_mode) in (0o600, 0o660)
@@ -64,7 +64,7 @@ async def test_a_client_is_told_when_the_gateway_does_not_start(tmp_path: Path) 
     options = DaemonOptions(data_dir=str(tmp_path), run_dir=str(tmp_path))
     api_socket = Folders(options.data_dir, options.run_dir).api_socket
     with bind_socket(tmp_path / "containers.sock") as containers:
-        gateway = Gateway(options, containers, idle_s="no number")
+        gateway = Gateway(options, containers, lambda _reason, _traceback: None, idle_s="no number")
         gateway.start()
         try:
             code, _, error = await run("pyswarm", "service", "ls", PYSWARM_HOST=f"unix://{api_socket}")

@@ -37,8 +37,9 @@ def calls(monkeypatch: pytest.MonkeyPatch) -> Calls:
         quiet = {"start": lambda _self: None, "stop": nothing, "resync": resync}
         monkeypatch.setattr(parts, kind.__name__, type(kind.__name__, (kind,), quiet | methods))
 
-    for kind in (VipService, ShapingService, EngineRules, parts.HostFirewall, parts.AntiSpoofing, NameUpdates):
+    for kind in (VipService, ShapingService, EngineRules, parts.HostFirewall, NameUpdates):
         part(kind)
+    part(parts.AntiSpoofing, keep_lease=nothing)
     part(Forwarding, follow=lambda _self, *, at_once: made.followed_at_once.append(at_once))
     monkeypatch.setattr(parts, "remove_leftover_tables", lambda: None)
     part(NameService, start=nothing)

@@ -46,6 +46,13 @@ class Burst:
         self.clock = VirtualClock()
         self.store, _ = local_store(self.clock)
         self.states: list[OverlayState] = []
+        #: What the host raises instead of taking the next states.
+        self.errors: list[Exception] = []
+
+    def take(self, state: OverlayState) -> None:
+        if self.errors:
+            raise self.errors.pop()
+        self.states.append(state)
 
     async def change(self, slot: int, **fields: Any) -> None:
         await self.store.update(lambda tx: tx.update(replace(tx.view.tasks.find(f"t{slot}"), **fields)))
@@ -67,7 +74,7 @@ async def burst() -> AsyncIterator[Burst]:
         *(task(slot, TaskState.STARTING) for slot in range(1, SERVING)),
         *(task(slot, TaskState.RUNNING) for slot in range(SERVING, SERVING + MIN_READY_TASKS + 1)),
     )
-    watcher = EtcdWatcher(etcd.client(), made.states.append, clock=made.clock, collectors=CollectorRegistry())
+    watcher = EtcdWatcher(etcd.client(), made.take, clock=made.clock, collectors=CollectorRegistry())
     metrics = OverlaySyncMetrics(CollectorRegistry())
     sync = OverlaySync(
         made.store, EtcdWriter(etcd.client()), lambda: (1, made.store.view.index), made.clock, metrics
@@ -122,3 +129,13 @@ async def test_a_task_of_a_service_with_few_ready_tasks_does_not_wait(burst: Bur
         await burst.change(slot, desired_state=TaskState.SHUTDOWN)
     await burst.change(1, status=RUNNING)
     assert burst.readiness[1]
+
+
+@pytest.mark.usefixtures("failures")
+async def test_a_state_that_could_not_be_taken_is_delivered_again(burst: Burst) -> None:
+    burst.errors.append(KeyError("a bug"))
+    await burst.change(SERVING, desired_state=TaskState.SHUTDOWN)
+    assert (burst.errors, burst.readiness[SERVING]) == ([], True)
+    async with asyncio.timeout(10):
+        while burst.readiness.get(SERVING):
+            await burst.clock.advance(AT_ONCE_S)

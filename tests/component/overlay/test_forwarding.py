@@ -116,7 +116,6 @@ class Host:
             metrics=metrics,
             repairs=Repairs(clock, metrics),
             longest_retry_s=30.0,
-            on_failure=None,
         )
         self.routes = None
 

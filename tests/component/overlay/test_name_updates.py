@@ -25,6 +25,9 @@ class Parts(VirtualClock):
     async def apply(self, state: OverlayState, _away: object) -> None:
         self.named.append(state)
 
+    def resync(self) -> None:
+        """No pass fails."""
+
     def update(self, _state: OverlayState) -> None:
         """The answers are in order."""
 
@@ -38,7 +41,6 @@ async def test_names_follow_each_state_at_once_though_many_tasks_start() -> None
         forwarding=parts,  # type: ignore[arg-type]
         vips=parts,  # type: ignore[arg-type]
         names=parts,  # type: ignore[arg-type]
-        on_failure=None,
     )
     updates.start()
     try:

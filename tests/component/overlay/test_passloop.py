@@ -2,6 +2,9 @@
 
 import asyncio
 
+from support.agents import until
+
+from pyswarm.common.runtime.failures import FailureRecord
 from pyswarm.overlay.loops.passloop import PassLoop
 
 
@@ -54,3 +57,21 @@ async def test_a_loop_stops_only_after_a_pass_that_somebody_else_has_begun() -> 
         await settle()
         assert not stopping.done()
     await stopping
+
+
+async def test_a_pass_that_raises_is_repeated_after_its_cleanup(failures: FailureRecord) -> None:
+    steps: list[str] = []
+
+    async def one_pass() -> None:
+        steps.append("pass")
+        if len(steps) == 1:
+            raise IndexError("a rule that nobody has expected")
+
+    loop = PassLoop("rules", one_pass, after_failure=lambda: steps.append("cleanup"))
+    loop.start()
+    try:
+        loop.wake()
+        await until(lambda: steps == ["pass", "cleanup", "pass"], "the pass is repeated")
+        assert (failures.failing(), [kept.part for kept in failures.tracebacks()]) == ([], ["overlay.rules"])
+    finally:
+        await loop.stop()

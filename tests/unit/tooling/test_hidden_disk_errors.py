@@ -65,14 +65,6 @@ EXEMPT = {
     "With a volume that cannot be read, the keeper would not start, and so would protect no volume.": (
         "agent/engine/keeper.py",
     ),
-    "They are not converted yet.": (
-        "agent/tasks/db.py",
-        "agent/volumes/drbd/handler.py",
-        "daemon/membership/init_join_leave.py",
-        "daemon/membership/running.py",
-        "manager/manager.py",
-        "overlay/wireguard/service.py",
-    ),
 }
 
 

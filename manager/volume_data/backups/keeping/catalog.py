@@ -176,7 +176,7 @@ class BackupCatalog(StoreLoop):
         await self._stop(gone)
         for place in places - self._targets.keys():
             target = self._targets[place] = _WatchedStore(place, self.store, self.clock, self._send)
-            target.tasks.spawn(self._keep_current(place, target), place.store or place.node_id)
+            target.tasks.keep(partial(self._keep_current, place, target), place.store or place.node_id)
         if gone:
             # A host may have joined again before its former node was seen to be gone.
             self._rescan_for_stranded_backups()

@@ -3,12 +3,12 @@
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from functools import partial
 from pathlib import Path
 
 import msgspec
 import pytest
 from msgspec.structs import replace
-from structlog.testing import capture_logs
 from support.agent_node import Node
 from support.agents import a_task, until
 from support.fake_engine import FakeEngine
@@ -17,7 +17,9 @@ from support.virtual_clock import VirtualClock
 from support.worker_bench import NODE, bench
 
 from pyswarm.agent.engine import EngineUnavailable, MountUser
-from pyswarm.agent.volumes.local.task_use import RETRY_S, TaskUseRecord
+from pyswarm.agent.volumes.local.task_use import TaskUseRecord
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.failures import FailureRecord
 from pyswarm.common.types import TaskState
 from pyswarm.common.types.container import Mount
 
@@ -41,7 +43,7 @@ def path(tmp_path: Path) -> Path:
 @asynccontextmanager
 async def running(record: TaskUseRecord) -> AsyncIterator[VirtualClock]:
     clock = VirtualClock()
-    loop = asyncio.create_task(record.run(clock))
+    loop = TaskGroupOwner("agent").keep(partial(record.run, clock), "task-use")
     try:
         yield clock
         assert not loop.done()
@@ -113,17 +115,15 @@ async def test_after_a_damaged_file_all_volumes_count_but_no_later_volume(engine
 
 
 async def test_a_record_that_cannot_be_written_holds_and_is_saved_later(
-    engine: FakeEngine, tmp_path: Path
+    engine: FakeEngine, tmp_path: Path, failures: FailureRecord
 ) -> None:
     path = tmp_path / "missing/task-volumes"
     record = TaskUseRecord(engine, path)
-    async with running(record) as clock:
-        with capture_logs() as logs:
-            record.add(TASK)
-            await until(lambda: logs, "the write fails")
+    async with running(record):
+        record.add(TASK)
+        await until(failures.failing, "the write fails")
         assert await record.names() == {"uploads"}
         path.parent.mkdir()
-        await clock.advance(RETRY_S)
         await until(lambda: saved(path) == {"uploads"}, "the record is saved")
 
 

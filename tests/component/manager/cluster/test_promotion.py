@@ -7,6 +7,7 @@ from support.etcd_lab import free_port
 from support.whole_manager import whole_manager
 
 from pyswarm.common.errors import ManagerUnreachable, PyswarmError, Unavailable
+from pyswarm.common.runtime.parent_pipe import EXIT_NOT_NOW
 from pyswarm.manager.consensus.state.entry import SCHEMA
 from pyswarm.manager.main import exit_code
 from pyswarm.proto.askleader import ask_leader
@@ -27,4 +28,4 @@ async def test_a_closed_port_is_named_and_the_manager_tries_again(
 
         with pytest.raises(error, match=f"the leader cannot connect to {closed}") as caught:
             await ask_leader([first.addr], confirm, final=PyswarmError)
-    assert exit_code(caught.value) == 1
+    assert exit_code(caught.value) == EXIT_NOT_NOW

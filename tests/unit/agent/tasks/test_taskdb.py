@@ -9,6 +9,7 @@ import sys
 import textwrap
 from contextlib import closing
 from pathlib import Path
+from unittest import mock
 
 import msgspec
 import pytest
@@ -198,3 +199,19 @@ def test_earlier_releases_cannot_read_an_encrypted_network(tmp_path: Path) -> No
         (stored,) = connection.execute("SELECT network FROM networks").fetchone()
     with pytest.raises(msgspec.DecodeError):
         msgspec.msgpack.decode(stored, type=Network)
+
+
+@pytest.mark.usefixtures("failures")
+async def test_no_change_is_lost_to_an_unexpected_error_of_the_journal(tmp_path: Path) -> None:
+    tasks, db, stored = TaskGroupOwner("test"), TaskDB(tmp_path / "tasks.db"), record()
+    journal = TaskJournal(db, SystemClock(), tasks)
+    await journal.open()
+    with mock.patch.object(db, "write", side_effect=RuntimeError("can't start new thread")):
+        mark = journal.save(PutTask(stored))
+        await asyncio.wait_for(journal.durable_or_failing(mark), 5)
+        assert "RuntimeError" in journal.error
+    await asyncio.wait_for(journal.durable(mark), 5)
+    await tasks.stop()
+    await journal.close()
+    with closing(TaskDB(tmp_path / "tasks.db")) as reopened:
+        assert reopened.open().records == (stored,)
