@@ -30,7 +30,8 @@ from pyswarm.cli.api.remote.address import parse_address
 from pyswarm.cli.api.remote.managers import managers_of
 from pyswarm.cli.parsing.base import ParsedType, command
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.cli.shared.output import Row, each, emit, inspect, list_rows, warn
+from pyswarm.cli.shared.json_objects import JsonObject
+from pyswarm.cli.shared.output import each, emit, inspect, list_rows, warn
 from pyswarm.common.system.durable import write_durably
 
 _COLUMNS = {
@@ -97,7 +98,7 @@ def ls(form: str | None, quiet: bool) -> None:
     warn(None, errors)
 
 
-def _row(context: StoredContext, current: str, *, with_star: bool) -> Row:
+def _row(context: StoredContext, current: str, *, with_star: bool) -> JsonObject:
     """Returns a context's row for ``context ls``. ``with_star`` marks its name if that is ``current``."""
     name = context.endpoint.context
     # A manager has an entry for each of its URLs.

@@ -76,13 +76,14 @@ def rows_of(images: list[Any], now: datetime, *, no_trunc: bool = False) -> list
     """Returns the table rows for the images of all nodes. Images with the same repository, tag and content share
     one row, which names their nodes. A long list of nodes is shortened unless ``no_trunc`` is set.
     """
-    rows: dict[tuple[str, ...], Row] = {}
+    rows: dict[tuple[str, str, str], Row] = {}
+    hostnames: dict[tuple[str, str, str], set[str]] = {}
     for image in images:
         extras = image["Pyswarm"]
         for repository, tag, digest in _names(image):
             key = (repository, tag, extras["Key"] or image["Id"])
             created = datetime.fromtimestamp(image["Created"], UTC)
-            row = rows.setdefault(
+            rows.setdefault(
                 key,
                 {
                     "Repository": repository,
@@ -92,12 +93,11 @@ def rows_of(images: list[Any], now: datetime, *, no_trunc: bool = False) -> list
                     "CreatedSince": f"{human_duration((now - created).total_seconds())} ago",
                     "CreatedAt": f"{created.replace(tzinfo=None)} +0000 UTC",
                     "Size": human_size(image["Size"]),
-                    "Nodes": [],
                 },
             )
-            row["Nodes"].append(extras["Hostname"])
-    for row in rows.values():
-        hosts = sorted(set(row["Nodes"]), key=natural)
+            hostnames.setdefault(key, set()).add(extras["Hostname"])
+    for key, row in rows.items():
+        hosts = sorted(hostnames[key], key=natural)
         if not no_trunc and len(hosts) > _MOST_NODES:
             named = hosts[: _MOST_NODES - 1]
             hosts = [*named, f"{len(hosts) - len(named)} more"]

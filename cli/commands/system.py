@@ -1,7 +1,9 @@
 """``pyswarm version`` and ``pyswarm info``."""
 
+from __future__ import annotations
+
 import platform
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -19,6 +21,9 @@ from pyswarm.cli.specs.volume_trash import trash_lines
 from pyswarm.common.docker.engine_settings import engine_settings
 from pyswarm.common.text import escaped
 from pyswarm.common.version import VERSION
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.objects import SwarmInfo, SwarmSpec
 
 
 @command("version", "pyswarm version\npyswarm version --format '{{.Server.Version}}'")
@@ -101,7 +106,7 @@ def info(client: Client, form: str | None) -> None:
         click.echo(escaped(warning), err=True)
 
 
-def _print_swarm(swarm: dict[str, Any]) -> None:
+def _print_swarm(swarm: SwarmInfo) -> None:
     emit(f"Swarm: {swarm['LocalNodeState']}")
     if swarm.get("Error"):
         emit(f" Error: {swarm['Error']}")
@@ -134,7 +139,7 @@ def _print_swarm(swarm: dict[str, Any]) -> None:
         emit("\n  ".join([" Manager Addresses:", *managers]))
 
 
-def _optional_settings(spec: dict[str, Any]) -> dict[str, str]:
+def _optional_settings(spec: SwarmSpec) -> dict[str, str]:
     """Returns settings of a swarm's spec by their titles in ``info``. A setting that is not set is empty."""
     extras = spec.get("Pyswarm") or {}
     log_driver = (spec.get("TaskDefaults") or {}).get("LogDriver") or {}

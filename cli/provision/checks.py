@@ -5,8 +5,8 @@ not healthy. Pure.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING
 
 from pyswarm.cli.provision.facts import CONFIG_FILE, ServerFacts
 from pyswarm.common.docker.labels import SSH_LABEL
@@ -14,10 +14,9 @@ from pyswarm.common.text import abridged, is_hostname
 from pyswarm.common.version import VERSION
 
 if TYPE_CHECKING:
-    from pyswarm.cli.api.types.objects import Node, Swarm
+    from pyswarm.cli.api.types.objects import Node, Swarm, SwarmInfo
+    from pyswarm.common.types.netcheck import NetworkCheck
 
-#: A JSON object of the API, such as a node or a swarm.
-Json = Mapping[str, Any]
 
 #: The label of a swarm that ``swarm create`` has made. It tells a repeated ``swarm create`` from a command that
 #: names a host of another swarm by mistake.
@@ -189,28 +188,28 @@ def unhealthy_manager_addrs(nodes: Sequence[Node]) -> list[str]:
     return [node["ManagerStatus"]["Addr"] for node in nodes if node.get("ManagerStatus") and why_unhealthy(node)]
 
 
-def why_disconnected(swarm: Json) -> str:
+def why_disconnected(swarm: SwarmInfo) -> str:
     """Returns why a host's daemon has no working connection to its swarm's managers, or "" if it has one.
     ``swarm`` is the field ``Swarm`` of the host's own ``/info``.
     """
     # Release 0.2 does not report its session.
     if swarm["LocalNodeState"] == "active" and swarm.get("Connected", True):
         return ""
-    return str(swarm.get("Error") or "it has no session with the managers")
+    return swarm.get("Error") or "it has no session with the managers"
 
 
-def why_unreached(check: Json, node_id: str) -> str:
+def why_unreached(check: NetworkCheck, node_id: str) -> str:
     """Returns a sentence that names the hosts which a node's containers cannot reach over the overlay network, or
     "" if they reach all.
 
     ``check`` is the response of ``GET /pyswarm/networks/check``. If ``node_id`` is empty, the first node with a
     failure is named. Hosts that did not take part in the check are left out, as they may have been down for long.
     """
-    names = {node["NodeID"]: node["Hostname"] for node in check["Nodes"] if not node["Error"]}
-    for node in check["Nodes"]:
-        failed = [names[peer["NodeID"]] for peer in node["Reached"] if not peer["Ok"] and peer["NodeID"] in names]
-        if failed and node_id in ("", node["NodeID"]):
-            return f"containers on {node['Hostname']} cannot reach {abridged(sorted(failed))}"
+    names = {node.node_id: node.hostname for node in check.nodes if not node.error}
+    for node in check.nodes:
+        failed = [names[peer.node_id] for peer in node.reached if not peer.ok and peer.node_id in names]
+        if failed and node_id in ("", node.node_id):
+            return f"containers on {node.hostname} cannot reach {abridged(sorted(failed))}"
     return ""
 
 

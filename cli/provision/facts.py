@@ -1,15 +1,20 @@
 """The facts about a host that provisioning reads over SSH, the script that reports them, and its parser. Pure."""
 
+from __future__ import annotations
+
 import base64
 import json
 import tomllib
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from pyswarm.cli.shared.input_files import with_line_feeds
 from pyswarm.common.network.host_addresses import HostAddress, candidates, ip_objects, is_local
 from pyswarm.common.system.text_files import text_of
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.objects import SwarmInfo
 
 CONFIG_FILE = "/etc/pyswarm/pyswarmd.toml"
 METRICS_TOKEN_SETTING = "metrics-token-file"  # noqa: S105 - a name
@@ -47,6 +52,10 @@ fact host_keys "$(cut -d' ' -f2 /etc/ssh/ssh_host_*_key.pub | tr '\\n' ' ')"
 """
 
 
+def _no_swarm() -> SwarmInfo:
+    return {}
+
+
 @dataclass(frozen=True, kw_only=True)
 class ServerFacts:
     """What a shell script (``PROBE``) has found on a host over SSH: its operating system, its addresses, its
@@ -76,13 +85,13 @@ class ServerFacts:
     checksum: str = ""
     has_membership_file: bool = False
     #: ``Swarm`` in the daemon's ``/info``; empty if it does not respond.
-    swarm: dict[str, Any] = field(default_factory=dict)
+    swarm: SwarmInfo = field(default_factory=_no_swarm)
     config: bytes = b""
 
     @property
     def node_id(self) -> str:
         """The host's ID in its swarm. Empty if it is in none, or if its daemon does not respond."""
-        return str(self.swarm.get("NodeID", ""))
+        return self.swarm.get("NodeID", "")
 
     @property
     def is_member(self) -> bool:

@@ -7,12 +7,15 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
+import msgspec
+
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.ssh_host import SshHost
 from pyswarm.cli.provision.checks import is_encrypted, why_disconnected, why_unhealthy, why_unreached
 from pyswarm.cli.provision.hosts import report
 from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon
 from pyswarm.cli.shared.pacing import rounds
+from pyswarm.common.types.netcheck import NetworkCheck
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node
@@ -97,7 +100,7 @@ def check_overlay(manager: Client, node_id: str = "") -> None:
     """
 
     def problem() -> str:
-        return why_unreached(manager.get("/pyswarm/networks/check"), node_id)
+        return why_unreached(msgspec.convert(manager.get("/pyswarm/networks/check"), NetworkCheck), node_id)
 
     if reason := wait_while(problem, _OVERLAY_TIMEOUT_S):
         swarm = manager.get("/swarm")

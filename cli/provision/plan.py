@@ -19,15 +19,16 @@ import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from pyswarm.cli.provision.checks import CREATED_LABEL, Json, hostnames, is_encrypted, why_unhealthy
+from pyswarm.cli.provision.checks import CREATED_LABEL, hostnames, is_encrypted, why_unhealthy
 from pyswarm.cli.provision.facts import ServerFacts
+from pyswarm.cli.shared.json_objects import JsonObject
 from pyswarm.cli.specs.backups import CREATED_WITH_S, apply_backup_interval, interval_text, swarm_interval_s
 from pyswarm.cli.specs.https import apply_https, https_of
 from pyswarm.common.docker.labels import PUBLIC_ADDR_LABEL, SSH_LABEL
 from pyswarm.common.network.host_addresses import is_private, is_public
 
 if TYPE_CHECKING:
-    from pyswarm.cli.api.types.objects import Node, Swarm
+    from pyswarm.cli.api.types.objects import HttpsSettings, Node, Swarm, SwarmSpec
 
 
 class ProvisionOptions(NamedTuple):
@@ -40,16 +41,16 @@ class ProvisionOptions(NamedTuple):
     addr_pools: list[str] = []
     encrypted: bool | None = None
     #: Fields of the swarm's ``Pyswarm.Https``.
-    https: Json = {}
+    https: HttpsSettings = {}
     metrics_token: bool | None = None
     volume_backup_every_s: int | None = None
 
 
-def init_request(options: ProvisionOptions, addr: str) -> Json:
+def init_request(options: ProvisionOptions, addr: str) -> JsonObject:
     """Returns the body of ``POST /swarm/init``, with the defaults of ``swarm create`` for options that were not
     given.
     """
-    spec = {"Labels": {CREATED_LABEL: "true"}, "Pyswarm": {"Encrypted": options.encrypted is not False}}
+    spec: SwarmSpec = {"Labels": {CREATED_LABEL: "true"}, "Pyswarm": {"Encrypted": options.encrypted is not False}}
     apply_https(spec, options.https)
     every_s = options.volume_backup_every_s
     apply_backup_interval(spec, CREATED_WITH_S if every_s is None else every_s)

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from pyswarm.cli.shared.errors import CliError, DaemonError, NotPyswarm, ReportedError, UsageError
+from pyswarm.cli.shared.json_objects import JsonObject
 from pyswarm.cli.shared.messages import add_warnings
 from pyswarm.common.text import escaped
 
@@ -18,7 +19,8 @@ if TYPE_CHECKING:
 
 _MIN_WIDTH = 10
 _PADDING = 3
-Row = dict[str, Any]
+#: The texts of one line of a list, by their field names.
+Row = dict[str, str]
 
 
 def table(rows: Sequence[Sequence[str]]) -> str:
@@ -83,7 +85,9 @@ def template_of(form: str) -> "Template":
     return Template("{{json .}}" if form == "json" else form)
 
 
-def list_rows(rows: list[Row], columns: dict[str, str], form: str | None, default: Sequence[str]) -> None:
+def list_rows(
+    rows: Sequence[JsonObject], columns: dict[str, str], form: str | None, default: Sequence[str]
+) -> None:
     """Prints ``rows`` as a table of the fields ``default``, or as the ``--format`` option ``form`` says.
     ``columns`` maps each available field to its heading.
     """

@@ -2,13 +2,18 @@
 reads and writes it in the swarm's spec. Also lists a service's bind-mounted host paths that may lack backups.
 """
 
+from __future__ import annotations
+
 from collections.abc import Callable, Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from pyswarm.cli.parsing.spellings import duration_type
 from pyswarm.common.docker.host_paths import may_hold_data
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.objects import SwarmSpec
 
 #: The interval between backups that ``swarm create`` sets by default.
 CREATED_WITH_S = 3600
@@ -35,7 +40,7 @@ def backup_option(default: str = "") -> Callable[[Callable[..., Any]], Callable[
     return click.option("--volume-backup-every", type=INTERVAL, help=text)
 
 
-def apply_backup_interval(spec: dict[str, Any], every_s: int | None) -> None:
+def apply_backup_interval(spec: SwarmSpec, every_s: int | None) -> None:
     """Sets the default interval between backups in a swarm's spec, in place. Does nothing if ``every_s`` is
     None.
     """
@@ -43,9 +48,9 @@ def apply_backup_interval(spec: dict[str, Any], every_s: int | None) -> None:
         spec["Pyswarm"] = {**spec.get("Pyswarm", {}), "VolumeBackupEvery": every_s}
 
 
-def swarm_interval_s(spec: Mapping[str, Any]) -> int:
+def swarm_interval_s(spec: SwarmSpec) -> int:
     """Returns the default interval between backups of volumes in a swarm's spec, or 0 if it has none."""
-    return int((spec.get("Pyswarm") or {}).get("VolumeBackupEvery", 0))
+    return (spec.get("Pyswarm") or {}).get("VolumeBackupEvery", 0)
 
 
 def interval_text(every_s: int) -> str:

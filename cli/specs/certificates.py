@@ -1,7 +1,9 @@
 """Warns the user when browsers will reject the certificate of a public domain."""
 
+from __future__ import annotations
+
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from pyswarm.cli.api.client import Client
@@ -9,6 +11,9 @@ from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import warn
 from pyswarm.cli.specs.https import ACME_ADVICE, https_of
 from pyswarm.common.text import abridged, escaped
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.objects import HttpsSettings
 
 _STAGING_HOST = "acme-staging-v02.api.letsencrypt.org"
 
@@ -41,7 +46,7 @@ def warn_if_untrusted(client: Client, specs: Sequence[Mapping[str, Any]]) -> Non
     warn(None, [escaped(text) for text in why_untrusted(names, statuses, https)])
 
 
-def why_untrusted(names: Collection[str], statuses: Sequence[Any], https: Mapping[str, Any]) -> Iterator[str]:
+def why_untrusted(names: Collection[str], statuses: Sequence[Any], https: HttpsSettings) -> Iterator[str]:
     """Yields the warnings that say why browsers will reject the HTTPS certificates of the public domains
     ``names``.
 

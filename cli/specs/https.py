@@ -1,28 +1,27 @@
 """The swarm's options for HTTPS: where certificates come from, trusted load balancers, and access logs."""
 
+from __future__ import annotations
+
 import re
 from collections.abc import Callable, Mapping
 from ipaddress import ip_network
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from pyswarm.cli.parsing.base import ParsedType, together
 from pyswarm.cli.parsing.spellings import comma_separated
 from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, read_file
+from pyswarm.cli.shared.json_objects import without_none
 from pyswarm.cli.shared.output import warn
 from pyswarm.common.system.text_files import text_of
 from pyswarm.common.text import escaped
 
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.objects import HttpsSettings, SwarmSpec
+
 ACME_ADVICE = "to use Let's Encrypt and accept its terms, run 'pyswarm swarm update --acme-email YOUR_EMAIL'"
 _CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----([^-]+)-----END CERTIFICATE-----")
-#: The field in ``Pyswarm.Https`` that each option sets.
-_FIELDS = {
-    "access_log": "AccessLog",
-    "acme_ca": "AcmeCA",
-    "acme_directory": "AcmeDirectory",
-    "acme_email": "AcmeEmail",
-}
 
 
 def _roots(path: str) -> str:
@@ -67,22 +66,27 @@ def https_options(function: Callable[..., Any]) -> Callable[..., Any]:
     return together(*_OPTIONS)(function)
 
 
-def given_https(given: Mapping[str, Any]) -> dict[str, Any]:
+def given_https(given: Mapping[str, Any]) -> HttpsSettings:
     """Returns the HTTPS settings that command-line options such as ``--acme-email`` give, by their field names
     under ``Pyswarm.Https`` in the swarm's spec, such as ``AcmeEmail``. Options that were not given are left out.
     """
-    fields = {field: given[option] for option, field in _FIELDS.items() if given[option] is not None}
+    fields: HttpsSettings = {
+        "AccessLog": given["access_log"],
+        "AcmeCA": given["acme_ca"],
+        "AcmeDirectory": given["acme_directory"],
+        "AcmeEmail": given["acme_email"],
+    }
     if given["trusted_proxy"]:
         fields["TrustedProxies"] = [network for network in dict.fromkeys(given["trusted_proxy"]) if network]
-    return fields
+    return without_none(fields)
 
 
-def https_of(spec: Mapping[str, Any]) -> Mapping[str, Any]:
+def https_of(spec: SwarmSpec) -> HttpsSettings:
     """Returns the settings for HTTPS in a swarm's spec, or an empty mapping."""
     return (spec.get("Pyswarm") or {}).get("Https") or {}
 
 
-def apply_https(spec: dict[str, Any], fields: Mapping[str, Any]) -> None:
+def apply_https(spec: SwarmSpec, fields: HttpsSettings) -> None:
     """Merges ``fields`` such as ``AcmeEmail`` into the settings for HTTPS in a swarm's spec, in place.
 
     Warns if they set an ACME directory while there is no email address, or a trusted proxy's network that contains
@@ -90,7 +94,7 @@ def apply_https(spec: dict[str, Any], fields: Mapping[str, Any]) -> None:
     """
     if not fields:
         return
-    https = {**https_of(spec), **fields}
+    https: HttpsSettings = {**https_of(spec), **fields}
     spec["Pyswarm"] = {**(spec.get("Pyswarm") or {}), "Https": https}
     if fields.get("AcmeDirectory") and not https.get("AcmeEmail"):
         warn(None, ["--acme-directory has no effect until --acme-email accepts the CA's terms"])
@@ -106,7 +110,7 @@ def _has_every_address(network: str) -> bool:
         return False
 
 
-def https_lines(spec: Mapping[str, Any]) -> list[str]:
+def https_lines(spec: SwarmSpec) -> list[str]:
     """Returns the lines of ``pyswarm info`` about the swarm's settings for HTTPS. Settings that are not set get no
     line, and the certificates of ``--acme-ca`` are never shown.
     """
@@ -114,7 +118,7 @@ def https_lines(spec: Mapping[str, Any]) -> list[str]:
     values = {
         "ACME Email": https.get("AcmeEmail"),
         "ACME Directory": https.get("AcmeDirectory"),
-        "ACME CA": "custom" if https.get(_FIELDS["acme_ca"]) else "",
+        "ACME CA": "custom" if https.get("AcmeCA") else "",
         "Trusted Proxies": ", ".join(https.get("TrustedProxies") or ()),
         "Access Log": "true" if https.get("AccessLog") else "",
     }

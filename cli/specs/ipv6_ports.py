@@ -11,7 +11,7 @@ from pyswarm.common.services.port_families import PortFamilies
 from pyswarm.common.text import escaped
 
 if TYPE_CHECKING:
-    from pyswarm.cli.api.types.objects import Service
+    from pyswarm.cli.api.types.objects import Service, SwarmSpec
     from pyswarm.cli.api.types.specs import PortConfig
 
 #: The command that turns the setting on, for use inside a sentence.
@@ -19,13 +19,13 @@ TURN_ON_IPV6_PORTS = quoted_command("pyswarm swarm update --ipv6-ports")
 _SMTP_PORT = 25
 
 
-def apply_ipv6_ports(spec: dict[str, Any], is_on: bool | None) -> None:
+def apply_ipv6_ports(spec: SwarmSpec, is_on: bool | None) -> None:
     """Turns published ports over IPv6 on or off in a swarm's spec, in place. Does nothing if ``is_on`` is None."""
     if is_on is not None:
         spec["Pyswarm"] = {**spec.get("Pyswarm", {}), "IPv6Ports": is_on}
 
 
-def has_ipv6_ports(spec: Mapping[str, Any]) -> bool:
+def has_ipv6_ports(spec: SwarmSpec) -> bool:
     """Returns whether a swarm's spec says that published ports answer over IPv6."""
     return bool((spec.get("Pyswarm") or {}).get("IPv6Ports"))
 

@@ -1,12 +1,18 @@
 """Declares the option ``--large-backups``, and reads and writes it in the swarm's spec."""
 
+from __future__ import annotations
+
 from collections.abc import Callable, Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.shared.json_objects import without_none
 from pyswarm.cli.specs.manager_releases import require_managers
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.objects import SwarmExtras, SwarmSpec
 
 
 def large_backup_options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -19,12 +25,12 @@ def large_backup_options(command: Callable[..., Any]) -> Callable[..., Any]:
     )(command)
 
 
-def apply_large_backups(client: Client, spec: dict[str, Any], given: Mapping[str, Any]) -> None:
+def apply_large_backups(client: Client, spec: SwarmSpec, given: Mapping[str, Any]) -> None:
     """Sets the given options for large backups in a swarm's spec, in place. Raises CliError while a manager runs a
     release without them, because its API would ignore them.
     """
-    values = {"LargeBackups": given["large_backups"], "LargeDataBytes": given["large_data_bytes"]}
-    if changes := {key: value for key, value in values.items() if value is not None}:
+    values: SwarmExtras = {"LargeBackups": given["large_backups"], "LargeDataBytes": given["large_data_bytes"]}
+    if changes := without_none(values):
         # Imported here, as the other commands start faster without it.
         from pyswarm.common.compatibility import features
 
@@ -32,6 +38,6 @@ def apply_large_backups(client: Client, spec: dict[str, Any], given: Mapping[str
         spec["Pyswarm"] = {**spec.get("Pyswarm", {}), **changes}
 
 
-def has_large_backups(spec: Mapping[str, Any]) -> bool:
+def has_large_backups(spec: SwarmSpec) -> bool:
     """Returns whether the default schedule of the swarm with this spec backs up large data."""
-    return bool((spec.get("Pyswarm") or {}).get("LargeBackups", "off") != "off")
+    return (spec.get("Pyswarm") or {}).get("LargeBackups", "off") != "off"

@@ -1,7 +1,8 @@
 """Declares the option ``--volume-trash``, and reads and writes it in the swarm's spec."""
 
-from collections.abc import Mapping
-from typing import Any
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
 
 import click
 
@@ -9,6 +10,9 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.parsing.spellings import duration_type
 from pyswarm.cli.specs.backups import interval_text
 from pyswarm.cli.specs.manager_releases import require_managers
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.objects import SwarmSpec
 
 
 def _duration_s(text: str) -> int:
@@ -27,7 +31,7 @@ trash_option = click.option(
 )
 
 
-def apply_volume_trash(client: Client, spec: dict[str, Any], duration_s: int | None) -> None:
+def apply_volume_trash(client: Client, spec: SwarmSpec, duration_s: int | None) -> None:
     """Sets for how long the trash keeps volumes in a swarm's spec, in place. Does nothing for None. Raises
     CliError while a manager runs a release without a trash, because its API would ignore the value 0.
     """
@@ -40,7 +44,7 @@ def apply_volume_trash(client: Client, spec: dict[str, Any], duration_s: int | N
     spec["Pyswarm"] = {**spec.get("Pyswarm", {}), "VolumeTrash": duration_s}
 
 
-def trash_lines(spec: Mapping[str, Any]) -> list[str]:
+def trash_lines(spec: SwarmSpec) -> list[str]:
     """Returns the line of ``pyswarm info`` for the trash, or no line if the swarm has the default."""
     duration_s = (spec.get("Pyswarm") or {}).get("VolumeTrash")
     if duration_s is None:

@@ -1,4 +1,4 @@
-"""TypedDicts for the JSON objects that the daemon's HTTP API returns.
+"""TypedDicts for the JSON objects that the daemon's HTTP API returns and accepts.
 
 They are for mypy alone: import them under ``TYPE_CHECKING``, so that no command starts slower. No key is required,
 as the API leaves out most defaults, and older releases of pyswarm have fewer keys. Some parts are not spelled out,

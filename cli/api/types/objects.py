@@ -226,6 +226,27 @@ class ManagerStatus(TypedDict, total=False):
 # --- the swarm
 
 
+class SwarmInfo(TypedDict, total=False):
+    """The value of ``Swarm`` in the answer to ``GET /info``. The answer's other keys are the engine's."""
+
+    NodeID: str
+    NodeAddr: str
+    LocalNodeState: str
+    ControlAvailable: bool
+    Connected: bool
+    Error: str
+    RemoteManagers: list[RemoteManager] | None
+    Nodes: int
+    Managers: int
+    #: The swarm without its join tokens.
+    Cluster: Swarm
+
+
+class RemoteManager(TypedDict, total=False):
+    NodeID: str
+    Addr: str
+
+
 class Swarm(Stored, total=False):
     Spec: SwarmSpec
     TLSInfo: TLSInfo
@@ -244,19 +265,49 @@ class JoinTokens(TypedDict, total=False):
 class SwarmSpec(TypedDict, total=False):
     Name: str
     Labels: dict[str, str]
-    Orchestration: dict[str, object]
-    Raft: dict[str, object]
-    Dispatcher: dict[str, object]
+    Orchestration: Orchestration
+    Raft: RaftConfig
+    Dispatcher: DispatcherConfig
     CAConfig: CAConfig
-    TaskDefaults: dict[str, object]
+    TaskDefaults: TaskDefaults
     EncryptionConfig: EncryptionConfig
     Pyswarm: SwarmExtras
+
+
+class Orchestration(TypedDict, total=False):
+    TaskHistoryRetentionLimit: int
+
+
+class RaftConfig(TypedDict, total=False):
+    SnapshotInterval: int
+    KeepOldSnapshots: int
+    LogEntriesForSlowFollowers: int
+    ElectionTick: int
+    HeartbeatTick: int
+
+
+class DispatcherConfig(TypedDict, total=False):
+    HeartbeatPeriod: int
+
+
+class TaskDefaults(TypedDict, total=False):
+    LogDriver: Driver
 
 
 class CAConfig(TypedDict, total=False):
     NodeCertExpiry: int
     ForceRotate: int
-    ExternalCAs: list[dict[str, object]]
+    ExternalCAs: list[ExternalCA]
+    #: The API accepts a new root certificate and its key, and never shows them.
+    SigningCACert: str
+    SigningCAKey: str
+
+
+class ExternalCA(TypedDict, total=False):
+    Protocol: str
+    URL: str
+    Options: dict[str, str]
+    CACert: str
 
 
 class EncryptionConfig(TypedDict, total=False):
@@ -299,7 +350,7 @@ class Network(TypedDict, total=False):
     Driver: str
     EnableIPv4: bool
     EnableIPv6: bool
-    IPAM: dict[str, object]
+    IPAM: IPAM
     Internal: bool
     Attachable: bool
     Ingress: bool
@@ -309,6 +360,34 @@ class Network(TypedDict, total=False):
     Options: dict[str, str]
     Labels: dict[str, str]
     Peers: list[dict[str, object]]
+
+
+class NetworkSpec(TypedDict, total=False):
+    """The body of ``POST /networks/create``."""
+
+    Name: str
+    CheckDuplicate: bool
+    Driver: str
+    Internal: bool
+    Attachable: bool
+    Ingress: bool
+    IPAM: IPAM
+    Options: dict[str, str]
+    Labels: dict[str, str]
+
+
+class IPAM(TypedDict, total=False):
+    Driver: str
+    Options: dict[str, str] | None
+    #: The engine shows None for its networks ``host`` and ``none``.
+    Config: list[IPAMConfig] | None
+
+
+class IPAMConfig(TypedDict, total=False):
+    Subnet: str
+    IPRange: str
+    Gateway: str
+    AuxiliaryAddresses: dict[str, str]
 
 
 # --- volumes

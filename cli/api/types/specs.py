@@ -76,7 +76,7 @@ class TaskSpec(TypedDict, total=False):
     LogDriver: Driver
     ForceUpdate: int
     Runtime: str
-    NetworkAttachmentSpec: dict[str, object]
+    NetworkAttachmentSpec: NetworkAttachmentSpec
     Pyswarm: HostOptions
 
 
@@ -101,13 +101,13 @@ class ContainerSpec(TypedDict, total=False):
     Mounts: list[Mount]
     Healthcheck: HealthConfig
     Hosts: list[str]
-    DNSConfig: dict[str, object]
+    DNSConfig: DNSConfig
     CapabilityAdd: list[str]
     CapabilityDrop: list[str]
     Sysctls: dict[str, str]
     Ulimits: list[Ulimit]
     OomScoreAdj: int
-    Privileges: dict[str, object]
+    Privileges: Privileges
     Isolation: str
 
 
@@ -142,9 +142,23 @@ class Mount(TypedDict, total=False):
     Target: str
     ReadOnly: bool
     Consistency: str
-    BindOptions: dict[str, object]
+    BindOptions: BindOptions
     VolumeOptions: VolumeOptions
-    TmpfsOptions: dict[str, object]
+    TmpfsOptions: TmpfsOptions
+
+
+class BindOptions(TypedDict, total=False):
+    Propagation: str
+    NonRecursive: bool
+    CreateMountpoint: bool
+    ReadOnlyNonRecursive: bool
+    ReadOnlyForceRecursive: bool
+
+
+class TmpfsOptions(TypedDict, total=False):
+    SizeBytes: int
+    Mode: int
+    Options: list[list[str]]
 
 
 class VolumeOptions(TypedDict, total=False):
@@ -166,6 +180,37 @@ class HealthConfig(TypedDict, total=False):
     Retries: int
     StartPeriod: int
     StartInterval: int
+
+
+class DNSConfig(TypedDict, total=False):
+    Nameservers: list[str]
+    Search: list[str]
+    Options: list[str]
+
+
+class Privileges(TypedDict, total=False):
+    CredentialSpec: None
+    SELinuxContext: SELinuxContext | None
+    NoNewPrivileges: bool
+    Seccomp: Seccomp
+    AppArmor: AppArmor
+
+
+class SELinuxContext(TypedDict, total=False):
+    Disable: bool
+    User: str
+    Role: str
+    Type: str
+    Level: str
+
+
+class Seccomp(TypedDict, total=False):
+    Mode: str
+    Profile: str
+
+
+class AppArmor(TypedDict, total=False):
+    Mode: str
 
 
 class Ulimit(TypedDict, total=False):
@@ -240,6 +285,11 @@ class NetworkAttachmentConfig(TypedDict, total=False):
     Aliases: list[str]
     DriverOpts: dict[str, str]
     IPv4Address: str
+
+
+class NetworkAttachmentSpec(TypedDict, total=False):
+    Names: list[str]
+    Nameservers: list[str]
 
 
 class HostOptions(TypedDict, total=False):

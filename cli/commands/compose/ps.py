@@ -14,7 +14,8 @@ from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot, take_snapshot
 from pyswarm.cli.deploy.waiting.health import has_health_check
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import UsageError
-from pyswarm.cli.shared.output import Row, emit_lines, list_rows, natural, parse_filters
+from pyswarm.cli.shared.json_objects import JsonObject
+from pyswarm.cli.shared.output import emit_lines, list_rows, natural, parse_filters
 from pyswarm.cli.shared.units import ago
 from pyswarm.cli.specs.ports import host_ports, published_ports
 from pyswarm.cli.specs.schedule import is_idle, next_run
@@ -89,14 +90,14 @@ def ps(
         rows = [row for row in rows if row["State"] in wanted]
     elif not every:
         rows = [row for row in rows if row["State"] != "exited"]
-    rows.sort(key=lambda row: natural(row["Name"]))
+    rows.sort(key=lambda row: natural(str(row["Name"])))
     if quiet or only_services:
-        emit_lines(dict.fromkeys(filter(None, (row["Service" if only_services else "ID"] for row in rows))))
+        emit_lines(dict.fromkeys(filter(None, (str(row["Service" if only_services else "ID"]) for row in rows))))
     else:
         list_rows(rows, _COLUMNS, form, _DEFAULT)
 
 
-def _row(project: str, service: Service, task: Task, snapshot: ProjectSnapshot, no_trunc: bool) -> Row:
+def _row(project: str, service: Service, task: Task, snapshot: ProjectSnapshot, no_trunc: bool) -> JsonObject:
     status, container = task["Status"], task["Spec"]["ContainerSpec"]
     name, state = service["Spec"]["Name"], container_state(task)
     # A task with a health check runs once it is healthy, and is stopped when it no longer is.
@@ -126,7 +127,7 @@ def _row(project: str, service: Service, task: Task, snapshot: ProjectSnapshot, 
     }
 
 
-def _idle_row(project: str, service: Service, no_trunc: bool) -> Row:
+def _idle_row(project: str, service: Service, no_trunc: bool) -> JsonObject:
     """Returns the row of ``compose ps`` for a service that runs on a cron schedule and is between two runs. The
     row shows the time of the next run.
     """

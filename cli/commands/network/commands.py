@@ -1,9 +1,11 @@
 """The commands ``pyswarm network create``, ``ls``, ``inspect``, ``rm`` and ``prune``."""
 
+from __future__ import annotations
+
 import json
 from collections.abc import Iterator
 from ipaddress import ip_address, ip_network
-from typing import Any
+from typing import TYPE_CHECKING, Literal
 from urllib.parse import quote
 
 import click
@@ -15,6 +17,9 @@ from pyswarm.cli.shared.key_values import pairs
 from pyswarm.cli.shared.labels import warn_of_labels
 from pyswarm.cli.shared.output import Row, each, emit, list_rows, natural, parse_filters, truncated_id, warn
 from pyswarm.cli.shared.output import inspect as print_inspected
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.objects import IPAMConfig, NetworkSpec
 
 _COLUMNS = {
     "ID": "NETWORK ID", "Name": "NAME", "Driver": "DRIVER", "Scope": "SCOPE", "CreatedAt": "CREATED AT",
@@ -39,25 +44,29 @@ def _auxiliary(given: tuple[str, ...]) -> Iterator[tuple[str, dict[str, str]]]:
 
 def _ipam(
     subnets: tuple[str, ...], ranges: tuple[str, ...], gateways: tuple[str, ...], auxiliary: tuple[str, ...]
-) -> list[dict[str, Any]]:
+) -> list[IPAMConfig]:
     """Returns the IPAM configuration for the options of ``network create``, with one entry for each subnet. The
     daemon validates it, as for every client.
     """
     if (gateways or ranges or auxiliary) and not subnets:
         raise UsageError("every ip-range, gateway or aux-address must have a corresponding subnet")
-    config: list[dict[str, Any]] = [{"Subnet": text} for text in subnets]
-    for what, key, given in (("ranges", "IPRange", ranges), ("gateways", "Gateway", gateways)):
+    config: list[IPAMConfig] = [{"Subnet": text} for text in subnets]
+
+    def put(key: Literal["IPRange", "Gateway"], what: str, given: tuple[str, ...]) -> None:
         for text in given:
             entry = _entry_for(text, config)
             if key in entry:
                 raise UsageError(f"cannot configure multiple {what} ({text}, {entry[key]}) on the same subnet")
             entry[key] = text
+
+    put("IPRange", "ranges", ranges)
+    put("Gateway", "gateways", gateways)
     for addr, named in _auxiliary(auxiliary):
         _entry_for(addr, config).setdefault("AuxiliaryAddresses", {}).update(named)
     return config
 
 
-def _entry_for(text: str, config: list[dict[str, Any]]) -> dict[str, Any]:
+def _entry_for(text: str, config: list[IPAMConfig]) -> IPAMConfig:
     """Returns the IPAM entry whose subnet contains the address or range ``text``. If none does, returns the first
     entry, and the daemon reports the error.
     """
@@ -106,7 +115,7 @@ def create(
     subnet: tuple[str, ...],
 ) -> None:
     """Create a network."""
-    body = {
+    body: NetworkSpec = {
         "Name": name,
         "CheckDuplicate": True,
         "Driver": driver,

@@ -10,8 +10,8 @@ import click
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.parsing.base import command, may_be_stale, pass_client
 from pyswarm.cli.shared.errors import CliError, DaemonError
+from pyswarm.cli.shared.json_objects import JsonObject
 from pyswarm.cli.shared.output import (
-    Row,
     each,
     emit,
     emit_lines,
@@ -99,7 +99,7 @@ def ls(client: Client, filters: tuple[str, ...], form: str | None, quiet: bool) 
     swarm = client.get("/info")["Swarm"]
     root = (swarm.get("Cluster") or {}).get("TLSInfo")
     in_table = form in (None, "", "table")
-    rows: list[Row] = []
+    rows: list[JsonObject] = []
     for node in nodes:
         mark = " *" if node["ID"] == (client.host.own_node_id or swarm["NodeID"]) else ""
         rows.append(

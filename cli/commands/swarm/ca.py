@@ -19,7 +19,7 @@ from pyswarm.cli.shared.units import parse_duration
 from pyswarm.common.system.text_files import text_of
 
 if TYPE_CHECKING:
-    from pyswarm.cli.api.types.objects import Node, Swarm, TLSInfo
+    from pyswarm.cli.api.types.objects import ExternalCA, Node, Swarm, SwarmSpec, TLSInfo
 
 _POLL_S = 0.2
 #: How long the wait for a rotation goes on while the daemon answers with status 503, as when managers restart.
@@ -42,7 +42,7 @@ def _pem(path: str) -> str:
     return "\n".join(line.strip() for line in with_line_feeds(text).split("\n"))
 
 
-def parse_external_ca(text: str) -> dict[str, Any]:
+def parse_external_ca(text: str) -> ExternalCA:
     """Parses a value of ``--external-ca``, such as ``protocol=cfssl,url=https://...``, into the API's object.
     ``cacert=FILE`` names the CA's root certificate. Raises ValueError.
     """
@@ -50,7 +50,7 @@ def parse_external_ca(text: str) -> dict[str, Any]:
         fields = next(csv.reader([text]), [])
     except csv.Error as exc:
         raise ValueError(str(exc)) from exc
-    ca: dict[str, Any] = {}
+    ca: ExternalCA = {}
     options: dict[str, str] = {}
     for field in fields:
         key, separator, value = field.partition("=")
@@ -107,7 +107,8 @@ def ca(client: Client, detach: bool, quiet: bool, rotate: bool, **given: Any) ->
                 raise UsageError(f"`--{name}` flag requires the `--rotate` flag to update the CA")
         _print_root(client.get("/swarm"))
         return
-    cert, key, external = _pem_of_option(given["ca_cert"]), _pem_of_option(given["ca_key"]), given["external_ca"]
+    cert, key = _pem_of_option(given["ca_cert"]), _pem_of_option(given["ca_key"])
+    external: tuple[ExternalCA, ...] = given["external_ca"]
     if external and not cert:
         raise UsageError(
             "rotating to an external CA requires the `--ca-cert` flag to specify the external CA's cert - to add "
@@ -121,7 +122,7 @@ def ca(client: Client, detach: bool, quiet: bool, rotate: bool, **given: Any) ->
             "the --ca-cert flag requires that a --ca-key flag and/or --external-ca flag be provided as well"
         )
     present = swarm["Spec"].get("CAConfig", {})
-    config: dict[str, object] = dict(present)
+    config = present.copy()
     if given["cert_expiry"]:
         config["NodeCertExpiry"] = given["cert_expiry"]
     if external:
@@ -130,7 +131,8 @@ def ca(client: Client, detach: bool, quiet: bool, rotate: bool, **given: Any) ->
         config |= {"SigningCACert": cert, "SigningCAKey": key}
     else:
         config["ForceRotate"] = present.get("ForceRotate", 0) + 1
-    client.post("/swarm/update", {**swarm["Spec"], "CAConfig": config}, version=str(swarm["Version"]["Index"]))
+    spec: SwarmSpec = {**swarm["Spec"], "CAConfig": config}
+    client.post("/swarm/update", spec, version=str(swarm["Version"]["Index"]))
     if not detach and _wait_rotated(client, Display(quiet)):
         _print_root(client.get("/swarm"))
 
@@ -157,7 +159,7 @@ def _wait_rotated(client: Client, display: Display) -> bool:
     presses Ctrl-C, which ends only the wait, as with docker.
     """
 
-    def ask() -> tuple[Any, list[Any]]:
+    def ask() -> tuple[Swarm, list[Node]]:
         return client.get("/swarm"), client.listed("nodes")
 
     try:

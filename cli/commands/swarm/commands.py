@@ -15,6 +15,7 @@ from pyswarm.cli.commands.swarm.lock import print_unlock_command
 from pyswarm.cli.commands.swarm.policy import apply_policy, policy_options
 from pyswarm.cli.parsing.base import ParsedType, command, pass_client, together
 from pyswarm.cli.shared.errors import CliError, UsageError
+from pyswarm.cli.shared.json_objects import without_keys
 from pyswarm.cli.shared.output import emit, warn
 from pyswarm.cli.shared.units import parse_duration, parse_int, parse_uint
 from pyswarm.cli.specs.backups import apply_backup_interval, backup_option
@@ -29,7 +30,7 @@ from pyswarm.common.docker.encrypted_option import asks_encryption
 from pyswarm.common.text import escaped
 
 if TYPE_CHECKING:
-    from pyswarm.cli.api.types.objects import Network
+    from pyswarm.cli.api.types.objects import ExternalCA, Network, SwarmSpec
 
 _DURATION = ParsedType("duration", parse_duration)
 _UINT = ParsedType("uint", parse_uint)
@@ -37,23 +38,22 @@ _INT = ParsedType("int", parse_int)
 _AVAILABILITY = click.Choice(["active", "pause", "drain"])
 _LEAVING = "Leaving: the tasks on this host are stopped first, which takes about 10 s if they ignore SIGTERM."
 
-#: The section and the key in a swarm's spec that each option sets.
-_SETTINGS = {
-    "cert_expiry": ("CAConfig", "NodeCertExpiry"),
-    "dispatcher_heartbeat": ("Dispatcher", "HeartbeatPeriod"),
-    "max_snapshots": ("Raft", "KeepOldSnapshots"),
-    "snapshot_interval": ("Raft", "SnapshotInterval"),
-    "task_history_limit": ("Orchestration", "TaskHistoryRetentionLimit"),
-}
 
-
-def _settings(spec: dict[str, Any], given: Mapping[str, Any]) -> dict[str, Any]:
-    """Copies the given options that each set one field of a swarm's spec, such as ``--cert-expiry`` (see
-    ``_SETTINGS``), into ``spec`` in place, and returns the spec.
+def _settings(spec: SwarmSpec, given: Mapping[str, Any]) -> SwarmSpec:
+    """Returns a copy of a swarm's spec with the given options that each set one field, such as
+    ``--cert-expiry``.
     """
-    for setting, (part, name) in _SETTINGS.items():
-        if given[setting] is not None:
-            spec[part] = {**spec.get(part, {}), name: given[setting]}
+    spec = spec.copy()
+    if (expiry_ns := given["cert_expiry"]) is not None:
+        spec["CAConfig"] = {**spec.get("CAConfig", {}), "NodeCertExpiry": expiry_ns}
+    if (period_ns := given["dispatcher_heartbeat"]) is not None:
+        spec["Dispatcher"] = {**spec.get("Dispatcher", {}), "HeartbeatPeriod": period_ns}
+    if (snapshots := given["max_snapshots"]) is not None:
+        spec["Raft"] = {**spec.get("Raft", {}), "KeepOldSnapshots": snapshots}
+    if (entries := given["snapshot_interval"]) is not None:
+        spec["Raft"] = {**spec.get("Raft", {}), "SnapshotInterval": entries}
+    if (limit := given["task_history_limit"]) is not None:
+        spec["Orchestration"] = {**spec.get("Orchestration", {}), "TaskHistoryRetentionLimit": limit}
     return spec
 
 
@@ -76,19 +76,20 @@ def _log_driver_options(function: Callable[..., Any]) -> Callable[..., Any]:
     )(function)
 
 
-def _apply_log_driver(spec: dict[str, Any], driver: str | None, options: tuple[tuple[str, str], ...]) -> None:
+def _apply_log_driver(spec: SwarmSpec, driver: str | None, options: tuple[tuple[str, str], ...]) -> None:
     """Sets the default log driver in a swarm's spec, in place. An empty ``driver`` removes the default, and None
     leaves it unchanged.
     """
     if options and not driver:
         raise UsageError("--log-opt needs --log-driver")
     if driver is not None:
-        chosen = {"LogDriver": {"Name": driver, "Options": dict(options)}} if driver else {}
-        others = {k: v for k, v in (spec.get("TaskDefaults") or {}).items() if k != "LogDriver"}
-        spec["TaskDefaults"] = {**others, **chosen}
+        defaults = without_keys(spec.get("TaskDefaults") or {}, ["LogDriver"])
+        if driver:
+            defaults["LogDriver"] = {"Name": driver, "Options": dict(options)}
+        spec["TaskDefaults"] = defaults
 
 
-def _apply_external_cas(spec: dict[str, Any], given: tuple[dict[str, Any], ...]) -> None:
+def _apply_external_cas(spec: SwarmSpec, given: tuple[ExternalCA, ...]) -> None:
     """Replaces the external CAs in a swarm's spec with the given ones, if any are given."""
     if given:
         spec["CAConfig"] = {**spec.get("CAConfig", {}), "ExternalCAs": list(given)}
@@ -308,7 +309,7 @@ def update(client: Client, **given: Any) -> None:
 
     heartbeat = given["heartbeat_url"] and heartbeat_url(given["heartbeat_url"])
     swarm = client.get("/swarm")
-    spec = _settings(dict(swarm["Spec"]), given)
+    spec = _settings(swarm["Spec"], given)
     _apply_external_cas(spec, given["external_ca"])
     apply_policy(spec, given)
     apply_https(spec, given_https(given))

@@ -2,8 +2,10 @@
 may use.
 """
 
+from __future__ import annotations
+
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -11,7 +13,8 @@ from pyswarm.cli.parsing.base import ParsedType, together
 from pyswarm.cli.parsing.spellings import comma_separated
 from pyswarm.cli.shared.errors import UsageError
 
-Policy = dict[str, Any]
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.objects import Policy, SwarmSpec
 
 
 def _permission(text: str) -> str:
@@ -56,7 +59,7 @@ def policy_options(function: Callable[..., Any]) -> Callable[..., Any]:
     return together(*_OPTIONS)(function)
 
 
-def apply_policy(spec: dict[str, Any], given: Mapping[str, Any]) -> None:
+def apply_policy(spec: SwarmSpec, given: Mapping[str, Any]) -> None:
     """Applies the options ``--allow``, ``--allow-on`` and ``--disallow`` to the policy in a swarm's spec, in
     place.
 
@@ -95,7 +98,7 @@ def _changed(present: Policy, given: Mapping[str, Any]) -> Policy:
     return {"Allowed": sorted(allowed - set(given["disallow"])), "Nodes": nodes}
 
 
-def policy_lines(spec: Mapping[str, Any]) -> list[str]:
+def policy_lines(spec: SwarmSpec) -> list[str]:
     """Returns the lines of ``pyswarm info`` that list the host features, such as privileged containers, which the
     swarm allows its services; empty if the swarm's spec has no ``Policy``.
     """

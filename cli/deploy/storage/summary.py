@@ -30,7 +30,7 @@ from pyswarm.common.volumes.names import is_path
 from pyswarm.common.volumes.settings import parse_interval
 
 if TYPE_CHECKING:
-    from pyswarm.cli.api.types.objects import Volume
+    from pyswarm.cli.api.types.objects import SwarmSpec, Volume
 
 Json = Mapping[str, Any]
 
@@ -49,7 +49,7 @@ def print_protection(client: Client, specs: Sequence[Json]) -> None:
     # The project is deployed already, so a failure of these requests must not fail the command.
     with suppress(DaemonError):
         volumes: list[Volume] = []
-        swarm_spec: Json = {}
+        swarm_spec: SwarmSpec = {}
         # Any service may have data in a volume of its image.
         if services := [spec["Name"] for spec in specs]:
             volumes = client.get("/pyswarm/volumes", filters=json.dumps({"service": services}))["Volumes"]

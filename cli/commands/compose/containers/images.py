@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypedDict
 
 import click
 
@@ -14,7 +14,7 @@ from pyswarm.cli.commands.compose.targets import services_argument, targets
 from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.cli.shared.output import Row, emit, emit_lines, fail_with, table, truncated_id, warn
+from pyswarm.cli.shared.output import emit, emit_lines, fail_with, table, truncated_id, warn
 from pyswarm.cli.shared.units import ago, human_size
 from pyswarm.cli.tasks.running import RunningTask, ask_each
 from pyswarm.common.docker.architecture import architecture
@@ -24,6 +24,18 @@ if TYPE_CHECKING:
 
 _HEADINGS = ("CONTAINER", "REPOSITORY", "TAG", "PLATFORM", "IMAGE ID", "SIZE", "CREATED")
 _UNKNOWN = "N/A"
+
+
+class _ImageRow(TypedDict, total=False):
+    """One line of ``compose images``, with the keys of its JSON format."""
+
+    ID: str
+    ContainerName: str
+    Repository: str
+    Tag: str
+    Platform: str
+    Size: int
+    Created: str
 
 
 @command("images", "pyswarm compose images\npyswarm compose images -q web")
@@ -70,12 +82,12 @@ def _details(client: Client, tasks: list[Task]) -> tuple[dict[RunningTask, dict[
     return {task: by_id.get(answer["Image"], {"Id": answer["Image"]}) for task, answer in answers}, errors
 
 
-def _row(task: Task, snapshot: ProjectSnapshot, image: dict[str, Any]) -> Row:
+def _row(task: Task, snapshot: ProjectSnapshot, image: dict[str, Any]) -> _ImageRow:
     name = task["Spec"]["ContainerSpec"]["Image"].partition("@")[0]
     repository, _, tag = name.rpartition(":") if ":" in name.rpartition("/")[2] else (name, "", "")
     node = snapshot.nodes.get(task["NodeID"])
     machine = node["Description"].get("Platform", {}).get("Architecture", "") if node is not None else ""
-    row = {
+    row: _ImageRow = {
         "ID": image.get("Id", ""),
         "ContainerName": snapshot.name(task),
         "Repository": repository,
@@ -88,7 +100,7 @@ def _row(task: Task, snapshot: ProjectSnapshot, image: dict[str, Any]) -> Row:
     return row
 
 
-def _cells(row: Row) -> list[str]:
+def _cells(row: _ImageRow) -> list[str]:
     return [
         row["ContainerName"],
         row["Repository"],

@@ -1,11 +1,13 @@
-"""The client's types of the API's objects have the keys that the gateway's views produce, and no others."""
+"""The client's types of the API's objects have the keys that the gateway shows or accepts, and no others."""
 
+import asyncio
 import subprocess
 import sys
 from collections.abc import Iterator
 from datetime import UTC, datetime
-from types import UnionType
+from types import SimpleNamespace, UnionType
 from typing import Any, get_args, get_origin, get_type_hints, is_typeddict
+from unittest.mock import AsyncMock
 
 import msgspec
 from msgspec import inspect
@@ -20,7 +22,9 @@ from pyswarm.common.types.copies import TrashEntry
 from pyswarm.common.types.volume import VolumeInfo
 from pyswarm.gateway.docker_json import service_views, views
 from pyswarm.gateway.docker_json.certificates import _tls_info
+from pyswarm.gateway.docker_json.specs import network_spec, new_root
 from pyswarm.gateway.docker_json.volumes import trash_json, volume_json
+from pyswarm.gateway.routes.system import _swarm_info
 
 SCALARS = {
     inspect.StrType: "x",
@@ -85,6 +89,30 @@ def nodes() -> Iterator[views.Json]:
     yield views.node(locked, tls_info)
 
 
+def swarm_info() -> views.Json:
+    control = AsyncMock()
+    control.get_cluster.return_value = stored.Cluster(id="x")
+    control.list_nodes.return_value = [filled(stored.Node)]
+    backend = SimpleNamespace(control=AsyncMock(return_value=SimpleNamespace(reading=lambda **_options: control)))
+    node = SimpleNamespace(
+        node_id="x", addr="x", local_state="active", is_manager=True, error="", manager_addrs=(), has_session=True
+    )
+    return asyncio.run(_swarm_info(backend, node, stale=False))
+
+
+def accepted() -> Iterator[tuple[type, views.Json]]:
+    """Requests with the keys that no view has. The gateway's parsers refuse a key that they do not know."""
+    network = {
+        "Name": "x", "CheckDuplicate": True, "Driver": "overlay", "Internal": True, "Attachable": True,
+        "Ingress": True, "IPAM": {"Driver": "default"}, "Options": {"x": "x"}, "Labels": {"x": "x"},
+    }  # fmt: skip
+    assert network_spec(network).name == "x"
+    yield objects.NetworkSpec, network
+    swarm = {"CAConfig": {"SigningCACert": "x", "SigningCAKey": "y"}}
+    assert new_root(swarm) == (b"x", b"y")
+    yield objects.SwarmSpec, swarm
+
+
 def shown() -> Iterator[tuple[type, views.Json]]:
     """Views that together have every key, each with the client's type for it."""
     network, history = filled(stored.Network), filled(stored.FileHistory)
@@ -93,6 +121,7 @@ def shown() -> Iterator[tuple[type, views.Json]]:
     yield from ((objects.Node, view) for view in nodes())
     yield objects.Task, service_views.task(filled(stored.Task), {"x": network})
     yield objects.Swarm, views.swarm(filled(stored.Cluster), {})
+    yield objects.SwarmInfo, swarm_info()
     yield objects.Network, views.network(network, {}, [])
     yield objects.VolumeList, {"Volumes": [volume_json(filled(VolumeInfo, display_name="y"))], "Warnings": []}
     yield objects.TrashEntry, trash_json(filled(TrashEntry))
@@ -115,7 +144,7 @@ def keys_in(value: Any, hint: Any) -> Iterator[str]:
             yield from keys_in(inner, get_args(hint)[-1])
 
 
-def test_the_types_have_the_keys_of_the_gateways_views() -> None:
+def test_the_types_have_the_keys_of_the_gateways_json() -> None:
     declared = {
         f"{name}.{key}"
         for name, hint in (vars(objects) | vars(specs)).items()
@@ -123,7 +152,9 @@ def test_the_types_have_the_keys_of_the_gateways_views() -> None:
         for key in get_type_hints(hint)
     }
     produced = {
-        key for hint, view in shown() for key in keys_in(msgspec.json.decode(msgspec.json.encode(view)), hint)
+        key
+        for hint, view in (*shown(), *accepted())
+        for key in keys_in(msgspec.json.decode(msgspec.json.encode(view)), hint)
     }
     assert declared == produced
 

@@ -2,6 +2,7 @@
 
 from typing import Any
 
+import msgspec
 import pytest
 from support.provision import host, member, node
 
@@ -17,6 +18,7 @@ from pyswarm.cli.provision.checks import (
     why_unreached,
 )
 from pyswarm.cli.provision.facts import parse_facts
+from pyswarm.common.types.netcheck import NetworkCheck
 
 CREATED = {"Spec": {"Labels": {CREATED_LABEL: "true"}}}
 
@@ -129,7 +131,8 @@ def test_a_blocked_overlay_is_named_and_a_host_that_is_down_is_not() -> None:
         probes = [{"NodeID": other, "Ok": other in reached} for other in "abcd" if other != name and not error]
         return {"NodeID": name, "Hostname": name, "Error": error, "Reached": probes}
 
-    check = {"Nodes": [row("a", "bc"), row("b", "a"), row("c", "a"), row("d", "", "no answer")]}
+    nodes = [row("a", "bc"), row("b", "a"), row("c", "a"), row("d", "", "no answer")]
+    check = msgspec.convert({"Nodes": nodes}, NetworkCheck)
     assert why_unreached(check, "a") == ""
     assert why_unreached(check, "c") == "containers on c cannot reach b"
     assert why_unreached(check, "") == "containers on b cannot reach c"
