@@ -1,5 +1,5 @@
 """Collects a host's part of the diagnostics of ``pyswarm support``: facts about its system, the output of
-``pyswarm doctor``, its configuration and its logs.
+``pyswarm doctor``, its configuration, its logs, and the last tracebacks of pyswarm's processes.
 
 A shell script collects them, so that they can also be had over SSH from a host of any release, and without a
 daemon. Nothing is redacted here: the client does that.
@@ -18,7 +18,13 @@ TIMEOUT_S = 45.0
 #: The limits for the daemon's log and for each other file. Together they are less than a node may send as one
 #: answer.
 _LOG_BYTES, _OTHER_BYTES = 2_000_000, 200_000
+#: The limits for the end of each record of failures, and for all records together.
+_RECORD_BYTES, _FAILURES_BYTES = 70_000, 320_000
 _HEADING = "--- pyswarm support: "
+#: The part with the records of failures, each after a line with its path. They are JSON or plain text.
+FAILURES_FILE = "failures.txt"
+#: The part that has a line if the records of failures exist, but cannot be read.
+DENIED_FILE = "denied.txt"
 
 _FUNCTIONS = f"""
 set +e
@@ -29,10 +35,24 @@ log_of() {{
   pid=$(cat "$run_dir/$1.pid" 2>/dev/null) && grep -qsa -e pyswarm -e etcd "/proc/$pid/cmdline" &&
     [ -f "/proc/$pid/fd/2" ] && tail -c {_LOG_BYTES} "/proc/$pid/fd/2"
 }}
+# Prints what the processes have recorded about their failures, and the reasons that ended processes have left.
+failures() {{
+  for file in "$run_dir"/failures/*.json "$run_dir"/*.failed; do
+    [ -s "$file" ] && [ -r "$file" ] && echo "=== ${{file#"$run_dir"/}}" && last {_RECORD_BYTES} < "$file"
+  done
+}}
+denied() {{
+  for file in "$run_dir"/failures "$run_dir"/*.failed; do
+    [ -s "$file" ] && [ ! -r "$file" ] && echo "$file"
+  done
+}}
 export PYSWARM_HOST="unix://$run_dir/docker.sock"
 """
-#: The commands for each file, and how much of the end of their output is kept.
+#: The commands for each file, and how much of the end of their output is kept. New files come first, because
+#: the client of an earlier release drops what precedes the first name that it knows.
 _FILES = {
+    FAILURES_FILE: ("failures", _FAILURES_BYTES),
+    DENIED_FILE: ("denied", 1000),
     "system.txt": (
         'uname -n; uname -srvm; grep PRETTY_NAME /etc/os-release; date -u; uptime; free -m; "$@" --version; '
         'timeout 10 "$@" info',
@@ -41,7 +61,8 @@ _FILES = {
     "doctor.txt": ('timeout 25 "$@" doctor', _OTHER_BYTES),
     "pyswarmd.toml": ("sed 's/#.*//' /etc/pyswarm/pyswarmd.toml 2>/dev/null", _OTHER_BYTES),
     "pyswarmd.log": (
-        "log_of pyswarmd || timeout 5 journalctl --unit pyswarmd --lines 10000 --output cat --no-pager",
+        "log_of pyswarmd || "
+        "timeout 5 journalctl --unit pyswarmd --lines 10000 --output cat --no-pager --quiet 2>/dev/null",
         _LOG_BYTES,
     ),
     "etcd.log": (f"log_of etcd || tail -c {_LOG_BYTES} /var/lib/pyswarm/etcd/etcd.log 2>/dev/null", _OTHER_BYTES),
@@ -49,9 +70,8 @@ _FILES = {
 
 
 def report_script(run_dir: str, *pyswarm: str) -> str:
-    """Returns the shell script that prints a host's diagnostics for ``pyswarm support``: facts about its system,
-    the output of ``pyswarm doctor``, its configuration and its logs. ``pyswarm`` is the command that runs the
-    client on the host.
+    """Returns the shell script that prints a host's diagnostics for ``pyswarm support``. ``pyswarm`` is the
+    command that runs the client on the host.
     """
     parts = (
         f"echo '{_HEADING}{name}'; {{ {commands}; }} 2>&1 | last {max_bytes}\n"

@@ -22,6 +22,14 @@ MUTANTS: tuple[Mutant, ...] = (
         _PRIVATE,
     ),
     safeguard(
+        "support-keeps-escaped-tracebacks",
+        "a value that a traceback quotes is removed, although the host has stored the traceback as JSON",
+        "_parsed",
+        "readable_records(files[FAILURES_FILE])",
+        "files[FAILURES_FILE]",
+        _PRIVATE,
+    ),
+    safeguard(
         "support-reads-any-process",
         "a stale pid file does not bring an application's log into the archive",
         "_FUNCTIONS",

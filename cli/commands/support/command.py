@@ -4,6 +4,7 @@ report.
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
+from contextlib import closing
 from datetime import UTC, datetime
 from itertools import chain
 from pathlib import Path
@@ -23,7 +24,13 @@ from pyswarm.cli.shared.output import emit_lines, warn
 from pyswarm.cli.shared.output_files import write_file
 from pyswarm.common.version import VERSION
 
-_MAX_NAMED = 10
+_MAX_NAMED = 15
+#: A daemon that has not told its version after this time counts as down.
+_PROBE_TIMEOUT_S = 40.0
+_NOT_ALL_REDACTED = (
+    "the services could not be read, so the values of their variables are not redacted where an error quotes "
+    "them: look through the logs and tracebacks before you publish the archive"
+)
 _REMEDY = "to include a missing host, add --ssh USER@HOST, or run 'pyswarm support' on it"
 
 
@@ -49,9 +56,10 @@ _REMEDY = "to include a missing host, add --ssh USER@HOST, or run 'pyswarm suppo
 def support(client: Client, output: str | None, nodes: tuple[str, ...], destinations: tuple[str, ...]) -> None:
     """Write an archive for a bug report.
 
-    It has versions, the swarm's state, checks and the daemons' logs of all hosts. It has no logs of applications,
-    secrets, configs, tokens, commands or values of variables and of services' labels, but it does have names and
-    addresses. What cannot be collected is left out, with a warning. Nothing is sent anywhere.
+    It has versions, the swarm's state, checks, and the daemons' logs and tracebacks of all hosts. It has no logs
+    of applications, secrets, configs, tokens, commands or values of variables and of services' labels, but it does
+    have names and addresses. What cannot be collected, as on a worker or while the daemon is down, is left out,
+    with a warning. Nothing is sent anywhere.
     """
     destinations = tuple(map(destination_of, destinations))
     root = f"pyswarm-support-{datetime.now(UTC):%Y%m%d-%H%M%S}"
@@ -64,11 +72,17 @@ def support(client: Client, output: str | None, nodes: tuple[str, ...], destinat
     for name, answer in sorted(state.answers.items()):
         archive.add_answer(name, answer)
     missing_hosts = {}
+    gaps: dict[str, str] = {}
+    if "nodes" not in state.answers:
+        missing_hosts["the other hosts"] = "only a manager that runs can list and reach them"
     for report in reports:
         archive.add_host(report.hostname, report.files)
         if report.error:
             missing_hosts[f"host {report.hostname}"] = report.error
-    warnings = [*_by_cause(state.errors), *_by_cause(missing_hosts)]
+        gaps |= {f"{item} of {report.hostname}": reason for item, reason in report.gaps}
+    warnings = [*_by_cause(state.errors), *_by_cause(missing_hosts), *_by_cause(gaps)]
+    if "services" not in state.answers:
+        warnings.append(_NOT_ALL_REDACTED)
     if state.stale:
         warnings.append(f"no leader answered, so these may be stale: {', '.join(sorted(state.stale))}")
     archive.add_text("summary.txt", "\n".join([f"Written by pyswarm {VERSION}", *warnings, ""]))
@@ -83,19 +97,18 @@ def support(client: Client, output: str | None, nodes: tuple[str, ...], destinat
 
 
 def _state(client: Client, *, has_other_sources: bool) -> SwarmAnswers:
-    """Collects the swarm's state from the daemon. If the daemon is down, raises NoDaemon, unless
+    """Collects the swarm's state from the daemon. If the daemon is down or hangs, raises NoDaemon, unless
     ``has_other_sources`` says that logs can be collected without it; the result then has only the error.
     """
     try:
-        client.get("/version")
+        with closing(client.another(_PROBE_TIMEOUT_S)) as probe:
+            probe.get("/version")
     except NoDaemon as exc:
         if not has_other_sources:
             raise
         return SwarmAnswers({}, {"the swarm's state": str(exc)}, [])
     except DaemonError:
         pass  # its engine is down, and the daemon can tell the rest
-    finally:
-        client.close()
     client.host.announce()
     return swarm_state(client.host)
 

@@ -11,20 +11,33 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.endpoint import DAEMON_DATA_DIRECTORY, DEFAULT_SOCKET, DaemonEndpoint
 from pyswarm.cli.api.host import DaemonHost
 from pyswarm.cli.api.ssh_host import SshHost
+from pyswarm.cli.commands.support.failure_records import readable_records
 from pyswarm.cli.commands.support.state import SwarmAnswers, in_parallel
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.errors import Unavailable
-from pyswarm.common.nodes.host_report import collect_report, files_in, hostname_in, report_script
+from pyswarm.common.nodes.host_report import (
+    DENIED_FILE,
+    FAILURES_FILE,
+    collect_report,
+    files_in,
+    hostname_in,
+    report_script,
+)
 
 _PATH = "/pyswarm/support"
+#: The files by which a daemon's run directory is known, also after the daemon has crashed or was stopped.
+_TRACES_OF_A_DAEMON = ("pyswarmd.pid", "daemon.failed", "containers/docker.sock")
 
 
 class HostReport(NamedTuple):
-    """The logs and check results of one host by file name, or the error that kept them from being collected."""
+    """The logs and check results of one host by file name, or the error that kept them from being collected.
+    ``gaps`` has each item that the files lack, such as "the log", with the reason.
+    """
 
     hostname: str
     files: dict[str, str]
     error: str = ""
+    gaps: tuple[tuple[str, str], ...] = ()
 
 
 def local_run_dir(endpoint: DaemonEndpoint) -> str:
@@ -36,7 +49,8 @@ def local_run_dir(endpoint: DaemonEndpoint) -> str:
     socket = os.path.abspath(endpoint.url.removeprefix("unix://"))
     is_installed = os.path.exists(DAEMON_DATA_DIRECTORY) and socket == DEFAULT_SOCKET
     run_dir = os.path.dirname(socket)
-    return run_dir if is_installed or os.path.exists(os.path.join(run_dir, "pyswarmd.pid")) else ""
+    has_run = any(os.path.exists(os.path.join(run_dir, name)) for name in _TRACES_OF_A_DAEMON)
+    return run_dir if is_installed or has_run else ""
 
 
 def over_ssh(destination: str) -> HostReport:
@@ -62,14 +76,15 @@ def through_swarm(
     """
     info = state.answers.get("info", {})
     own_id = info.get("Swarm", {}).get("NodeID", "")
-    others = [node for node in _chosen(state.answers.get("nodes", []), refs) if node["ID"] != own_id]
+    chosen = _chosen(state.answers["nodes"], refs) if "nodes" in state.answers else []
+    others = [node for node in chosen if node["ID"] != own_id]
 
     def report(client: Client, node: Any) -> HostReport:
         hostname = _hostname(node) if node else info.get("Name", str(host))
         if node and "nodes" in state.stale:
             return HostReport(hostname, {}, "the swarm has no leader, which alone reaches other hosts")
         try:
-            text = client.get(_PATH, node=node["ID"])["Report"] if node else _own_report(client)
+            text = client.get(_PATH, node=node["ID"])["Report"] if node else _own_report(client, state)
         except (CliError, Unavailable) as exc:
             return HostReport(hostname, {}, str(exc))
         return _parsed(text, hostname if node else "")
@@ -78,16 +93,19 @@ def through_swarm(
     return in_parallel(host, report, [*own, *(node for node in others if _hostname(node) not in known)])
 
 
-def _own_report(client: Client) -> str:
+def _own_report(client: Client, state: SwarmAnswers) -> str:
     """Returns the logs and check results of the daemon's own host as one text. If the daemon cannot give them and
     is installed on this host, collects them directly.
     """
-    try:
-        return str(client.get(_PATH)["Report"])
-    except CliError:  # the daemon is down, or of an earlier release
-        if run_dir := local_run_dir(client.host.endpoint):
-            return collect_report(run_dir).decode(errors="replace")
-        raise
+    run_dir = local_run_dir(client.host.endpoint)
+    # A daemon that has answered nothing may hang, and is not waited for again.
+    if state.answers or not run_dir:
+        try:
+            return str(client.get(_PATH)["Report"])
+        except CliError:  # the daemon is down, or of an earlier release
+            if not run_dir:
+                raise
+    return collect_report(run_dir).decode(errors="replace")
 
 
 def _chosen(nodes: list[Any], refs: Sequence[str]) -> list[Any]:
@@ -112,4 +130,16 @@ def _hostname(node: Any) -> str:
 
 def _parsed(report: str, hostname: str = "") -> HostReport:
     files = files_in(report)
-    return HostReport(hostname or hostname_in(files), files, "" if files else "its report is empty")
+    hostname = hostname or hostname_in(files)
+    if not files:
+        return HostReport(hostname, {}, "its report is empty")
+    gaps = []
+    if files.pop(DENIED_FILE, ""):
+        gaps.append(("the tracebacks", "only root can read them, so run this command with sudo"))
+    if "pyswarmd.log" not in files:
+        gaps.append(("the log", "it is neither in a journal that can be read, nor in a file of a running daemon"))
+    if "doctor.txt" not in files:
+        gaps.append(("the checks", "'pyswarm doctor' has not ended in time"))
+    if FAILURES_FILE in files:
+        files[FAILURES_FILE] = readable_records(files[FAILURES_FILE])
+    return HostReport(hostname, files, gaps=tuple(gaps))

@@ -4,6 +4,8 @@ replaced, as this machine is no host. ``tests/e2e/test_status_faults.py`` has re
 import asyncio
 import json
 import os
+import re
+import socket
 import subprocess
 import sys
 from collections.abc import AsyncIterator
@@ -18,10 +20,15 @@ from support.support_archive import files_of, leaks
 from support.user_api import UserApi, serving_users
 
 from pyswarm.agent.leader.queries import QueryFeed
+from pyswarm.cli.commands.support import command
 from pyswarm.cli.main import root
 from pyswarm.cli.shared.errors import NoDaemon
 from pyswarm.common.nodes.host_report import collect_report, files_in
+from pyswarm.common.runtime.failures import FailureRecord
+from pyswarm.common.runtime.process_end import reason_file
+from pyswarm.common.runtime.shared_failures import SharedFailures, failures_dir, write_json
 from pyswarm.common.types import NodeState, NodeStatus, Task, TaskState, TaskStatus
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.proto import queries
 
@@ -144,6 +151,52 @@ async def test_without_a_daemon_it_has_this_hosts_log(tmp_path: Path) -> None:
     assert "left out the swarm's state: Cannot connect" in warnings
 
 
+def record_failures(run_dir: Path, message: str) -> None:
+    """Writes the records of a part that has failed with ``message``, and of a daemon that has died of it."""
+    record = FailureRecord()
+    record.report("overlay.mesh", ValueError(message), FailedObject("service", "s1"))
+    write_json(failures_dir(run_dir) / "daemon.json", SharedFailures(record.failing(), record.tracebacks()))
+    reason_file(run_dir, "daemon").write_text(f"KeyError in pyswarm.daemon.main\nKeyError: {message}")
+
+
+async def test_after_a_crash_it_has_the_tracebacks_and_says_what_is_missing(tmp_path: Path) -> None:
+    record_failures(tmp_path, "first line\nsecond line")
+    (tmp_path / "journal").write_text("")
+    files, warnings = await archive(f"unix://{tmp_path}/docker.sock", "--node", "w1")
+    records = files["hosts/h1/failures.txt"]
+    assert re.search(r"part: overlay.mesh\nat: 20\S+ \S+ UTC\ntext:\nValueError: first line\nsecond", records)
+    assert "=== daemon.failed\nKeyError in pyswarm.daemon.main\n" in records
+    for said in (warnings, files["summary.txt"]):
+        assert "left out the log of h1: " in said
+        assert "left out the other hosts: " in said
+        assert "the values of their variables are not redacted" in said
+
+
+async def test_the_tracebacks_of_a_record_that_is_too_long_are_kept(tmp_path: Path) -> None:
+    record = FailureRecord()
+    for number in range(1000):
+        record.report("overlay.mesh", ValueError("a\nbug"), FailedObject("service", str(number)))
+    write_json(failures_dir(tmp_path) / "manager.json", SharedFailures(record.failing(), record.tracebacks()))
+    (tmp_path / "pyswarmd.pid").write_text("0")
+    files, _ = await archive(f"unix://{tmp_path}/docker.sock")
+    assert "text:\nValueError: a\nbug\n" in files["hosts/h1/failures.txt"]
+
+
+async def test_a_daemon_that_hangs_counts_as_down(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(command, "_PROBE_TIMEOUT_S", 0.1)
+    (tmp_path / "pyswarmd.pid").write_text("0")
+    with socket.create_server(str(tmp_path / "docker.sock"), family=socket.AF_UNIX):
+        files, warnings = await archive(f"unix://{tmp_path}/docker.sock")
+    assert files["hosts/h1/pyswarmd.log"] == STARTED
+    assert "left out the swarm's state: " in warnings
+
+
+async def test_it_fails_if_the_archive_cannot_be_written(tmp_path: Path) -> None:
+    (tmp_path / "pyswarmd.pid").write_text("0")
+    done = await pyswarm(f"unix://{tmp_path}/docker.sock", "support", "--output", "missing/report.tar.gz")
+    assert str(done.exception).startswith("cannot write missing/report.tar.gz: ")
+
+
 async def test_nothing_private_is_in_the_archive(api: UserApi, tmp_path: Path) -> None:
     host = api.rig.host
     for kind in ("secret", "config"):
@@ -165,8 +218,11 @@ async def test_nothing_private_is_in_the_archive(api: UserApi, tmp_path: Path) -
     await api.cluster.store.update(lambda tx: tx.create(Task(id="t1", service_id=service.id, status=failed)))
     quoting = json.dumps({"event": "cannot start", "reason": 'invalid value planted-"variable"'})
     (tmp_path / "journal").write_text(f"{quoting}\nexec: planted-entrypoint\njoin SWMTKN-1-planted-token\n")
+    # In a record's JSON, the quotes that Python has escaped are escaped again.
+    record_failures(tmp_path, f"""invalid {'planted-"variable"'!r} in {json.dumps('planted-"variable"')}""")
 
     files, _ = await archive(host)
+    assert "ValueError: invalid '<redacted>' in \"<redacted>\"" in files["hosts/w1/failures.txt"]
     # The second text is the first in base64. The short PIN has a character that no random ID or key contains.
     assert leaks(files, ["planted", "cGxhbnRlZC", "q#7"]) == []
     (shown,) = json.loads(files["swarm/services.json"])
