@@ -3,11 +3,16 @@
 With the digest in the spec, all hosts run the same version, and an update notices a new version.
 """
 
-from typing import Any
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.errors import DaemonError, NoAnswer
 from pyswarm.common.docker.image import is_image_reference, registry_of, with_tag
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.specs import Platform, TaskSpec
 
 #: How long to wait for a registry. Registries answer in a second or two, but an engine that cannot reach one may
 #: try for 20 seconds.
@@ -26,7 +31,7 @@ class ImageResolver:
         self._silent: set[str] = set()
         self._reported: set[str] = set()
 
-    def put(self, template: dict[str, Any], image: str, auth: str, *, ask: bool) -> list[str]:
+    def put(self, template: TaskSpec, image: str, auth: str, *, ask: bool) -> list[str]:
         """Sets the image in a service's ``TaskTemplate``, in place, and returns a list of warnings.
 
         With ``ask``, the image's registry is asked: an image without a digest gets its present digest, and the
@@ -52,7 +57,7 @@ class ImageResolver:
             template["Placement"] = {**(template.get("Placement") or {}), "Platforms": platforms}
         return []
 
-    def platforms(self, image: str, auth: str) -> list[dict[str, str]]:
+    def platforms(self, image: str, auth: str) -> list[Platform]:
         """Returns the image's platforms as a service's placement has them, or none if the lookup fails."""
         found = self.find(image, auth) or {}
         return [_platform(platform) for platform in found.get("Platforms") or ()]
@@ -97,7 +102,7 @@ def unless_spread(answer: Any, warnings: list[str]) -> list[str]:
     return [] if ((answer or {}).get("Pyswarm") or {}).get("ImageFromSwarm") else warnings
 
 
-def _platform(platform: dict[str, str]) -> dict[str, str]:
+def _platform(platform: dict[str, str]) -> Platform:
     # Hosts have other names for the variants of arm than images do.
     architecture = platform.get("architecture", "")
     return {"Architecture": "" if architecture == "arm" else architecture, "OS": platform.get("os", "")}

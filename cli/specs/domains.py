@@ -29,8 +29,8 @@ from pyswarm.common.values.durations import go_duration
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import EndpointExtras, Service
+    from pyswarm.cli.api.types.specs import ServiceSpec
 
-Spec = dict[str, Any]
 
 #: The label that each option writes, such as ``pyswarm.domain.port`` for ``domain_port``.
 _SETTINGS = {
@@ -80,7 +80,9 @@ def without_port(domain: str) -> str:
     return re.sub(r":\d+", "", domain)
 
 
-def apply_domains(spec: Spec, given: Mapping[str, Any], add: Sequence[str], remove: Collection[str] = ()) -> None:
+def apply_domains(
+    spec: ServiceSpec, given: Mapping[str, Any], add: Sequence[str], remove: Collection[str] = ()
+) -> None:
     """Adds and removes HTTPS domains in a service's labels, and sets the labels of the given ``--domain-*``
     options, in place.
 
@@ -133,7 +135,7 @@ def _value(given: str | bool | tuple[str, ...]) -> str:
     return given if isinstance(given, str) else ",".join(filter(None, given))
 
 
-def require_protection(client: Client, specs: Iterable[Spec]) -> None:
+def require_protection(client: Client, specs: Iterable[Mapping[str, Any]]) -> None:
     """Raises CliError if a spec restricts who may use its domains or ports, and the daemon's release would ignore
     that.
     """
@@ -145,7 +147,7 @@ def require_protection(client: Client, specs: Iterable[Spec]) -> None:
         require_release(client, _FIRST_RESTRICTING_RELEASE, f"ignore {PORTS_ALLOW_LABEL}, and let everybody in")
 
 
-def domains_in(spec: Spec) -> list[str]:
+def domains_in(spec: ServiceSpec) -> list[str]:
     """Returns the HTTPS domains in the label ``pyswarm.domain`` of a service's spec, as ``NAME[:PORT][/PATH]``.
     Raises CliError for an invalid label.
     """

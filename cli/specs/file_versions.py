@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import SecretOrConfig
-    from pyswarm.cli.api.types.specs import ConfigReference, SecretReference
+    from pyswarm.cli.api.types.specs import FileReference
 
 
-def newest_version(obj: SecretOrConfig | SecretReference | ConfigReference) -> int:
+def newest_version(obj: SecretOrConfig | FileReference) -> int:
     """Returns the version number of the content (``Pyswarm.Version``) in a secret or config, or in a service's
     reference to one. Each update of the content makes a new version. The result is 1 if the object has no such
     field.

@@ -2,13 +2,16 @@
 ``service create``, and ``--X-add`` and ``--X-rm`` of ``service update``.
 """
 
+from __future__ import annotations
+
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 import click
 
 from pyswarm.cli.parsing.base import ParsedType, together
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.json_objects import object_at
 from pyswarm.cli.specs.mounts import MOUNT, changed_mounts
 from pyswarm.cli.specs.values import (
     ADDRESS,
@@ -25,7 +28,18 @@ from pyswarm.cli.specs.values import (
     ULIMIT,
 )
 
-Spec = dict[str, Any]
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.specs import (
+        Dependency,
+        DeviceMapping,
+        DeviceRate,
+        GenericResource,
+        PlacementPreference,
+        ServiceSpec,
+        Ulimit,
+    )
+
+T = TypeVar("T")
 Function = Callable[..., Any]
 #: A function that returns an option's new values, from its present values, the added values and the removed
 #: values.
@@ -59,19 +73,23 @@ class ListOption(NamedTuple):
         return self.name.replace("-", "_")
 
 
-def _sorted_texts(present: Any, add: tuple[str, ...], remove: tuple[str, ...]) -> list[str]:
+def _sorted_texts(present: list[str] | None, add: tuple[str, ...], remove: tuple[str, ...]) -> list[str]:
     return sorted({*(present or ()), *add} - set(remove))
 
 
-def _sorted_constraints(present: Any, add: tuple[str, ...], remove: tuple[str, ...]) -> list[str]:
+def _sorted_constraints(present: list[str] | None, add: tuple[str, ...], remove: tuple[str, ...]) -> list[str]:
     return sorted(text for text in (*(present or ()), *add) if text not in remove)
 
 
-def _preferences(present: Any, add: tuple[Spec, ...], remove: tuple[Spec, ...]) -> list[Spec]:
+def _preferences(
+    present: list[PlacementPreference] | None,
+    add: tuple[PlacementPreference, ...],
+    remove: tuple[PlacementPreference, ...],
+) -> list[PlacementPreference]:
     return [preference for preference in present or () if preference not in remove] + [*add]
 
 
-def _hosts(present: Any, add: tuple[str, ...], remove: tuple[str, ...]) -> list[str]:
+def _hosts(present: list[str] | None, add: tuple[str, ...], remove: tuple[str, ...]) -> list[str]:
     """Returns a service's lines for its hosts file after ``--host-rm`` and ``--host-add``.
 
     The lines stay in the order in which they were added, as the order counts. A name is removed from all lines, or
@@ -89,14 +107,16 @@ def _hosts(present: Any, add: tuple[str, ...], remove: tuple[str, ...]) -> list[
     return list(dict.fromkeys([*kept, *add]))
 
 
-def _merge_by(key: Callable[[Any], str], *, in_order: bool = False) -> Merge:
+def _merge_by(
+    key: Callable[[T], str], *, in_order: bool = False
+) -> Callable[[list[T] | None, tuple[T, ...], tuple[str, ...]], list[T]]:
     """Returns a merge function for values that have a key. An added value replaces the value with the same key.
 
     Values are removed by their keys. The result is sorted by key, unless ``in_order`` keeps the order in which
     they were added.
     """
 
-    def merge(present: Any, add: tuple[Any, ...], remove: tuple[str, ...]) -> list[Any]:
+    def merge(present: list[T] | None, add: tuple[T, ...], remove: tuple[str, ...]) -> list[T]:
         found = {key(value): value for value in (*(present or ()), *add)}
         kept = [name for name in (found if in_order else sorted(found)) if name not in remove]
         return [found[name] for name in kept]
@@ -104,25 +124,43 @@ def _merge_by(key: Callable[[Any], str], *, in_order: bool = False) -> Merge:
     return merge
 
 
-def _ulimits(given: tuple[Spec, ...]) -> list[Spec]:
-    found: list[Spec] = _merge_by_name(None, given, ())
-    return found
+def _ulimit_name(limit: Ulimit) -> str:
+    return limit["Name"]
 
 
-def _kind(resource: Spec) -> str:
-    return str((resource.get("DiscreteResourceSpec") or {}).get("Kind", ""))
+def _dependency_service(dependency: Dependency) -> str:
+    return dependency["Service"]
 
 
-def _resources(present: Any, add: tuple[Spec, ...], remove: tuple[str, ...]) -> list[Spec]:
+def _device_path(device: DeviceMapping) -> str:
+    return device["PathOnHost"]
+
+
+def _rate_path(rate: DeviceRate) -> str:
+    return rate["Path"]
+
+
+def _kind(resource: GenericResource) -> str:
+    return (resource.get("DiscreteResourceSpec") or {}).get("Kind", "")
+
+
+def _ulimits(given: tuple[Ulimit, ...]) -> list[Ulimit]:
+    return _merge_by(_ulimit_name)(None, given, ())
+
+
+def _resources(
+    present: list[GenericResource] | None, add: tuple[GenericResource, ...], remove: tuple[str, ...]
+) -> list[GenericResource]:
     known = {_kind(resource) for resource in (*(present or ()), *add)}
     for kind in remove:
         if kind not in known:
             raise CliError(f"could not find generic-resource `{kind}` to remove it")
-    found: list[Spec] = _merge_by(_kind)(present, add, remove)
-    return found
+    return _merge_by(_kind)(present, add, remove)
 
 
-def _sysctls(present: Any, add: tuple[tuple[str, str], ...], remove: tuple[str, ...]) -> dict[str, str]:
+def _sysctls(
+    present: dict[str, str] | None, add: tuple[tuple[str, str], ...], remove: tuple[str, ...]
+) -> dict[str, str]:
     gone = {text.partition("=")[0] for text in remove}
     return {**{key: value for key, value in (present or {}).items() if key not in gone}, **dict(add)}
 
@@ -133,10 +171,8 @@ def _rate_option(name: str, unit: str, type: ParsedType) -> ListOption:
         words[-1] = "Iops"
     path = (*_HOST, "".join(words))
     what = f"a limit on the {unit} per second of a block device"
-    return ListOption(name, "PATH:RATE", what, path, _merge_by(lambda v: str(v["Path"])), type, "PATH")
+    return ListOption(name, "PATH:RATE", what, path, _merge_by(_rate_path), type, "PATH")
 
-
-_merge_by_name = _merge_by(lambda value: str(value["Name"]))
 
 OPTIONS: tuple[ListOption, ...] = (
     ListOption(
@@ -145,12 +181,12 @@ OPTIONS: tuple[ListOption, ...] = (
     ),
     ListOption(
         "depends-on", "SERVICE[:CONDITION]", "a dependency: started, healthy or completed",
-        ("Pyswarm", "DependsOn"), _merge_by(lambda value: str(value["Service"]), in_order=True), DEPENDENCY,
+        ("Pyswarm", "DependsOn"), _merge_by(_dependency_service, in_order=True), DEPENDENCY,
         "SERVICE",
     ),
     ListOption(
         "device", "HOST[:CONTAINER][:PERMISSIONS]", "a host device", (*_HOST, "Devices"),
-        _merge_by(lambda value: str(value["PathOnHost"]), in_order=True), DEVICE, "HOST",
+        _merge_by(_device_path, in_order=True), DEVICE, "HOST",
     ),
     _rate_option("device-read-bps", "bytes read", BYTE_RATE),
     _rate_option("device-read-iops", "reads", OPERATION_RATE),
@@ -186,8 +222,8 @@ OPTIONS: tuple[ListOption, ...] = (
         "KEY", dict,
     ),
     ListOption(
-        "ulimit", "NAME=SOFT[:HARD]", "a ulimit", (*_CONTAINER, "Ulimits"), _merge_by_name, ULIMIT, "NAME",
-        _ulimits,
+        "ulimit", "NAME=SOFT[:HARD]", "a ulimit", (*_CONTAINER, "Ulimits"), _merge_by(_ulimit_name), ULIMIT,
+        "NAME", _ulimits,
     ),
 )  # fmt: skip
 
@@ -222,31 +258,21 @@ def update_options(function: Function) -> Function:
     return _declared(rows)(function)
 
 
-def apply_created(spec: Spec, given: Mapping[str, Any]) -> None:
+def apply_created(spec: ServiceSpec, given: Mapping[str, Any]) -> None:
     """Puts the values that ``service create`` was given for the repeatable options in the table ``OPTIONS``, such
     as ``--mount`` and ``--dns``, into a new service spec, in place.
     """
     for option in OPTIONS:
         if values := given[option.key]:
-            _parent_of_values(spec, option)[option.path[-1]] = option.made(values)
+            object_at(spec, option.path[:-1])[option.path[-1]] = option.made(values)
 
 
-def apply_updated(spec: Spec, given: Mapping[str, Any]) -> None:
+def apply_updated(spec: ServiceSpec, given: Mapping[str, Any]) -> None:
     """Applies ``--X-add`` and ``--X-rm`` of ``service update`` to a service's spec, in place, for the repeatable
     options in the table ``OPTIONS``, such as ``--mount`` and ``--dns``.
     """
     for option in OPTIONS:
         add, remove = given[f"{option.key}_add"], given[f"{option.key}_rm"]
         if add or remove:
-            holder, name = _parent_of_values(spec, option), option.path[-1]
+            holder, name = object_at(spec, option.path[:-1]), option.path[-1]
             holder[name] = option.merge(holder.get(name), add, remove)
-
-
-def _parent_of_values(spec: Spec, option: ListOption) -> Spec:
-    """Returns the dictionary in the spec that contains the option's values, and creates it if it is missing."""
-    found = spec
-    for key in option.path[:-1]:
-        if not found.get(key):
-            found[key] = {}
-        found = found[key]
-    return found

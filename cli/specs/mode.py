@@ -8,9 +8,8 @@ from typing import TYPE_CHECKING, Any
 from pyswarm.cli.shared.errors import CliError, UsageError
 
 if TYPE_CHECKING:
-    from pyswarm.cli.api.types.specs import ServiceSpec
+    from pyswarm.cli.api.types.specs import ReplicatedJob, ServiceMode, ServiceSpec
 
-Spec = dict[str, Any]
 
 #: The name of each mode in the API, by its name on the command line.
 MODES = {
@@ -31,17 +30,17 @@ def is_job(mode: str) -> bool:
     return mode.endswith("-job")
 
 
-def concurrent_of(spec: Mapping[str, Any]) -> int:
+def concurrent_of(spec: ServiceSpec) -> int:
     """Returns how many tasks of a replicated job may run at once."""
-    return int((spec["Mode"]["ReplicatedJob"]).get("MaxConcurrent", 1))
+    return spec["Mode"]["ReplicatedJob"].get("MaxConcurrent", 1)
 
 
-def completions_of(spec: Mapping[str, Any]) -> int:
+def completions_of(spec: ServiceSpec) -> int:
     """Returns how many tasks of a replicated job are to complete."""
-    return int(spec["Mode"]["ReplicatedJob"].get("TotalCompletions", concurrent_of(spec)))
+    return spec["Mode"]["ReplicatedJob"].get("TotalCompletions", concurrent_of(spec))
 
 
-def new_mode(given: dict[str, Any]) -> Spec:
+def new_mode(given: dict[str, Any]) -> ServiceMode:
     """Returns the ``Mode`` of a new service's spec, from the options of ``service create``.
 
     Raises CliError for options that do not fit the mode.
@@ -60,23 +59,33 @@ def new_mode(given: dict[str, Any]) -> Spec:
             raise CliError(f"replicas-max-per-node {_REPLICATED}")
     if mode != "replicated-job" and concurrent is not None:
         raise CliError(_CONCURRENT)
-    content: Spec = {}
-    if mode == "replicated" and replicas is not None:
-        content = {"Replicas": replicas}
-    if mode == "replicated-job":
-        numbers = {"MaxConcurrent": replicas if concurrent is None else concurrent, "TotalCompletions": replicas}
-        content = {name: number for name, number in numbers.items() if number is not None}
-    return {MODES[mode]: content}
+    return mode_with(mode, replicas, concurrent)
 
 
-def updated_mode(spec: Spec, given: dict[str, Any]) -> Spec:
+def mode_with(mode: str, replicas: int | None, concurrent: int | None = None) -> ServiceMode:
+    """Returns the ``Mode`` of a spec, from a name in ``MODES`` and the numbers that apply to that mode. A number
+    that is None is left out, except that a job then runs all of its ``replicas`` at once.
+    """
+    if mode == "global":
+        return {"Global": {}}
+    if mode == "global-job":
+        return {"GlobalJob": {}}
+    if mode == "replicated":
+        return {"Replicated": {} if replicas is None else {"Replicas": replicas}}
+    job: ReplicatedJob = {} if replicas is None else {"MaxConcurrent": replicas, "TotalCompletions": replicas}
+    if concurrent is not None:
+        job["MaxConcurrent"] = concurrent
+    return {"ReplicatedJob": job}
+
+
+def updated_mode(spec: ServiceSpec, given: dict[str, Any]) -> ServiceMode:
     """Returns the spec's ``Mode`` with the numbers that were given to ``service update``. The kind of mode never
     changes.
 
     Raises CliError for options that do not fit the mode.
     """
     mode = mode_of(spec)
-    content: Spec = spec["Mode"]
+    content = spec["Mode"]
     if given["replicas"] is not None:
         if mode != "replicated":
             raise CliError("replicas can only be used with replicated mode")
@@ -90,7 +99,7 @@ def updated_mode(spec: Spec, given: dict[str, Any]) -> Spec:
     return content
 
 
-def scaled(spec: ServiceSpec, number: int) -> Spec:
+def scaled(spec: ServiceSpec, number: int) -> ServiceMode:
     """Returns the spec's ``Mode`` with ``number`` replicas, or for a job with so many completions.
 
     Raises CliError for a global mode, which has no such number.

@@ -1,22 +1,28 @@
 """Parses the values of ``--mount``, and applies ``--mount-add`` and ``--mount-rm``, as Docker does."""
 
+from __future__ import annotations
+
 import csv
 import os
-from collections.abc import Callable, Iterable
-from typing import Any
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Literal
 
 from pyswarm.cli.parsing.base import ParsedType
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.units import parse_size
 
-Mount = dict[str, Any]
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.specs import Driver, Mount
+
 
 #: Options that may have no value, which means true.
 _SWITCHES = ("readonly", "ro", "volume-nocopy", "bind-nonrecursive", "bind-create-src")
-_RECURSIONS = {
-    "enabled": "", "disabled": "NonRecursive", "writable": "ReadOnlyNonRecursive",
+#: The field of ``BindOptions`` that each value of ``bind-recursive`` turns on. The value ``enabled`` has none.
+RECURSION_FIELDS: dict[str, Literal["NonRecursive", "ReadOnlyNonRecursive", "ReadOnlyForceRecursive"]] = {
+    "disabled": "NonRecursive",
+    "writable": "ReadOnlyNonRecursive",
     "readonly": "ReadOnlyForceRecursive",
-}  # fmt: skip
+}
 #: Types of mounts, each with the field for its options.
 _PARTS = (("bind", "BindOptions"), ("volume", "VolumeOptions"), ("tmpfs", "TmpfsOptions"))
 
@@ -54,19 +60,75 @@ def _set(mount: Mount, field: str) -> None:
     key = key.lower()
     if not has_value and key not in _SWITCHES:
         raise ValueError(f"invalid field '{field}' must be a key=value pair")
-    set_option = _OPTIONS.get(key)
-    if set_option is None:
+    if not _set_option(mount, key, value if has_value else "true"):
         raise ValueError(f"unknown option '{key}' in '{field}'")
-    set_option(mount, key, value if has_value else "true")
 
 
-def _part(mount: Mount, name: str) -> dict[str, Any]:
-    found: dict[str, Any] = mount.setdefault(name, {})
-    return found
+def _set_option(mount: Mount, key: str, value: str) -> bool:
+    """Puts the value of the option ``key`` into the mount, and returns whether there is such an option."""
+    match key:
+        case "type":
+            mount["Type"] = value.lower()
+        case "source" | "src":
+            mount["Source"] = os.path.abspath(value) if value.startswith(".") else value
+        case "target" | "dst" | "destination":
+            mount["Target"] = value
+        case "readonly" | "ro":
+            mount["ReadOnly"] = _is_true(key, value)
+        case "consistency":
+            mount["Consistency"] = value.lower()
+        case "bind-propagation":
+            mount.setdefault("BindOptions", {})["Propagation"] = value.lower()
+        case "bind-recursive":
+            _set_recursion(mount, key, value)
+        case "bind-nonrecursive":
+            raise ValueError("bind-nonrecursive is deprecated, use bind-recursive=disabled instead")
+        case "bind-create-src":
+            mount.setdefault("BindOptions", {})["CreateMountpoint"] = _is_true(key, value)
+        case "volume-subpath":
+            mount.setdefault("VolumeOptions", {})["Subpath"] = value
+        case "volume-nocopy":
+            mount.setdefault("VolumeOptions", {})["NoCopy"] = _is_true(key, value)
+        case "volume-label":
+            _pair(mount.setdefault("VolumeOptions", {}).setdefault("Labels", {}), value)
+        case "volume-driver":
+            _driver(mount)["Name"] = value
+        case "volume-opt":
+            _pair(_driver(mount).setdefault("Options", {}), value)
+        case "tmpfs-size":
+            mount.setdefault("TmpfsOptions", {})["SizeBytes"] = _size_bytes(key, value)
+        case "tmpfs-mode":
+            mount.setdefault("TmpfsOptions", {})["Mode"] = _mode(key, value)
+        case _:
+            return False
+    return True
 
 
-def _source(mount: Mount, _key: str, value: str) -> None:
-    mount["Source"] = os.path.abspath(value) if value.startswith(".") else value
+def _set_recursion(mount: Mount, key: str, value: str) -> None:
+    if value in RECURSION_FIELDS:
+        mount.setdefault("BindOptions", {})[RECURSION_FIELDS[value]] = True
+    elif value != "enabled":
+        raise ValueError(
+            f'invalid value for {key}: {value} (must be "enabled", "disabled", "writable", or "readonly")'
+        )
+
+
+def _driver(mount: Mount) -> Driver:
+    """Returns the mount's volume driver, and adds an empty driver if the mount has none."""
+    return mount.setdefault("VolumeOptions", {}).setdefault("DriverConfig", {})
+
+
+def _size_bytes(key: str, value: str) -> int:
+    try:
+        return parse_size(value)
+    except ValueError:
+        raise ValueError(f"invalid value for {key}: {value}") from None
+
+
+def _mode(key: str, value: str) -> int:
+    if not 1 <= len(value) <= 11 or not set(value) <= set("01234567"):
+        raise ValueError(f"invalid value for {key}: {value}")
+    return int(value, 8)
 
 
 def _is_true(key: str, value: str) -> bool:
@@ -78,94 +140,10 @@ def _is_true(key: str, value: str) -> bool:
     return value in ("true", "1")
 
 
-def _recursive(mount: Mount, key: str, value: str) -> None:
-    if value not in _RECURSIONS:
-        raise ValueError(
-            f'invalid value for {key}: {value} (must be "enabled", "disabled", "writable", or "readonly")'
-        )
-    if _RECURSIONS[value]:
-        _part(mount, "BindOptions")[_RECURSIONS[value]] = True
-
-
-def _deprecated(_mount: Mount, _key: str, _value: str) -> None:
-    raise ValueError("bind-nonrecursive is deprecated, use bind-recursive=disabled instead")
-
-
 def _pair(options: dict[str, str], text: str) -> None:
     key, _, value = text.partition("=")
     if key:
         options[key] = value
-
-
-def _volume_label(mount: Mount, _key: str, value: str) -> None:
-    _pair(_part(mount, "VolumeOptions").setdefault("Labels", {}), value)
-
-
-def _volume_driver(mount: Mount, _key: str, value: str) -> None:
-    _part(mount, "VolumeOptions").setdefault("DriverConfig", {})["Name"] = value
-
-
-def _volume_option(mount: Mount, _key: str, value: str) -> None:
-    driver = _part(mount, "VolumeOptions").setdefault("DriverConfig", {})
-    _pair(driver.setdefault("Options", {}), value)
-
-
-def _tmpfs_size(mount: Mount, key: str, value: str) -> None:
-    try:
-        _part(mount, "TmpfsOptions")["SizeBytes"] = parse_size(value)
-    except ValueError:
-        raise ValueError(f"invalid value for {key}: {value}") from None
-
-
-def _tmpfs_mode(mount: Mount, key: str, value: str) -> None:
-    if not 1 <= len(value) <= 11 or not set(value) <= set("01234567"):
-        raise ValueError(f"invalid value for {key}: {value}")
-    _part(mount, "TmpfsOptions")["Mode"] = int(value, 8)
-
-
-def _field(name: str, convert: Callable[[str, str], Any], part: str = "") -> Callable[[Mount, str, str], None]:
-    """Returns a function ``(mount, key, value)`` that converts the value of a ``--mount`` option with ``convert``,
-    and stores it as the field ``name`` of the mount, or of its nested dict ``part``, such as ``BindOptions``.
-    """
-
-    def put(mount: Mount, key: str, value: str) -> None:
-        (_part(mount, part) if part else mount)[name] = convert(key, value)
-
-    return put
-
-
-def _same(_key: str, value: str) -> str:
-    return value
-
-
-def _lower(_key: str, value: str) -> str:
-    return value.lower()
-
-
-_READ_ONLY = _field("ReadOnly", _is_true)
-_TARGET = _field("Target", _same)
-_OPTIONS: dict[str, Callable[[Mount, str, str], None]] = {
-    "type": _field("Type", _lower),
-    "source": _source,
-    "src": _source,
-    "target": _TARGET,
-    "dst": _TARGET,
-    "destination": _TARGET,
-    "readonly": _READ_ONLY,
-    "ro": _READ_ONLY,
-    "consistency": _field("Consistency", _lower),
-    "bind-propagation": _field("Propagation", _lower, "BindOptions"),
-    "bind-recursive": _recursive,
-    "bind-nonrecursive": _deprecated,
-    "bind-create-src": _field("CreateMountpoint", _is_true, "BindOptions"),
-    "volume-subpath": _field("Subpath", _same, "VolumeOptions"),
-    "volume-nocopy": _field("NoCopy", _is_true, "VolumeOptions"),
-    "volume-label": _volume_label,
-    "volume-driver": _volume_driver,
-    "volume-opt": _volume_option,
-    "tmpfs-size": _tmpfs_size,
-    "tmpfs-mode": _tmpfs_mode,
-}
 
 
 def _check(mount: Mount) -> None:
@@ -175,8 +153,8 @@ def _check(mount: Mount) -> None:
             raise ValueError(f"cannot mix '{kind}-*' options with mount type '{mount['Type']}'")
     bind = mount.get("BindOptions", {})
     needs = "to be specified in conjunction"
-    for option, field in (("writable", "ReadOnlyNonRecursive"), ("readonly", "ReadOnlyForceRecursive")):
-        if bind.get(field) and not mount.get("ReadOnly"):
+    for option in ("writable", "readonly"):
+        if bind.get(RECURSION_FIELDS[option]) and not mount.get("ReadOnly"):
             raise ValueError(f"option 'bind-recursive={option}' requires 'readonly' {needs}")
     if bind.get("ReadOnlyForceRecursive") and bind.get("Propagation") != "rprivate":
         raise ValueError(f"option 'bind-recursive=readonly' requires 'bind-propagation=rprivate' {needs}")

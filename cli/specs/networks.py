@@ -1,12 +1,15 @@
 """Parses the values of a service's ``--network``, looks up the networks' IDs, and applies changes."""
 
+from __future__ import annotations
+
 from collections.abc import Mapping
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.errors import CliError, UsageError
 
-Spec = dict[str, Any]
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.specs import NetworkAttachmentConfig
 
 
 class NetworkOption(NamedTuple):
@@ -53,12 +56,12 @@ def network_option(text: str) -> NetworkOption:
     return NetworkOption(name, tuple(aliases), options, next(iter(addresses), None))
 
 
-def network_attachment(client: Client, text: str) -> Spec:
+def network_attachment(client: Client, text: str) -> NetworkAttachmentConfig:
     """Returns the entry of a service's ``Networks`` for a value of ``--network``. It asks the daemon for the
     network's ID.
     """
     option = network_option(text)
-    attachment: Spec = {"Target": str(client.one("networks", option.name, scope="swarm")["Id"])}
+    attachment: NetworkAttachmentConfig = {"Target": client.one("networks", option.name, scope="swarm")["Id"]}
     if option.aliases:
         attachment["Aliases"] = list(option.aliases)
     if option.driver_options:
@@ -68,7 +71,7 @@ def network_attachment(client: Client, text: str) -> Spec:
     return attachment
 
 
-def attachments(client: Client, given: tuple[str, ...]) -> list[Spec]:
+def attachments(client: Client, given: tuple[str, ...]) -> list[NetworkAttachmentConfig]:
     """Returns a service's ``Networks`` for the values of ``--network``, sorted by the networks' IDs as Docker
     does.
     """
@@ -76,8 +79,8 @@ def attachments(client: Client, given: tuple[str, ...]) -> list[Spec]:
 
 
 def changed_attachments(
-    client: Client, present: list[Spec], add: tuple[str, ...], remove: tuple[str, ...]
-) -> list[Spec]:
+    client: Client, present: list[NetworkAttachmentConfig], add: tuple[str, ...], remove: tuple[str, ...]
+) -> list[NetworkAttachmentConfig]:
     """Returns a service's ``Networks`` after ``--network-rm`` and ``--network-add``.
 
     Raises CliError for a network that does not exist, and for an added network that the service still has after
@@ -93,5 +96,5 @@ def changed_attachments(
     return sorted(networks, key=_target)
 
 
-def _target(attachment: Spec) -> str:
-    return str(attachment["Target"])
+def _target(attachment: NetworkAttachmentConfig) -> str:
+    return attachment["Target"]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -16,7 +16,6 @@ if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service, Task
     from pyswarm.cli.api.types.specs import PortConfig
 
-Port = dict[str, Any]
 
 #: The largest number of ports that the managers accept for a service.
 MAX_PORTS = 1_000
@@ -25,22 +24,24 @@ _PROTOCOLS = ("tcp", "udp", "sctp")
 _MODES = ("ingress", "host")
 
 
-def parse_publish(text: str) -> list[Port]:
+def parse_publish(text: str) -> list[PortConfig]:
     """Parses ``8080:80/udp``, ``8000-8002:80-82`` or ``target=80,published=8080,mode=host`` into the API's ports.
     Raises ValueError, mostly with Docker's message.
     """
     return [_long_form(text)] if "=" in text else _short_form(text)
 
 
-def _ports_up_to(max_ports: int) -> Callable[[click.Context, click.Parameter, Sequence[str]], list[list[Port]]]:
+def _ports_up_to(
+    max_ports: int,
+) -> Callable[[click.Context, click.Parameter, Sequence[str]], list[list[PortConfig]]]:
     """Returns a click callback that parses all values of a port option, and refuses more than ``max_ports`` ports
     in all.
 
     The callback counts after each value, because each may be a wide range.
     """
 
-    def parse(ctx: click.Context, param: click.Parameter, texts: Sequence[str]) -> list[list[Port]]:
-        found: list[list[Port]] = []
+    def parse(ctx: click.Context, param: click.Parameter, texts: Sequence[str]) -> list[list[PortConfig]]:
+        found: list[list[PortConfig]] = []
         count = 0
         for text in texts:
             found.append(ParsedType("port", parse_publish).convert(text, param, ctx))
@@ -57,8 +58,8 @@ ports_to_publish = _ports_up_to(MAX_PORTS)
 ports_to_remove = _ports_up_to(_LAST_PORT * len(_PROTOCOLS))
 
 
-def _long_form(text: str) -> Port:
-    port: Port = {"Protocol": "tcp", "TargetPort": 0, "PublishMode": "ingress"}
+def _long_form(text: str) -> PortConfig:
+    port: PortConfig = {"Protocol": "tcp", "TargetPort": 0, "PublishMode": "ingress"}
     for field in text.lower().split(","):
         key, separator, value = field.partition("=")
         if not separator or not key:
@@ -105,7 +106,7 @@ def _number(text: str, what: str) -> int:
     return int(text)
 
 
-def _short_form(text: str) -> list[Port]:
+def _short_form(text: str) -> list[PortConfig]:
     spec, _, protocol = text.partition("/")
     protocol = protocol.partition("/")[0].lower() or "tcp"
     rest, _, container = spec.rpartition(":")
@@ -127,8 +128,8 @@ def _short_form(text: str) -> list[Port]:
     return [_port(protocol, target, number) for target, number in zip(targets, published, strict=True)]
 
 
-def _port(protocol: str, target: int, published: int) -> Port:
-    port: Port = {"Protocol": protocol, "TargetPort": target}
+def _port(protocol: str, target: int, published: int) -> PortConfig:
+    port: PortConfig = {"Protocol": protocol, "TargetPort": target}
     if published:
         port["PublishedPort"] = published
     port["PublishMode"] = "ingress"
@@ -145,7 +146,9 @@ def _span(text: str, what: str) -> range:
     return range(first, last + 1)
 
 
-def changed_ports(present: Sequence[Port], add: Iterable[list[Port]], remove: Iterable[list[Port]]) -> list[Port]:
+def changed_ports(
+    present: Sequence[PortConfig], add: Iterable[list[PortConfig]], remove: Iterable[list[PortConfig]]
+) -> list[PortConfig]:
     """Returns a service's ports after ``--publish-rm`` and ``--publish-add``.
 
     Ports are removed by target, protocol and mode, regardless of the published port. The result is sorted as
@@ -159,7 +162,7 @@ def changed_ports(present: Sequence[Port], add: Iterable[list[Port]], remove: It
     return [kept[key] for key in sorted(kept)]
 
 
-def unpublished(present: Sequence[Port], remove: Iterable[list[Port]]) -> list[str]:
+def unpublished(present: Sequence[PortConfig], remove: Iterable[list[PortConfig]]) -> list[str]:
     """Returns a phrase for each port of ``--publish-rm`` that the service does not have.
 
     An example is ``port of mode ingress with target 8080/tcp``. Ports are removed by their target port, and it is
@@ -174,11 +177,11 @@ def unpublished(present: Sequence[Port], remove: Iterable[list[Port]]) -> list[s
     ]
 
 
-def _target(port: Port) -> tuple[int, str, str]:
+def _target(port: PortConfig) -> tuple[int, str, str]:
     return port["TargetPort"], port.get("Protocol") or "tcp", port.get("PublishMode") or "ingress"
 
 
-def _key(port: Port) -> str:
+def _key(port: PortConfig) -> str:
     target, protocol, mode = _target(port)
     return f"{port.get('PublishedPort', 0)}:{target}/{protocol}/{mode}{port.get('HostIP', '')}"
 

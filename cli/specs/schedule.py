@@ -14,12 +14,13 @@ from pyswarm.common.docker.labels import SCHEDULE_LABEL, SCHEDULE_LABELS, SCHEDU
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
+    from pyswarm.cli.api.types.specs import ServiceSpec
 
 #: The first release that runs jobs by a schedule. Earlier managers store the labels, and ignore them.
 _FIRST_RELEASE = (0, 4)
 
 
-def apply_schedule(spec: dict[str, Any], given: Mapping[str, Any], *, is_new: bool) -> None:
+def apply_schedule(spec: ServiceSpec, given: Mapping[str, Any], *, is_new: bool) -> None:
     """Sets the labels for ``--schedule`` and ``--schedule-timezone`` in a service's spec, in place.
 
     An empty time zone removes its label, and an empty schedule removes both. Raises CliError for an empty schedule

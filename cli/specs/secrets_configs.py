@@ -1,14 +1,19 @@
 """Parses the values of ``--secret`` and ``--config``, and looks up the IDs that the API needs."""
 
+from __future__ import annotations
+
 import csv
 import re
-from typing import Any
+from typing import TYPE_CHECKING
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.parsing.base import ParsedType
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.specs.file_references import REFERENCE_KEYS
 
-Reference = dict[str, Any]
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.specs import ContainerSpec, FileReference, FileTarget
+
 
 _DEFAULT_MODE = 0o444
 _NUMBER = re.compile(r"0[xX](?P<x>[0-9a-fA-F]+)|0[bB](?P<b>[01]+)|0[oO]?(?P<o>[0-7]+)|(?P<d>0|[1-9][0-9]*)")
@@ -27,14 +32,13 @@ def _mode(text: str) -> int:
     return mode
 
 
-def _reference(kind: str, text: str) -> Reference:
+def _reference(kind: str, text: str) -> FileReference:
     """Parses ``NAME`` or ``source=NAME,target=x,uid=0,gid=0,mode=0400`` into the API's reference to a secret or
     config.
 
     The reference has no ID yet. Raises ValueError.
     """
-    name_field = f"{kind.capitalize()}Name"
-    file: dict[str, Any] = {"Name": "", "UID": "0", "GID": "0", "Mode": _DEFAULT_MODE}
+    file: FileTarget = {"Name": "", "UID": "0", "GID": "0", "Mode": _DEFAULT_MODE}
     try:
         fields = next(csv.reader([text]), [])
     except csv.Error as exc:
@@ -42,7 +46,7 @@ def _reference(kind: str, text: str) -> Reference:
     if not fields:
         raise ValueError("EOF")
     if len(fields) == 1 and "=" not in fields[0]:
-        return {"File": {**file, "Name": fields[0]}, name_field: fields[0]}
+        return _reference_to(kind, fields[0], file)
     source = ""
     for field in fields:
         key, separator, value = field.partition("=")
@@ -53,48 +57,61 @@ def _reference(kind: str, text: str) -> Reference:
                 source = value
             case "target":
                 file["Name"] = value
-            case "uid" | "gid":
-                file[key.upper()] = value
+            case "uid":
+                file["UID"] = value
+            case "gid":
+                file["GID"] = value
             case "mode":
                 file["Mode"] = _mode(value)
             case _:
                 raise ValueError(f"invalid field in {kind} request: {key}")
     if not source:
         raise ValueError("source is required")
-    return {"File": {**file, "Name": file["Name"] or source}, name_field: source}
+    return _reference_to(kind, source, file)
+
+
+def _reference_to(kind: str, name: str, file: FileTarget) -> FileReference:
+    """Returns a reference to the secret or config ``name``. A file without a name of its own gets that name."""
+    reference: FileReference = {"File": {**file, "Name": file["Name"] or name}}
+    reference[REFERENCE_KEYS[kind].name] = name
+    return reference
 
 
 SECRET = ParsedType("secret", lambda text: _reference("secret", text))
 CONFIG = ParsedType("config", lambda text: _reference("config", text))
 
 
-def resolved(client: Client, kind: str, given: tuple[Reference, ...]) -> list[Reference]:
+def resolved(client: Client, kind: str, given: tuple[FileReference, ...]) -> list[FileReference]:
     """Returns the given references with the IDs of their secrets or configs, which it looks up by name.
 
     Raises CliError if one of them does not exist, or if two have the same target.
     """
     if not given:
         return []
-    name_field, id_field = f"{kind.capitalize()}Name", f"{kind.capitalize()}ID"
+    keys = REFERENCE_KEYS[kind]
     targets = set()
     for reference in given:
         if reference["File"]["Name"] in targets:
-            raise CliError(f"duplicate {kind} target for {reference[name_field]} not allowed")
+            raise CliError(f"duplicate {kind} target for {reference[keys.name]} not allowed")
         targets.add(reference["File"]["Name"])
     # The filter can find more, as it matches beginnings of names.
-    found = client.listed(f"{kind}s", {"name": [reference[name_field] for reference in given]})
+    found = client.listed(f"{kind}s", {"name": [reference[keys.name] for reference in given]})
     ids = {obj["Spec"]["Name"]: obj["ID"] for obj in found}
-    for reference in given:
-        if reference[name_field] not in ids:
-            raise CliError(f"{kind} not found: {reference[name_field]}")
-    return [{**reference, id_field: ids[reference[name_field]]} for reference in given]
+    references = [reference.copy() for reference in given]
+    for reference in references:
+        if reference[keys.name] not in ids:
+            raise CliError(f"{kind} not found: {reference[keys.name]}")
+        reference[keys.id] = ids[reference[keys.name]]
+    return references
 
 
 def change(
-    client: Client, container: dict[str, Any], kind: str, remove: tuple[str, ...], add: tuple[Reference, ...]
+    client: Client, container: ContainerSpec, kind: str, remove: tuple[str, ...], add: tuple[FileReference, ...]
 ) -> None:
     """Removes secrets or configs from a container's spec by name, and adds the references in ``add``, in place."""
-    field, name_field = f"{kind.capitalize()}s", f"{kind.capitalize()}Name"
+    keys = REFERENCE_KEYS[kind]
     if remove or add:
-        kept = [reference for reference in container.get(field) or [] if reference[name_field] not in remove]
-        container[field] = kept + resolved(client, kind, add)
+        kept = [
+            reference for reference in container.get(keys.references) or [] if reference[keys.name] not in remove
+        ]
+        container[keys.references] = kept + resolved(client, kind, add)

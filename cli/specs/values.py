@@ -2,16 +2,28 @@
 Docker does.
 """
 
+from __future__ import annotations
+
 import ipaddress
 import os
 import re
-from typing import Any
+from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from pyswarm.cli.parsing.base import ParsedType
 from pyswarm.cli.shared.units import parse_duration, parse_int, parse_size, parse_uint
 from pyswarm.common.text import is_number
 
-Spec = dict[str, Any]
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.specs import (
+        Dependency,
+        DeviceMapping,
+        DeviceRate,
+        GenericResource,
+        PlacementPreference,
+        Ulimit,
+    )
+
 
 _ULIMITS = (
     "core", "cpu", "data", "fsize", "locks", "memlock", "msgqueue", "nice", "nofile", "nproc", "rss", "rtprio",
@@ -73,7 +85,7 @@ def parse_host(text: str) -> str:
     return f"{ip} {name}"
 
 
-def parse_ulimit(text: str) -> Spec:
+def parse_ulimit(text: str) -> Ulimit:
     """Parses ``NAME=SOFT[:HARD]`` into the API's ulimit. -1 means unlimited. Raises ValueError."""
     name, separator, values = text.partition("=")
     if not separator:
@@ -108,7 +120,7 @@ def parse_log_option(text: str) -> tuple[str, str]:
     return key, value if separator else os.environ.get(key, "")
 
 
-def parse_generic_resource(text: str) -> Spec:
+def parse_generic_resource(text: str) -> GenericResource:
     """Parses ``KIND=NUMBER`` into the API's reservation of a user-defined resource. Raises ValueError."""
     kind, separator, value = text.partition("=")
     if not separator or not kind or not value:
@@ -123,7 +135,7 @@ def parse_generic_resource(text: str) -> Spec:
     return {"DiscreteResourceSpec": {"Kind": kind, "Value": int(value)}}
 
 
-def parse_preference(text: str) -> Spec:
+def parse_preference(text: str) -> PlacementPreference:
     """Parses ``spread=node.labels.NAME`` into the API's placement preference. Raises ValueError."""
     strategy, separator, over = text.partition("=")
     if not separator or not strategy:
@@ -133,7 +145,7 @@ def parse_preference(text: str) -> Spec:
     return {"Spread": {"SpreadDescriptor": over}}
 
 
-def parse_device(text: str) -> Spec:
+def parse_device(text: str) -> DeviceMapping:
     """Parses ``HOST[:CONTAINER][:PERMISSIONS]`` into the API's device mapping. Raises ValueError.
 
     The permissions are letters of ``rwm``, and all three by default.
@@ -152,7 +164,7 @@ def _are_permissions(text: str) -> bool:
     return bool(text) and set(text) <= set("rwm") and len(set(text)) == len(text)
 
 
-def _rate(text: str, parse: Any, unit: str) -> Spec:
+def _rate(text: str, parse: Callable[[str], int], unit: str) -> DeviceRate:
     path, separator, rate = text.rpartition(":")
     if not separator or not path.startswith("/"):
         raise ValueError(f"expected PATH:RATE, such as /dev/sda:{unit}")
@@ -162,17 +174,17 @@ def _rate(text: str, parse: Any, unit: str) -> Spec:
     return {"Path": path, "Rate": amount}
 
 
-def parse_byte_rate(text: str) -> Spec:
+def parse_byte_rate(text: str) -> DeviceRate:
     """Parses ``PATH:BYTES``, such as ``/dev/sda:1mb``, into the API's limit on a device's bytes per second."""
     return _rate(text, parse_size, "1mb")
 
 
-def parse_operation_rate(text: str) -> Spec:
+def parse_operation_rate(text: str) -> DeviceRate:
     """Parses ``PATH:NUMBER`` into the API's limit on a device's operations per second."""
     return _rate(text, parse_uint, "1000")
 
 
-def parse_dependency(text: str) -> Spec:
+def parse_dependency(text: str) -> Dependency:
     """Parses ``SERVICE[:started|healthy|completed]`` into the API's dependency. The default condition is
     ``started``.
     """
@@ -197,7 +209,7 @@ def parse_positive_duration(text: str) -> int:
     return found
 
 
-def _between(lowest: int, highest: int, what: str) -> Any:
+def _between(lowest: int, highest: int, what: str) -> Callable[[str], int]:
     def parse(text: str) -> int:
         number = parse_int(text)
         if not lowest <= number <= highest:

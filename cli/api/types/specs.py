@@ -96,8 +96,8 @@ class ContainerSpec(TypedDict, total=False):
     Init: bool
     StopSignal: str
     StopGracePeriod: int
-    Secrets: list[SecretReference]
-    Configs: list[ConfigReference]
+    Secrets: list[FileReference]
+    Configs: list[FileReference]
     Mounts: list[Mount]
     Healthcheck: HealthConfig
     Hosts: list[str]
@@ -111,15 +111,12 @@ class ContainerSpec(TypedDict, total=False):
     Isolation: str
 
 
-class SecretReference(TypedDict, total=False):
+class FileReference(TypedDict, total=False):
+    """A reference to a secret or to a config. It has the ID and the name of only one of the two."""
+
     File: FileTarget
     SecretID: str
     SecretName: str
-    Pyswarm: ReferenceExtras
-
-
-class ConfigReference(TypedDict, total=False):
-    File: FileTarget
     ConfigID: str
     ConfigName: str
     Pyswarm: ReferenceExtras

@@ -21,6 +21,7 @@ from pyswarm.cli.tasks.table import print_tasks, task_options
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
+    from pyswarm.cli.api.types.specs import ServiceSpec
 
 
 @command("ls", "pyswarm service ls\npyswarm service ls --format '{{.Name}}: {{.Replicas}}'")
@@ -122,5 +123,5 @@ def scale_service(client: Client, service: Service, replicas: int) -> Any:
     """Updates a service's number of replicas, and returns the daemon's answer. The request is the one that
     ``docker service scale`` sends, so the image's tag is not resolved again and the registry credentials stay.
     """
-    spec = {**service["Spec"], "Mode": scaled(service["Spec"], replicas)}
+    spec: ServiceSpec = {**service["Spec"], "Mode": scaled(service["Spec"], replicas)}
     return client.post(f"/services/{service['ID']}/update", spec, version=str(service["Version"]["Index"]))

@@ -2,7 +2,9 @@
 service.
 """
 
-from typing import Any
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -28,9 +30,12 @@ from pyswarm.cli.specs.ports import ports_to_publish
 from pyswarm.cli.specs.registry_auth import registry_auth
 from pyswarm.cli.specs.schedule import apply_schedule, require_schedules
 from pyswarm.cli.specs.secrets_configs import CONFIG, SECRET, change
-from pyswarm.cli.specs.spec import Spec, apply_shared
+from pyswarm.cli.specs.spec import apply_shared
 from pyswarm.cli.specs.values import LABEL
 from pyswarm.cli.tasks.progress.convergence import wait_converged
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.specs import ContainerSpec, ServiceSpec
 
 
 @refused(*REFUSED)
@@ -103,12 +108,12 @@ def create(client: Client, image: str, args: tuple[str, ...], **given: Any) -> N
         wait_converged(client, service_id, quiet=given["quiet"], last_lines=addresses)
 
 
-def _spec(image: str, args: tuple[str, ...], given: dict[str, Any]) -> Spec:
+def _spec(image: str, args: tuple[str, ...], given: dict[str, Any]) -> ServiceSpec:
     """Returns the new service's spec from the command line, without the secrets, configs and networks, which need
     the daemon.
     """
     # Init is set, as docker sets it, so that the engine's own default does not apply.
-    container: Spec = {"Image": image, "Init": False}
+    container: ContainerSpec = {"Image": image, "Init": False}
     if args:
         container["Args"] = list(args)
     env = without_doubles(environment_files(given["env_file"]) + environment(given["env"]))
@@ -118,7 +123,7 @@ def _spec(image: str, args: tuple[str, ...], given: dict[str, Any]) -> Spec:
         container["Labels"] = pairs(given["container_label"])
     if given["group"]:
         container["Groups"] = list(given["group"])
-    spec: Spec = {
+    spec: ServiceSpec = {
         "Name": given["name"],
         "Labels": pairs(given["label"]),
         "TaskTemplate": {"ContainerSpec": container},

@@ -19,16 +19,15 @@ from pyswarm.common.values.plain_options import PLAIN_OPTIONS
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service, UpdateStatus
     from pyswarm.cli.api.types.specs import (
-        ConfigReference,
         ContainerSpec,
         Driver,
+        FileReference,
         HealthConfig,
         HostOptions,
         Limits,
         Placement,
         ResourceRequirements,
         Resources,
-        SecretReference,
         ServiceExtras,
         ServiceSpec,
         UpdateConfig,
@@ -183,7 +182,7 @@ def _files(container: ContainerSpec) -> list[str]:
     return _references("Configs", configs) + _references("Secrets", secrets)
 
 
-def _references(title: str, named: Sequence[tuple[str, ConfigReference | SecretReference]]) -> list[str]:
+def _references(title: str, named: Sequence[tuple[str, FileReference]]) -> list[str]:
     lines = [f"{title}:"] if named else []
     for name, reference in named:
         lines += [f" Target:\t{reference['File']['Name']}", f"  Source:\t{name}"]

@@ -1,6 +1,8 @@
 """``pyswarm service update`` and ``pyswarm service rollback``."""
 
-from typing import Any
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -27,11 +29,14 @@ from pyswarm.cli.specs.ports import changed_ports, ports_to_publish, ports_to_re
 from pyswarm.cli.specs.registry_auth import registry_auth
 from pyswarm.cli.specs.schedule import apply_schedule, require_schedules
 from pyswarm.cli.specs.secrets_configs import CONFIG, SECRET, change
-from pyswarm.cli.specs.spec import Spec, apply_shared
+from pyswarm.cli.specs.spec import apply_shared
 from pyswarm.cli.specs.values import LABEL
 from pyswarm.cli.tasks.progress.convergence import wait_converged
 from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL, PROTECTION_LABELS
 from pyswarm.common.text import escaped
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.specs import ServiceSpec
 
 
 @refused(*REFUSED)
@@ -91,7 +96,7 @@ from pyswarm.common.text import escaped
 def update(client: Client, service: str, **given: Any) -> None:
     """Update a service."""
     found = client.one("services", service)
-    spec: Spec = dict(found["Spec"])
+    spec = found["Spec"].copy()
     template = spec["TaskTemplate"]
     query = {"version": str(found["Version"]["Index"])}
     unresolved: list[str] = []
@@ -146,7 +151,7 @@ def rollback(client: Client, service: str, detach: bool, quiet: bool) -> None:
         wait_converged(client, found["ID"], quiet=quiet, asked_back=True)
 
 
-def not_there(spec: Spec, given: dict[str, Any]) -> list[str]:
+def not_there(spec: ServiceSpec, given: dict[str, Any]) -> list[str]:
     """Returns the items that removal options name but that the service's ``spec`` does not have, such as ``"secret
     token"`` for ``--secret-rm token``. As with Docker, such an item is not an error, so that scripts can remove a
     thing twice.
@@ -175,7 +180,7 @@ def not_there(spec: Spec, given: dict[str, Any]) -> list[str]:
     return missing + unpublished(published, given["publish_rm"])
 
 
-def _refuse_hidden_restrictions(spec: Spec, container_labels: dict[str, str]) -> None:
+def _refuse_hidden_restrictions(spec: ServiceSpec, container_labels: dict[str, str]) -> None:
     """Raises CliError if one of the new ``container_labels`` restricts access, but would have no effect because
     the service has another value for that label. A rollback adds such labels to a service.
     """
@@ -188,7 +193,7 @@ def _refuse_hidden_restrictions(spec: Spec, container_labels: dict[str, str]) ->
             )
 
 
-def _apply(client: Client, spec: Spec, given: dict[str, Any]) -> None:
+def _apply(client: Client, spec: ServiceSpec, given: dict[str, Any]) -> None:
     """Applies options of ``service update`` to the service's spec in place: ``--args``, ``--force``, and those for
     labels, variables, groups, secrets, configs, networks, published ports, domains and cron schedules.
     """

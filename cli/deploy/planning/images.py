@@ -40,6 +40,7 @@ from pyswarm.common.docker.labels import ONE_OFF_LABEL
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
+    from pyswarm.cli.api.types.specs import TaskSpec
 
 Spec = dict[str, Any]
 #: The values of ``--resolve-image``. Services that ask the registry come first, so that the others follow.
@@ -183,7 +184,7 @@ class ProjectImages:
         no host has an image of ``--move-in``, or the registry has the tag but no longer the digest.
         """
         tag, name = recorded.tag, recorded.name
-        template: Spec = {"ContainerSpec": {"Image": name}}
+        template: TaskSpec = {"ContainerSpec": {"Image": name}}
         is_gone = False
         if recorded.is_moved_in:
             is_gone = (

@@ -70,6 +70,7 @@ from pyswarm.common.docker.labels import DOMAIN_SECRET_LABELS, HAS_SIDECARS_LABE
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Network, Service
+    from pyswarm.cli.api.types.specs import Platform
 
 Spec = dict[str, Any]
 
@@ -408,7 +409,7 @@ class Planner:
                     )
         return steps._replace(present_files=[file for file in updated if file.key not in contents.same])
 
-    def _private_platforms(self, built: Collection[str], spec: Spec) -> list[dict[str, str]]:
+    def _private_platforms(self, built: Collection[str], spec: Spec) -> list[Platform]:
         """Returns the platforms of a service's image if it is pulled with the user's credentials, which the
         managers do not have yet. ``built`` are the images that the project builds.
         """

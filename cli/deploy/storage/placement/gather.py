@@ -32,10 +32,11 @@ from pyswarm.common.types import hosts as api
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node, Service, Volume
+    from pyswarm.cli.api.types.specs import Platform
 
 Spec = dict[str, Any]
 #: Returns the platforms of a service's image, if the managers could not find them out themselves.
-PlatformLookup = Callable[[Spec], list[dict[str, str]]]
+PlatformLookup = Callable[[Spec], list["Platform"]]
 
 _HOSTS_ROUTE = "/pyswarm/stacks/hosts"
 _PLAIN_HOSTNAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")

@@ -14,12 +14,14 @@ from msgspec import inspect
 from msgspec.structs import replace
 
 from pyswarm.cli.api.types import objects, specs
+from pyswarm.cli.specs.lists import OPTIONS
 from pyswarm.common import types as stored
 from pyswarm.common.compatibility.node_formats import PLUGIN_TYPE
 from pyswarm.common.docker.labels import PUBLIC_ADDR_LABEL, STACK_LABEL
 from pyswarm.common.docker.secret_versions import version_id
 from pyswarm.common.types.copies import TrashEntry
 from pyswarm.common.types.volume import VolumeInfo
+from pyswarm.common.values.plain_options import PLAIN_OPTIONS
 from pyswarm.gateway.docker_json import service_views, views
 from pyswarm.gateway.docker_json.certificates import _tls_info
 from pyswarm.gateway.docker_json.specs import network_spec, new_root
@@ -157,6 +159,16 @@ def test_the_types_have_the_keys_of_the_gateways_json() -> None:
         for key in keys_in(msgspec.json.decode(msgspec.json.encode(view)), hint)
     }
     assert declared == produced
+
+
+def test_the_paths_in_the_tables_of_options_lead_to_keys_of_the_types() -> None:
+    """mypy cannot follow these paths."""
+    paths = [option.path for option in OPTIONS] + [("TaskTemplate", *option.api_path) for option in PLAIN_OPTIONS]
+    for path in paths:
+        hint = specs.ServiceSpec
+        for key in path:
+            assert key in get_type_hints(hint), path
+            hint = get_type_hints(hint)[key]
 
 
 def test_no_module_of_the_client_loads_the_types() -> None:
