@@ -1,5 +1,6 @@
 """What a node stores about itself: its cluster, its role and its addresses."""
 
+from contextlib import suppress
 from ipaddress import ip_address
 from pathlib import Path
 
@@ -150,6 +151,11 @@ class Folders:
         return self.run / "names.sock"
 
     @property
+    def saved_names(self) -> Path:
+        """The file from which a restarted daemon answers DNS queries until it hears from the managers."""
+        return self.run / "saved-names"
+
+    @property
     def node_socket(self) -> Path:
         """The Unix socket on which the gateway reaches the daemon."""
         return self.run / "node.sock"
@@ -160,6 +166,8 @@ class Folders:
         """
         remove_durably(self.membership)
         remove_durably(self.refused)
+        with suppress(OSError):  # No later membership would use the file.
+            self.saved_names.unlink()
         for folder in (self.certs, self.run / "certs", self.manager, self.etcd, self.agent):
             remove_tree_durably(folder)
 

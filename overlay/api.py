@@ -15,6 +15,7 @@ from pyswarm.common.types.usage import RequestCounts
 from pyswarm.overlay.antispoof.plan import Sender
 from pyswarm.overlay.dns.nameservers import name_servers, others_servers
 from pyswarm.overlay.dns.probe import RunningContainer, failed_lookups
+from pyswarm.overlay.dns.saved import SavedNames
 from pyswarm.overlay.dns.upstream import ResolvConf
 from pyswarm.overlay.enginerules.plan import EngineContainer, EnginePort
 from pyswarm.overlay.enginerules.service import EngineView
@@ -63,6 +64,7 @@ __all__ = [
     "OverlayParts",
     "ResolvConf",
     "RunningContainer",
+    "SavedNames",
     "Sender",
     "TunnelPaths",
     "bridge_name",

@@ -21,6 +21,7 @@ from pyswarm.overlay.checks.pathcheck import PathCheck
 from pyswarm.overlay.checks.selfcheck import SelfCheck
 from pyswarm.overlay.coordination.nameupdates import NameUpdates
 from pyswarm.overlay.coordination.nftmonitor import NftMonitor
+from pyswarm.overlay.dns.saved import SavedNames
 from pyswarm.overlay.dns.service import RESOLV_CONF, NameService
 from pyswarm.overlay.enginerules.service import AskEngine, EngineRules
 from pyswarm.overlay.errors import OverlayError
@@ -87,6 +88,7 @@ class OverlayParts:
         dns_addr: str = RESOLVER_ADDR,
         dns_port: int = RESOLVER_PORT,
         dns_holder_socket: Path | None = None,
+        saved_names: SavedNames | None = None,
         resolv_conf: str = RESOLV_CONF,
         upstream_dns: Sequence[str] = (),
         tunnel_paths: TunnelPaths | None = None,
@@ -130,6 +132,7 @@ class OverlayParts:
             resolv_conf=resolv_conf,
             upstream_dns=upstream_dns,
             network_names=lambda: (network.name for network in self.forwarding.attached),
+            saved=saved_names,
         )
         self.vips = VipService(
             collectors, self.name_service.tables_loaded, on_repaired=self._repairs.add, clock=clock

@@ -80,6 +80,10 @@ class Resolver:
         self._hold_s = hold_s
         self._network_names = network_names
         self._state: OverlayState | None = None
+        #: Whether a name that ``_state`` lacks may count as unknown.
+        self._is_complete = False
+        #: Whether ``_state`` is the one that an earlier daemon has saved.
+        self._is_saved = False
         self._names = ClusterNames()
         self._clients: dict[str, _Client] = {}
         # The client IDs by address, and by the reverse-lookup name of the egress address.
@@ -94,7 +98,21 @@ class Resolver:
         """Sets the cluster state from which queries are answered, and wakes the queries that wait. The index of
         names is updated by the next query.
         """
-        self._state = state
+        self._state, self._is_complete, self._is_saved = state, True, False
+        self._notify_waiters()
+
+    def use_saved(self, state: OverlayState) -> None:
+        """Answers from the state that an earlier daemon has saved, until `update` is called. Does nothing if that
+        has happened already.
+
+        A query for a name that the state lacks waits for a newer state, until `stop_waiting` is called.
+        """
+        if self._state is None:
+            self._state, self._is_saved = state, True
+
+    def stop_waiting(self) -> None:
+        """Treats the names that the saved state lacks as unknown from now on, as no newer state has come."""
+        self._is_complete = self._state is not None
         self._notify_waiters()
 
     def set_client(
@@ -169,7 +187,7 @@ class Resolver:
 
         ``engine`` asks the engine's resolver. It is given for a query that has not passed that resolver yet.
         """
-        packet, has_state = None, self._state is not None
+        packet, has_state = None, self._is_complete
         if engine is not None and self._answer(query, source) is None:
             packet = await self._ask_engine(engine, query, tcp=tcp)
             may_forward = has_state or not self._ends_in_network_name(query)
@@ -181,14 +199,14 @@ class Resolver:
             if packet is not None and (has_state or not self._may_be_missing(query, packet)):
                 return packet
         needs_state = packet is not None or may_be_ours(query.labels)
-        if packet is not None and self._state is None:
-            await self._wait(lambda: self._state is not None, needs_state=needs_state)
+        if packet is not None and not self._is_complete:
+            await self._wait(lambda: self._is_complete, needs_state=needs_state)
         elif self._must_wait(query, source):
             await self._wait(lambda: not self._must_wait(query, source), needs_state=needs_state)
         answer = self._answer(query, source)
         if answer is not None:
             return self._write(query, answer)
-        if self._state is None and needs_state:
+        if not self._is_complete and needs_state:
             return messages.failure(query)  # other servers would answer that there is no such name
         if packet is not None and not self._has_refused_to_forward(packet, source):
             return packet
@@ -283,7 +301,7 @@ class Resolver:
         names = self._current()
         if self._networks_of(source) is None and any(client.upstreams for client in self._clients.values()):
             return True  # it may have name servers of its own
-        if names is None:
+        if names is None or not (self._is_complete or names.concerns(query.labels)):
             return may_be_ours(query.labels)
         if self._is_loading(source):
             answer = self._answer(query, source)
@@ -299,7 +317,7 @@ class Resolver:
         self._metrics.held.inc()
         first_factor = _NEEDS_STATE_FACTOR if needs_state else _FIRST_STATE_FACTOR
         try:
-            async with asyncio.timeout(self._hold_s * (first_factor if self._state is None else 1)):
+            async with asyncio.timeout(self._hold_s * (1 if self._is_complete else first_factor)):
                 while not is_ready():
                     await self._changed.wait()
         except TimeoutError:
@@ -315,7 +333,8 @@ class Resolver:
         return self._clients.get(self._client_ids.get(source, source))
 
     def _is_loading(self, source: str) -> bool:
-        return self._client_ids.get(source, source) in self._loading
+        # No table is loaded from a saved state. Running containers still have the earlier daemon's tables.
+        return not self._is_saved and self._client_ids.get(source, source) in self._loading
 
     def _networks_of(self, source: str) -> frozenset[str] | None:
         """Returns the IDs of the networks of the client ``source``, or None if the client is not known. The host

@@ -14,6 +14,7 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.dns.containers import ContainerListeners
 from pyswarm.overlay.dns.metrics import DnsMetrics
 from pyswarm.overlay.dns.resolver import Resolver
+from pyswarm.overlay.dns.saved import SavedNames
 from pyswarm.overlay.dns.server import DnsServer
 from pyswarm.overlay.dns.upstream import PORT, ResolvConf, Upstream
 from pyswarm.overlay.errors import OverlayError
@@ -24,6 +25,9 @@ log = get_logger("dns")
 
 RESOLV_CONF = "/etc/resolv.conf"
 RETRY_S = 5.0
+#: For how long after the start a name that the saved state lacks waits for etcd. It may be the name of a service
+#: that was created while no daemon ran.
+NEWER_STATE_WAIT_S = 3.0
 _LISTENING = "overlay.dns-listener"
 _CONTAINERS_HOLDER = "dns.sock"
 
@@ -37,6 +41,7 @@ class NameService:
     - ``holder_socket`` is the Unix socket of the process that holds the host's sockets while the daemon restarts.
       The holder of the sockets in containers listens in the same directory.
     - ``network_names`` returns the names of the cluster networks that this host is attached to.
+    - ``saved`` keeps the names for the next daemon, and has those of the previous daemon.
     """
 
     def __init__(
@@ -51,10 +56,12 @@ class NameService:
         resolv_conf: str = RESOLV_CONF,
         upstream_dns: Sequence[str] = (),
         network_names: Callable[[], Iterable[str]] = tuple,
+        saved: SavedNames | None = None,
     ) -> None:
         metrics = DnsMetrics(collectors)
         self._clock = clock
         self._put_addr = put_addr
+        self._saved = saved
         given = [(server, PORT) for server in upstream_dns]
         servers = (lambda: given) if given else ResolvConf(resolv_conf, addr)
         self._resolver = Resolver(Upstream(servers), metrics, own_addr=addr, network_names=network_names)
@@ -69,6 +76,11 @@ class NameService:
         """Starts answering DNS queries in containers and on the host. If the host's address or port is not
         available, keeps retrying in the background.
         """
+        if self._saved is not None:
+            self._saved.start()
+            if (state := self._saved.read()) is not None:
+                self._resolver.use_saved(state)
+                self._tasks.spawn(self._stop_waiting_later(), "dns-first-state")
         await self._containers.start()
         await self._try_to_listen()
         self._tasks.keep(self._retry_forever, "dns-upkeep")
@@ -78,6 +90,8 @@ class NameService:
         queries go back to the engine's resolver at once.
         """
         await self._tasks.stop()
+        if self._saved is not None:
+            await self._saved.stop(for_good=for_good)
         await self._containers.stop(for_good=for_good)
         if self._listening:
             self._listening = False
@@ -86,6 +100,8 @@ class NameService:
     def update(self, state: OverlayState) -> None:
         """Sets the cluster state from which DNS queries are answered."""
         self._resolver.update(state)
+        if self._saved is not None:
+            self._saved.update(state)
 
     def set_client(
         self,
@@ -118,6 +134,10 @@ class NameService:
         """
         self._resolver.forget_client(client_id)
         self._containers.forget_client(client_id)
+
+    async def _stop_waiting_later(self) -> None:
+        await self._clock.sleep(NEWER_STATE_WAIT_S)
+        self._resolver.stop_waiting()
 
     async def _retry_forever(self) -> None:
         while True:

@@ -87,11 +87,17 @@ def test_a_restarted_manager_waits_for_the_unlock_key_while_its_host_goes_on(swa
     keys = Keyring(data / "manager" / "raft", Disk())
     wait_until(lambda: keys.opens(parse_unlock_key(second)), 20, "h2 takes the new key")
 
-    restart(swarm, "h2")
-    assert state(swarm, "h2") == "locked"
-    assert "invalid key provided" in unlock(swarm, "pyswarm", "h2", first)[1]
-    assert unlock(swarm, "pyswarm", "h2", second) == (0, "")
-    wait_until(lambda: reachable(swarm, "h2"), 30, "h2 is a manager again")
+    # With two locked managers there is no quorum, so h2 has only the names that it has saved.
+    for host in ("h3", "h2"):
+        restart(swarm, host)
+    try:
+        assert state(swarm, "h2") == "locked"
+        wait_until(lambda: swarm.lookup(before["h2"], "new"), 15, "h2 still knows the name")
+        assert "invalid key provided" in unlock(swarm, "pyswarm", "h2", first)[1]
+    finally:
+        results = [unlock(swarm, "pyswarm", host, second) for host in ("h2", "h3")]
+    assert results == [(0, ""), (0, "")]
+    wait_until(lambda: reachable(swarm, "h2") and reachable(swarm, "h3"), 30, "both are managers again")
     assert {t.id for t in swarm.running("web")} == {t.id for t in before.values()}
 
     lab.sh("h1", "docker", "swarm", "update", "--autolock=false")

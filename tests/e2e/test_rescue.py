@@ -161,6 +161,20 @@ def test_without_a_quorum_commands_fail_with_one_line_and_stale_lists_still_work
     assert "no leader: 1 of 3 managers reachable" in info
 
 
+@pytest.mark.parametrize("host", ["h1", "h4"], ids=["manager", "worker"])
+def test_without_a_quorum_names_outlast_two_restarts_of_a_daemon(four: Cluster, host: str) -> None:
+    [container, *_] = four.lab.docker(host, "ps", "-q", "-f", "name=web.").stdout.split()
+
+    def reaches_web() -> bool:
+        return four.inside(host, container, "timeout", "5", "ping", "-c1", "web").returncode == 0
+
+    assert reaches_web()
+    for signal in ("KILL", "TERM"):
+        four.lab.kill(host, "daemon", signal)
+        four.lab.start(host, "daemon")
+        wait_until(reaches_web, 15, f"web is found after {signal}")
+
+
 def test_one_remaining_manager_can_form_a_new_swarm_with_the_remaining_nodes(four: Cluster) -> None:
     lab = four.lab
     four.ask = "h1"

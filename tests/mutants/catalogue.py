@@ -8,6 +8,7 @@ import of_agents
 import of_api_parity
 import of_backup_stores
 import of_backups
+import of_bad_objects_on_hosts
 import of_calls
 import of_certificates
 import of_client
@@ -151,5 +152,6 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_domain_status.MUTANTS,
     *of_support.MUTANTS,
     *of_status.MUTANTS,
+    *of_bad_objects_on_hosts.MUTANTS,
     *of_supervision.MUTANTS,
 )

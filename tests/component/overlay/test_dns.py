@@ -362,6 +362,36 @@ async def test_only_an_internal_container_is_answered_when_its_engine_forwards_n
     assert addrs(await ask_as_task(bench.resolver, FailingEngine(tuple), name)) == expected
 
 
+async def test_a_saved_state_answers_at_once_until_a_newer_state_comes(bench: Bench) -> None:
+    resolver = Resolver(bench.upstream, DnsMetrics(None), own_addr=ADDR, hold_s=60.0)
+    resolver.set_client("task", [CLIENT], ["n1"])
+    saved = msgspec.structs.replace(
+        state(1), services={"id": ServiceEntry("id", "web", (ServiceNetwork("n1", "10.0.9.9"),))}
+    )
+    resolver.use_saved(saved)
+    ask = partial(ask_as_task, resolver, bench.upstream)
+    async with asyncio.timeout(10):
+        assert addrs(await ask("web")) == ["10.0.9.9"], "no table is awaited"
+        resolver.update(state(2))
+        resolver.use_saved(saved)
+        assert len(addrs(await ask("tasks.web"))) == 2
+
+
+@pytest.mark.parametrize("has_managers", [True, False])
+async def test_a_name_that_the_saved_state_lacks_waits_for_the_managers(bench: Bench, has_managers: bool) -> None:
+    resolver = Resolver(bench.upstream, DnsMetrics(None), own_addr=ADDR, hold_s=60.0)
+    resolver.set_client("task", [CLIENT], ["n1"])
+    resolver.use_saved(state(0))
+    asking = asyncio.ensure_future(ask_as_task(resolver, bench.upstream, "web"))
+    assert addrs(await ask_as_task(resolver, bench.upstream, "example.com")) == ["192.0.2.1"]
+    assert not asking.done()
+    if has_managers:
+        resolver.update(state(1))
+    resolver.stop_waiting()
+    reply = await asyncio.wait_for(asking, 10)
+    assert (addrs(reply), reply.header.rcode) == ((["10.0.0.2"], 0) if has_managers else ([], 3))
+
+
 async def test_an_external_name_that_has_waited_for_the_first_state_is_forwarded(bench: Bench) -> None:
     resolver = Resolver(bench.upstream, DnsMetrics(None), own_addr=ADDR, network_names=lambda: ["com"], hold_s=5.0)
     resolver.set_client("task", [CLIENT], ["n1"])

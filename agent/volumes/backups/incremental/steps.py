@@ -40,6 +40,7 @@ from pyswarm.agent.volumes.backups.incremental.tree import (
 )
 from pyswarm.agent.volumes.backups.rereads import read_note
 from pyswarm.common.system.attributes import remove_acls
+from pyswarm.common.system.boot import read_boot_id
 from pyswarm.common.system.memory_mappings import devices_with_untimed_writes, mapped_files
 
 T = TypeVar("T")
@@ -52,7 +53,6 @@ TOO_MUCH = 3
 _CLOCK_MARGIN_NS = 10**9
 #: By how much a file's time is shifted so that restic reads the file. Any file system can store that difference.
 _SHIFT_NS = 2 * 10**9
-_BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 
 
 class Changes(msgspec.Struct, frozen=True):
@@ -147,7 +147,7 @@ class Workspace(msgspec.Struct, frozen=True):
         # A write through a memory mapping changes the file's time only if its page is clean.
         tree.flush(entries)
         self._save("scan", entries)
-        files, boot_id = FileList.load(Path(self.list_path)), _BOOT_ID.read_text()
+        files, boot_id = FileList.load(Path(self.list_path)), read_boot_id()
         if files.parent and (
             files.parent.repository_id != repository_id or files.parent.snapshot_id in deleted_ids
         ):
@@ -207,7 +207,7 @@ class Workspace(msgspec.Struct, frozen=True):
                     stamps[path] = entries[path].stamp
         for path in maybe_mistaken(entries, state.read, LiveTree(self.source).status):
             stamps.pop(path, None)
-        files = FileList(parent, stamps, _BOOT_ID.read_text())
+        files = FileList(parent, stamps, read_boot_id())
         self._save("list", files)
         files.save(Path(self.list_path))
 
@@ -294,7 +294,7 @@ class Workspace(msgspec.Struct, frozen=True):
             # A file that was written after the scan may have dirty pages, whose next write changes no time.
             settled = set(_with_change_times(entries, stamps)) - state.updated.keys() - self._mapped()
             stamps |= {path: in_doubt(stamps[path]) for path in stamps.keys() - settled}
-            FileList(parent, stamps, _BOOT_ID.read_text()).save(Path(self.list_path))
+            FileList(parent, stamps, read_boot_id()).save(Path(self.list_path))
         return Verdict.GOOD
 
     def shift_skipped(self, direction: int) -> None:
