@@ -4,7 +4,7 @@ reads and writes it in the swarm's spec. Also lists a service's bind-mounted hos
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -14,6 +14,7 @@ from pyswarm.common.docker.host_paths import may_hold_data
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import SwarmSpec
+    from pyswarm.cli.api.types.specs import ServiceSpec
 
 #: The interval between backups that ``swarm create`` sets by default.
 CREATED_WITH_S = 3600
@@ -58,7 +59,7 @@ def interval_text(every_s: int) -> str:
     return next(f"{every_s // unit_s}{unit}" for unit, unit_s in _UNITS_S.items() if every_s % unit_s == 0)
 
 
-def writable_paths(spec: Mapping[str, Any]) -> list[str]:
+def writable_paths(spec: ServiceSpec) -> list[str]:
     """Returns the host paths of a service's writable bind mounts, except for sockets and system paths such as
     ``/proc``.
 

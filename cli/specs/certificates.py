@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
@@ -14,11 +14,12 @@ from pyswarm.common.text import abridged, escaped
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import HttpsSettings
+    from pyswarm.cli.api.types.specs import ServiceSpec
 
 _STAGING_HOST = "acme-staging-v02.api.letsencrypt.org"
 
 
-def warn_if_untrusted(client: Client, specs: Sequence[Mapping[str, Any]]) -> None:
+def warn_if_untrusted(client: Client, specs: Sequence[ServiceSpec]) -> None:
     """Warns of the public DNS names in these services' ``pyswarm.domain`` labels whose HTTPS certificates browsers
     will reject. Call it after deploying the services.
 

@@ -135,7 +135,7 @@ def _value(given: str | bool | tuple[str, ...]) -> str:
     return given if isinstance(given, str) else ",".join(filter(None, given))
 
 
-def require_protection(client: Client, specs: Iterable[Mapping[str, Any]]) -> None:
+def require_protection(client: Client, specs: Iterable[ServiceSpec]) -> None:
     """Raises CliError if a spec restricts who may use its domains or ports, and the daemon's release would ignore
     that.
     """
@@ -160,11 +160,11 @@ def domains_in(spec: ServiceSpec) -> list[str]:
         raise CliError(f"label {DOMAIN_LABEL}: {exc}") from exc
 
 
-def _container_labels(spec: Mapping[str, Any]) -> dict[str, str]:
+def _container_labels(spec: ServiceSpec) -> dict[str, str]:
     return spec["TaskTemplate"]["ContainerSpec"].get("Labels") or {}
 
 
-def labels_in(spec: Mapping[str, Any]) -> dict[str, str]:
+def labels_in(spec: ServiceSpec) -> dict[str, str]:
     """Returns the labels of a service and of its containers together. The service's own labels win."""
     return {**_container_labels(spec), **(spec.get("Labels") or {})}
 

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from ipaddress import ip_address
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.services.port_families import PortFamilies
@@ -12,7 +12,7 @@ from pyswarm.common.text import escaped
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service, SwarmSpec
-    from pyswarm.cli.api.types.specs import PortConfig
+    from pyswarm.cli.api.types.specs import PortConfig, ServiceSpec
 
 #: The command that turns the setting on, for use inside a sentence.
 TURN_ON_IPV6_PORTS = quoted_command("pyswarm swarm update --ipv6-ports")
@@ -30,7 +30,7 @@ def has_ipv6_ports(spec: SwarmSpec) -> bool:
     return bool((spec.get("Pyswarm") or {}).get("IPv6Ports"))
 
 
-def relayed_smtp_ports(spec: Mapping[str, Any], *, is_on: bool) -> list[tuple[int, int]]:
+def relayed_smtp_ports(spec: ServiceSpec, *, is_on: bool) -> list[tuple[int, int]]:
     """Returns the published number and the target of each port 25 in a service's spec that other hosts reach over
     IPv6. ``is_on`` is the swarm's setting.
     """
@@ -54,7 +54,7 @@ def is_ipv6_only(service: Service, port: PortConfig) -> bool:
     return not _families_of(service["Spec"]).has_ipv4(port["Protocol"], port["PublishedPort"], port["TargetPort"])
 
 
-def _families_of(spec: Mapping[str, Any]) -> PortFamilies:
+def _families_of(spec: ServiceSpec) -> PortFamilies:
     given = spec.get("EndpointSpec", {}).get("Ports", ())
     numbered = [(port.get("Protocol", "tcp"), port.get("PublishedPort", 0)) for port in given]
     return PortFamilies(spec.get("Labels") or {}, numbered)

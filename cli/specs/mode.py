@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from pyswarm.cli.shared.errors import CliError, UsageError
@@ -19,7 +18,7 @@ _REPLICATED = "can only be used with replicated or replicated-job mode"
 _CONCURRENT = "max-concurrent can only be used with replicated-job mode"
 
 
-def mode_of(spec: Mapping[str, Any]) -> str:
+def mode_of(spec: ServiceSpec) -> str:
     """Returns the mode of a service's spec, by its name on the command line, such as ``replicated-job``."""
     present = spec.get("Mode") or {}
     return next((name for name, field in MODES.items() if present.get(field) is not None), "replicated")

@@ -38,14 +38,14 @@ def apply_schedule(spec: ServiceSpec, given: Mapping[str, Any], *, is_new: bool)
         labels.pop(SCHEDULE_TIMEZONE_LABEL, None)
 
 
-def has_schedule(spec: Mapping[str, Any]) -> bool:
+def has_schedule(spec: ServiceSpec) -> bool:
     """Returns whether the spec of a service has the label ``pyswarm.schedule``, which makes it run at set times,
     like a cron job.
     """
     return SCHEDULE_LABEL in (spec.get("Labels") or {})
 
 
-def require_schedules(client: Client, specs: Iterable[Mapping[str, Any]]) -> None:
+def require_schedules(client: Client, specs: Iterable[ServiceSpec]) -> None:
     """Raises CliError if a spec has a schedule, and the daemon's release would ignore it and run the job at
     once.
     """

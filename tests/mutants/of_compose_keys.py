@@ -41,7 +41,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "key-max-attempts-lost",
         "a service is restarted at most max_attempts times",
         "_restart_policy",
-        '"max_attempts": "MaxAttempts", ',
+        '"MaxAttempts": given["max_attempts"],',
         "",
         COMPARISON,
     ),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -69,7 +69,7 @@ def deploy(
     orphans = [service for name, service in deployment.services.items() if name not in names]
     resolver = ImageResolver(client)
 
-    def request_of(spec: dict[str, Any], present: ServiceSpec | None) -> ServiceRequest:
+    def request_of(spec: ServiceSpec, present: ServiceSpec | None) -> ServiceRequest:
         return service_request(spec, present, resolver, resolve_image, auths.get(image_of(spec), ""))
 
     steps = deployment.check(wanted, contents, orphans if prune else [])

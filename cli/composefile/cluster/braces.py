@@ -2,12 +2,17 @@
 templates, so such text is meant literally. Pure.
 """
 
+from __future__ import annotations
+
 import re
 from collections.abc import Callable, Mapping
-from typing import Any
+from typing import TYPE_CHECKING
 
 from pyswarm.cli.composefile.cluster.notices import Notices
 from pyswarm.common.docker.escaped_braces import escaped, escaped_before_action
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.specs import Mount, ServiceSpec
 
 #: Matches a template action that can only be meant for the swarm, such as ``{{.Task.Slot}}``. Other text in braces
 #: is for the program in the container.
@@ -19,7 +24,7 @@ _SWARM_ACTION = re.compile(
 _SWARM_FIELD = re.compile(r"\.(?:Service|Node|Task)\b")
 
 
-def escape_braces(name: str, spec: dict[str, Any], notices: Notices) -> None:
+def escape_braces(name: str, spec: ServiceSpec, notices: Notices) -> None:
     """Escapes the double braces in the hostname, environment variables and mounts of a service's API spec, in
     place, so that the swarm keeps them as text instead of reading them as Go templates.
 
@@ -82,13 +87,17 @@ def _is_valid(text: str, service_name: str, labels: Mapping[str, str]) -> bool:
     return try_expand(text, sample_values(service_name, dict(labels)), StepBudget()) is not None
 
 
-def _change_mount(mount: dict[str, Any], change: Callable[[str], str]) -> None:
+def _change_mount(mount: Mount, change: Callable[[str], str]) -> None:
     """Applies ``change`` to the texts of a mount that can be templates, in place: its source, its target, and the
     values of its volume's labels and driver options.
     """
-    mount |= {field: change(mount[field]) for field in ("Source", "Target") if field in mount}
+    for field in ("Source", "Target"):
+        if field in mount:
+            mount[field] = change(mount[field])
     options = mount.get("VolumeOptions", {})
-    for holder, field in ((options, "Labels"), (options.get("DriverConfig", {}), "Options")):
-        if field in holder:
-            # This has to be a new dict, because all services that mount a volume share the old dict.
-            holder[field] = {key: change(value) for key, value in holder[field].items()}
+    driver = options.get("DriverConfig", {})
+    # These have to be new dicts, because all services that mount a volume share the old dicts.
+    if "Labels" in options:
+        options["Labels"] = {key: change(value) for key, value in options["Labels"].items()}
+    if "Options" in driver:
+        driver["Options"] = {key: change(value) for key, value in driver["Options"].items()}

@@ -1,11 +1,10 @@
 """Checks that no two services of a stack publish the same port through the routing mesh. Pure."""
 
-from typing import Any
-
+from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.composefile.syntax.value import ComposeError, Value, position_of
 
 
-def check_ports(config: dict[str, Any], files: list[Value]) -> None:
+def check_ports(config: Config, files: list[Value]) -> None:
     """Raises ComposeError if two services publish the same port through the routing mesh. In mode ``host``,
     services may share a port as long as they run on different hosts.
     """

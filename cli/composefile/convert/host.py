@@ -2,18 +2,24 @@
 host. Pure.
 """
 
+from __future__ import annotations
+
 from collections.abc import Callable, Collection
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from pyswarm.cli.composefile.convert.names import scoped
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.composefile.syntax.value import ComposeError, InvalidValue, Value, position_of
+from pyswarm.cli.shared.json_objects import object_at, without_empty
 from pyswarm.cli.shared.units import parse_size
 from pyswarm.cli.specs.values import parse_device
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.values.plain_options import PLAIN_OPTIONS
 
-Spec = dict[str, Any]
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.specs import Dependency, HostOptions, TaskSpec
+
+T = TypeVar("T")
 
 #: The engine's own networks that ``network_mode`` can name. A service on such a network has no other networks.
 MODES = ("host", "none", "bridge")
@@ -24,42 +30,39 @@ CONDITIONS = tuple(_CONDITIONS)
 #: The plain options (see ``PLAIN_OPTIONS``) that stack files have, by their key in a service.
 PLAIN_KEYS = {option.compose.name: option for option in PLAIN_OPTIONS if option.compose is not None}
 
-#: For each of these keys of a service, its field in the task template's ``Pyswarm`` and the function that converts
-#: its value.
-_OPTIONS: dict[str, tuple[str, Callable[[Any], Any]]] = {
-    "devices": ("Devices", lambda given: [parse_device(text) for text in given]),
-    "security_opt": ("SecurityOpt", list),
-    "storage_opt": ("DiskLimitBytes", lambda given: parse_size(given.get("size", "0"))),
-    # Only Compose projects have these.
-    "blkio_weight": ("BlkioWeight", int),
-    "cpu_shares": ("CpuShares", int),
-    "cpuset": ("CpusetCpus", str),
-    "device_read_bps": ("DeviceReadBps", list),
-    "device_read_iops": ("DeviceReadIops", list),
-    "device_write_bps": ("DeviceWriteBps", list),
-    "device_write_iops": ("DeviceWriteIops", list),
-    "mem_reservation": ("MemoryReservationBytes", int),
-    "network_service": ("NetworkService", str),
-    "secret_archives": ("SecretArchives", list),
-}
 
-
-def host_options(key: str, service: Config) -> Spec:
+def host_options(key: str, service: Config) -> HostOptions:
     """Returns the value for ``TaskTemplate.Pyswarm``, pyswarm's extension of Docker's API, for the service called
     ``key``. It has container options that Docker's services lack, such as devices and CPU shares. Raises
     InvalidValue.
     """
-    found: Spec = {}
-    for given, (field, read) in _OPTIONS.items():
-        if given in service:
-            try:
-                found[field] = read(service[given])
-            except ValueError as exc:
-                raise InvalidValue(str(exc), "services", key, given) from exc
-    return {name: value for name, value in found.items() if value}
+
+    def parsed(given: str, parse: Callable[[Any], T], absent: T) -> T:
+        try:
+            return parse(service[given]) if given in service else absent
+        except ValueError as exc:
+            raise InvalidValue(str(exc), "services", key, given) from exc
+
+    found: HostOptions = {
+        "Devices": parsed("devices", lambda texts: [parse_device(text) for text in texts], []),
+        "SecurityOpt": list(service.get("security_opt", ())),
+        "DiskLimitBytes": parsed("storage_opt", lambda options: parse_size(options.get("size", "0")), 0),
+        # Only Compose projects have these.
+        "BlkioWeight": parsed("blkio_weight", int, 0),
+        "CpuShares": parsed("cpu_shares", int, 0),
+        "CpusetCpus": str(service.get("cpuset", "")),
+        "DeviceReadBps": list(service.get("device_read_bps", ())),
+        "DeviceReadIops": list(service.get("device_read_iops", ())),
+        "DeviceWriteBps": list(service.get("device_write_bps", ())),
+        "DeviceWriteIops": list(service.get("device_write_iops", ())),
+        "MemoryReservationBytes": parsed("mem_reservation", int, 0),
+        "NetworkService": str(service.get("network_service", "")),
+        "SecretArchives": list(service.get("secret_archives", ())),
+    }
+    return without_empty(found)
 
 
-def apply_plain_options(template: Spec, key: str, service: Config) -> None:
+def apply_plain_options(template: TaskSpec, key: str, service: Config) -> None:
     """Writes those keys of the service that each set a single field of the API, such as ``privileged`` and
     ``shm_size``, into its ``TaskTemplate``, in place. ``PLAIN_KEYS`` lists them. Raises InvalidValue.
     """
@@ -73,7 +76,7 @@ def apply_plain_options(template: Spec, key: str, service: Config) -> None:
             raise InvalidValue(str(exc), "services", key, given) from exc
         if value:
             part, field = plain_option.api_path
-            template.setdefault(part, {})[field] = value
+            object_at(template, [part])[field] = value
 
 
 def engine_network(key: str, service: Config) -> str:
@@ -93,7 +96,7 @@ def engine_network(key: str, service: Config) -> str:
     return mode
 
 
-def dependencies(stack: str, service: Config, services: dict[str, Config]) -> list[Spec]:
+def dependencies(stack: str, service: Config, services: dict[str, Config]) -> list[Dependency]:
     """Converts the service's ``depends_on`` to the API's list of conditions, with the services' names in the
     swarm.
     """

@@ -2,23 +2,29 @@
 definitions of named volumes. Pure.
 """
 
+from __future__ import annotations
+
 import re
-from typing import Any
+from typing import TYPE_CHECKING
 
 from pyswarm.cli.composefile.convert.names import labelled, scoped
+from pyswarm.cli.composefile.convert.optional import or_none
 from pyswarm.cli.composefile.convert.volume_labels import check_cache_label, options_of
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.composefile.syntax.value import InvalidValue
+from pyswarm.cli.shared.json_objects import without_keys
 from pyswarm.cli.shared.units import parse_size
+from pyswarm.cli.specs.mounts import RECURSION_FIELDS
 
-Spec = dict[str, Any]
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.specs import BindOptions, Mount, TmpfsOptions, VolumeOptions
+
 
 _PARTS = ("bind", "volume", "tmpfs")
-_RECURSIVE = {"disabled": "NonRecursive", "writable": "ReadOnlyNonRecursive", "readonly": "ReadOnlyForceRecursive"}
 _MODE = re.compile(r"[0-7]{1,4}")
 
 
-def mounts(stack: str, key: str, service: Config, volumes: dict[str, Config]) -> list[Spec]:
+def mounts(stack: str, key: str, service: Config, volumes: dict[str, Config]) -> list[Mount]:
     """Returns the API's mounts for the ``volumes`` and ``tmpfs`` of the service called ``key``. Raises
     InvalidValue.
     """
@@ -37,7 +43,7 @@ def mounts(stack: str, key: str, service: Config, volumes: dict[str, Config]) ->
     return found
 
 
-def _mount(stack: str, volume: Config, volumes: dict[str, Config]) -> Spec:
+def _mount(stack: str, volume: Config, volumes: dict[str, Config]) -> Mount:
     kind = volume.get("type", "") or "volume"
     if kind not in _PARTS:
         raise ValueError(f"volume type must be volume, bind or tmpfs, not {kind}")
@@ -45,11 +51,13 @@ def _mount(stack: str, volume: Config, volumes: dict[str, Config]) -> Spec:
         if part != kind and part in volume:
             raise ValueError(f"{part} options are incompatible with type {kind}")
     source = volume.get("source", "")
-    mount: Spec = {"Type": kind, "Source": source, "Target": volume.get("target", "")}
-    mount |= {
-        field: volume[given]
-        for given, field in (("read_only", "ReadOnly"), ("consistency", "Consistency"))
-        if given in volume
+    given = or_none(volume)
+    mount: Mount = {
+        "Type": kind,
+        "Source": source,
+        "Target": given["target"],
+        "ReadOnly": given["read_only"],
+        "Consistency": given["consistency"],
     }
     if kind == "bind":
         if not source:
@@ -63,24 +71,28 @@ def _mount(stack: str, volume: Config, volumes: dict[str, Config]) -> Spec:
             mount["TmpfsOptions"] = _tmpfs_options(volume["tmpfs"])
     elif source:
         mount |= _named(stack, source, volume.get("volume", {}), volumes)
-    return {name: value for name, value in mount.items() if value != ""}
+    return without_keys(mount, [name for name, value in mount.items() if value in (None, "")])
 
 
-def _bind_options(given: Config) -> Spec:
-    options: Spec = {"Propagation": given.get("propagation", "")}
+def _bind_options(given: Config) -> BindOptions:
+    options: BindOptions = {"Propagation": given.get("propagation", "")}
     if given.get("create_host_path"):
         options["CreateMountpoint"] = True
-    if field := _RECURSIVE.get(given.get("recursive", "")):
+    if field := RECURSION_FIELDS.get(given.get("recursive", "")):
         options[field] = True
     return options
 
 
-def _tmpfs_options(given: Config) -> Spec:
-    others = {field: given[key] for key, field in (("mode", "Mode"), ("options", "Options")) if key in given}
-    return {"SizeBytes": int(given.get("size", 0)), **others}
+def _tmpfs_options(given: Config) -> TmpfsOptions:
+    options: TmpfsOptions = {"SizeBytes": int(given.get("size", 0))}
+    if "mode" in given:
+        options["Mode"] = given["mode"]
+    if "options" in given:
+        options["Options"] = given["options"]
+    return options
 
 
-def _named(stack: str, source: str, given: Config, volumes: dict[str, Config]) -> Spec:
+def _named(stack: str, source: str, given: Config, volumes: dict[str, Config]) -> Mount:
     """Returns ``Source`` and ``VolumeOptions`` for the mount of a named volume: the volume's name in the swarm,
     the mount's own options, and, unless the volume is external, the labels and driver options with which a node
     creates it. Raises ValueError for an undefined volume.
@@ -88,9 +100,11 @@ def _named(stack: str, source: str, given: Config, volumes: dict[str, Config]) -
     if source not in volumes:
         raise ValueError(f'undefined volume "{source}"')
     volume = volumes[source]
-    options: Spec = {
-        field: given[key] for key, field in (("nocopy", "NoCopy"), ("subpath", "Subpath")) if key in given
-    }
+    options: VolumeOptions = {}
+    if "nocopy" in given:
+        options["NoCopy"] = given["nocopy"]
+    if "subpath" in given:
+        options["Subpath"] = given["subpath"]
     if "external" in volume:
         return {"Source": volume["name"], "VolumeOptions": options}
     options["Labels"] = labelled(stack, volume.get("labels"))
@@ -99,10 +113,10 @@ def _named(stack: str, source: str, given: Config, volumes: dict[str, Config]) -
     return {"Source": scoped(stack, source, volume), "VolumeOptions": options}
 
 
-def _tmpfs(text: str) -> Spec:
+def _tmpfs(text: str) -> Mount:
     """Parses ``PATH[:size=64m,mode=1770]`` into a tmpfs mount of the API. Raises ValueError."""
     target, _, given = text.partition(":")
-    options: Spec = {}
+    options: TmpfsOptions = {}
     for option in filter(None, given.split(",")):
         name, _, value = option.partition("=")
         if name == "size":
@@ -111,4 +125,7 @@ def _tmpfs(text: str) -> Spec:
             options["Mode"] = int(value, 8)
         else:
             raise ValueError(f"invalid option {option} of {target}: there are size=SIZE and mode=OCTAL")
-    return {"Type": "tmpfs", "Target": target, **({"TmpfsOptions": options} if options else {})}
+    mount: Mount = {"Type": "tmpfs", "Target": target}
+    if options:
+        mount["TmpfsOptions"] = options
+    return mount

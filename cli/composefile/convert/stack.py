@@ -4,23 +4,45 @@ Docker's API. Pure.
 The same configuration always gives the same specs, so that deploying them again causes no needless update.
 """
 
+from __future__ import annotations
+
 import re
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from pyswarm.cli.api.stack_objects import check_stack_name_not_empty
 from pyswarm.cli.composefile.convert.container import container
 from pyswarm.cli.composefile.convert.domains import check_domains, domain_labels
 from pyswarm.cli.composefile.convert.host import apply_plain_options, dependencies, engine_network, host_options
 from pyswarm.cli.composefile.convert.names import labelled, scoped
+from pyswarm.cli.composefile.convert.optional import or_none
 from pyswarm.cli.composefile.convert.references import DEFAULT_NETWORK
 from pyswarm.cli.composefile.convert.schedule import schedule_labels
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.composefile.syntax.value import ComposeError, InvalidValue, Value, position_of
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.json_objects import without_empty, without_none
 from pyswarm.cli.shared.units import parse_cpus
-from pyswarm.cli.specs.mode import MODES
+from pyswarm.cli.specs.mode import mode_with
 from pyswarm.common.docker.image import is_image_reference
 from pyswarm.common.docker.object_names import MAX_SERVICE_NAME_CHARS, max_service_name_chars
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.objects import FileSpec, IPAMConfig, NetworkSpec
+    from pyswarm.cli.api.types.specs import (
+        GenericResource,
+        Limits,
+        NetworkAttachmentConfig,
+        Placement,
+        PlacementPreference,
+        PortConfig,
+        ResourceRequirements,
+        Resources,
+        RestartPolicy,
+        ServiceMode,
+        ServiceSpec,
+        TaskSpec,
+        UpdateConfig,
+    )
 
 IMAGE_LABEL = "com.docker.stack.image"
 #: The names of the networks that every engine has, and ``default``, which stands for ``bridge``. Containers have
@@ -28,8 +50,6 @@ IMAGE_LABEL = "com.docker.stack.image"
 PREDEFINED_NETWORKS = ("bridge", "host", "none", "default")
 _RESTART = re.compile(r"(no|always|unless-stopped|on-failure)(?::([0-9]+))?")
 _NAME_CHARS = re.compile(r"[-_a-zA-Z0-9]+")
-
-Spec = dict[str, Any]
 
 
 class FileObject(NamedTuple):
@@ -41,7 +61,7 @@ class FileObject(NamedTuple):
     """
 
     key: str
-    spec: Spec
+    spec: FileSpec
     path: str
     data: bytes = b""
 
@@ -54,12 +74,12 @@ class Stack(NamedTuple):
     """
 
     name: str
-    networks: list[Spec]
+    networks: list[NetworkSpec]
     external_networks: list[str]
     external_files: list[tuple[str, str]]
     secrets: list[FileObject]
     configs: list[FileObject]
-    services: list[Spec]
+    services: list[ServiceSpec]
 
 
 def convert(name: str, config: Config, files: list[Value]) -> Stack:
@@ -124,7 +144,7 @@ def _networks_of(service: Config) -> dict[str, Config | None]:
     return service.get("networks") or {DEFAULT_NETWORK: None}
 
 
-def _network(stack: str, key: str, network: Config) -> Spec:
+def _network(stack: str, key: str, network: Config) -> NetworkSpec:
     ipam = network.get("ipam", {})
     return {
         "Name": scoped(stack, key, network),
@@ -141,14 +161,15 @@ def _network(stack: str, key: str, network: Config) -> Spec:
     }
 
 
-def _pool(pool: Config) -> Spec:
-    fields = {
-        "subnet": "Subnet",
-        "gateway": "Gateway",
-        "ip_range": "IPRange",
-        "aux_addresses": "AuxiliaryAddresses",
+def _pool(pool: Config) -> IPAMConfig:
+    given = or_none(pool)
+    config: IPAMConfig = {
+        "Subnet": given["subnet"],
+        "Gateway": given["gateway"],
+        "IPRange": given["ip_range"],
+        "AuxiliaryAddresses": given["aux_addresses"],
     }
-    return {field: pool[key] for key, field in fields.items() if key in pool}
+    return without_none(config)
 
 
 def _external_files(config: Config) -> list[tuple[str, str]]:
@@ -171,12 +192,12 @@ def _file_objects(stack: str, objects: dict[str, Config]) -> list[FileObject]:
     ]
 
 
-def _file_spec(stack: str, key: str, obj: Config) -> Spec:
-    spec: Spec = {"Name": scoped(stack, key, obj), "Labels": labelled(stack, obj.get("labels"))}
+def _file_spec(stack: str, key: str, obj: Config) -> FileSpec:
+    spec: FileSpec = {"Name": scoped(stack, key, obj), "Labels": labelled(stack, obj.get("labels"))}
     return {**spec, "Templating": {"Name": obj["template_driver"]}} if obj.get("template_driver") else spec
 
 
-def _service(stack: str, key: str, service: Config, config: Config) -> Spec:
+def _service(stack: str, key: str, service: Config, config: Config) -> ServiceSpec:
     name = scoped(stack, key, service)
     deploy = service.get("deploy", {})
     if rule := _broken_name_rule(name, max_service_name_chars(deploy.get("labels", {}))):
@@ -188,7 +209,7 @@ def _service(stack: str, key: str, service: Config, config: Config) -> Spec:
         raise InvalidValue(f'invalid image reference: "{image[:200]}"', "services", key, "image")
     if schedule := schedule_labels(key, service):
         deploy = {**deploy, "mode": deploy.get("mode", "replicated").removesuffix("-job") + "-job"}
-    template: Spec = {
+    template: TaskSpec = {
         "ContainerSpec": container(stack, key, service, config),
         "Resources": _resources(deploy.get("resources", {})),
         "Networks": _attachments(stack, key, service, config.get("networks", {})),
@@ -202,7 +223,7 @@ def _service(stack: str, key: str, service: Config, config: Config) -> Spec:
         template["Pyswarm"] = options
     apply_plain_options(template, key, service)
     domains = domain_labels(stack, service, config.get("secrets", {}))
-    spec: Spec = {
+    spec: ServiceSpec = {
         "Name": name,
         "Labels": {**labelled(stack, deploy.get("labels")), **domains, **schedule, IMAGE_LABEL: image},
         "TaskTemplate": template,
@@ -215,41 +236,39 @@ def _service(stack: str, key: str, service: Config, config: Config) -> Spec:
     policy = _restart_policy(key, service)
     if policy is not None:
         spec["TaskTemplate"]["RestartPolicy"] = policy
-    for given, field in (("update_config", "UpdateConfig"), ("rollback_config", "RollbackConfig")):
-        if given in deploy:
-            spec[field] = _update_config(deploy[given])
+    if "update_config" in deploy:
+        spec["UpdateConfig"] = _update_config(deploy["update_config"])
+    if "rollback_config" in deploy:
+        spec["RollbackConfig"] = _update_config(deploy["rollback_config"])
     if depends_on := dependencies(stack, service, config["services"]):
         spec["Pyswarm"] = {"DependsOn": depends_on}
     return spec
 
 
-def _mode(key: str, deploy: Config) -> Spec:
+def _mode(key: str, deploy: Config) -> ServiceMode:
     mode, replicas = deploy.get("mode", "replicated"), deploy.get("replicas")
     if mode in ("global", "global-job") and replicas is not None:
         text = "replicas can only be used with replicated or replicated-job mode"
         raise InvalidValue(text, "services", key, "deploy", "replicas")
-    content: Spec = {}
-    if mode == "replicated":
-        content = {"Replicas": 1 if replicas is None else replicas}
-    elif mode == "replicated-job" and replicas is not None:
-        content = {"MaxConcurrent": replicas, "TotalCompletions": replicas}
-    return {MODES[mode]: content}
+    return mode_with(mode, 1 if mode == "replicated" and replicas is None else replicas)
 
 
-def _placement(placement: Config) -> Spec:
-    preferences = [
+def _placement(placement: Config) -> Placement:
+    preferences: list[PlacementPreference] = [
         {"Spread": {"SpreadDescriptor": preference.get("spread", "")}}
         for preference in placement.get("preferences", [])
     ]
-    found = {
+    found: Placement = {
         "Constraints": placement.get("constraints", []),
         "Preferences": preferences,
         "MaxReplicas": placement.get("max_replicas_per_node", 0),
     }
-    return {name: value for name, value in found.items() if value}
+    return without_empty(found)
 
 
-def _attachments(stack: str, key: str, service: Config, networks: dict[str, Config]) -> list[Spec]:
+def _attachments(
+    stack: str, key: str, service: Config, networks: dict[str, Config]
+) -> list[NetworkAttachmentConfig]:
     """Returns the service's network attachments for the API, with their aliases, sorted by network."""
     if mode := engine_network(key, service):
         return [{"Target": mode}]
@@ -260,7 +279,7 @@ def _attachments(stack: str, key: str, service: Config, networks: dict[str, Conf
         if target not in PREDEFINED_NETWORKS:
             # Within a stack, services find each other by their short names.
             aliases.append(key)
-        attachment: Spec = {"Target": target, "Aliases": aliases}
+        attachment: NetworkAttachmentConfig = {"Target": target, "Aliases": aliases}
         if options := (settings or {}).get("driver_opts"):
             attachment["DriverOpts"] = options
         # Only the translation of a Compose project sets this key. Stack files ignore ``ipv4_address``.
@@ -270,51 +289,68 @@ def _attachments(stack: str, key: str, service: Config, networks: dict[str, Conf
     return sorted(attachments, key=lambda attachment: attachment["Target"])
 
 
-def _ports(ports: list[Config]) -> list[Spec]:
-    found = [
-        {
-            "Protocol": port.get("protocol", "tcp"),
-            "TargetPort": port["target"],
-            "PublishedPort": port.get("published", 0),
-            "PublishMode": port.get("mode", "ingress"),
-            **({"HostIP": port["host_ip"]} if "host_ip" in port else {}),
-        }
-        for port in ports
-    ]
-    return sorted(found, key=lambda p: (p["PublishedPort"], p["TargetPort"], p["Protocol"], p["PublishMode"]))
+def _ports(ports: list[Config]) -> list[PortConfig]:
+    return sorted(
+        map(_port, ports), key=lambda p: (p["PublishedPort"], p["TargetPort"], p["Protocol"], p["PublishMode"])
+    )
 
 
-def _resources(resources: Config) -> Spec:
-    found: Spec = {}
-    for part, field in (("limits", "Limits"), ("reservations", "Reservations")):
-        given = resources.get(part, {})
-        amounts: Spec = {
-            "NanoCPUs": parse_cpus(given["cpus"]) if "cpus" in given else 0,
-            "MemoryBytes": given.get("memory", 0),
-            "Pids": given.get("pids", 0),
-        }
-        amounts = {name: amount for name, amount in amounts.items() if amount}
-        if generic := given.get("generic_resources"):
-            amounts["GenericResources"] = [_generic_resource(resource) for resource in generic]
-        if amounts:
-            found[field] = amounts
-    swapping = (("swap", "SwapBytes"), ("swappiness", "MemorySwappiness"))
-    return found | {field: resources[given] for given, field in swapping if given in resources}
+def _port(port: Config) -> PortConfig:
+    found: PortConfig = {
+        "Protocol": port.get("protocol", "tcp"),
+        "TargetPort": port["target"],
+        "PublishedPort": port.get("published", 0),
+        "PublishMode": port.get("mode", "ingress"),
+    }
+    if "host_ip" in port:
+        found["HostIP"] = port["host_ip"]
+    return found
 
 
-def _generic_resource(resource: Config) -> Spec:
+def _resources(resources: Config) -> ResourceRequirements:
+    limited, reserved = resources.get("limits", {}), resources.get("reservations", {})
+    limits: Limits = {
+        "NanoCPUs": _nano_cpus(limited),
+        "MemoryBytes": limited.get("memory", 0),
+        "Pids": limited.get("pids", 0),
+    }
+    reservations: Resources = {
+        "NanoCPUs": _nano_cpus(reserved),
+        "MemoryBytes": reserved.get("memory", 0),
+        "GenericResources": [_generic_resource(resource) for resource in reserved.get("generic_resources") or ()],
+    }
+    found: ResourceRequirements = {"Limits": without_empty(limits), "Reservations": without_empty(reservations)}
+    found = without_empty(found)
+    if "swap" in resources:
+        found["SwapBytes"] = resources["swap"]
+    if "swappiness" in resources:
+        found["MemorySwappiness"] = resources["swappiness"]
+    return found
+
+
+def _nano_cpus(amounts: Config) -> int:
+    return parse_cpus(amounts["cpus"]) if "cpus" in amounts else 0
+
+
+def _generic_resource(resource: Config) -> GenericResource:
     discrete = resource.get("discrete_resource_spec", {})
     return {"DiscreteResourceSpec": {"Kind": discrete.get("kind", ""), "Value": discrete.get("value", 0)}}
 
 
-def _restart_policy(key: str, service: Config) -> Spec | None:
+def _restart_policy(key: str, service: Config) -> RestartPolicy | None:
     """Returns the API's restart policy from ``deploy.restart_policy``, or else from ``restart``. None leaves the
     swarm's default, which is also the result for ``restart: "no"``. Raises InvalidValue.
     """
     policy = service.get("deploy", {}).get("restart_policy")
     if policy is not None:
-        names = {"condition": "Condition", "delay": "Delay", "max_attempts": "MaxAttempts", "window": "Window"}
-        return {field: policy[given] for given, field in names.items() if given in policy}
+        given = or_none(policy)
+        fields: RestartPolicy = {
+            "Condition": given["condition"],
+            "Delay": given["delay"],
+            "MaxAttempts": given["max_attempts"],
+            "Window": given["window"],
+        }
+        return without_none(fields)
     restart = service.get("restart", "")
     if not restart:
         return None
@@ -329,11 +365,11 @@ def _restart_policy(key: str, service: Config) -> Spec | None:
         )
     if match[1] == "no":
         return None
-    attempts = {"MaxAttempts": int(match[2])} if int(match[2] or 0) else {}
+    attempts: RestartPolicy = {"MaxAttempts": int(match[2])} if int(match[2] or 0) else {}
     return {"Condition": "on-failure" if match[1] == "on-failure" else "any", **attempts}
 
 
-def _update_config(config: Config) -> Spec:
+def _update_config(config: Config) -> UpdateConfig:
     return {
         "Parallelism": config.get("parallelism", 1),
         "Delay": config.get("delay", 0),

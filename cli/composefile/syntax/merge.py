@@ -5,6 +5,8 @@ Pure.
 from collections.abc import Callable
 from typing import Any
 
+#: A mapping of a loaded stack file or Compose project. Its keys and the types of its values depend on the file's
+#: format, and the schema of that format has checked them.
 Config = dict[str, Any]
 
 #: Mappings of names to objects, in which a later file's object replaces an earlier one.

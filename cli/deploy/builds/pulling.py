@@ -58,7 +58,7 @@ def runs_registry_image(project: Project, deployed: Mapping[str, Service], image
         if "build" in given and image not in _marked_images(deployed.values()):
             return False
         service = deployed.get(service_name(project.name, key))
-        present = "" if service is None else image_of(dict(service["Spec"]))
+        present = "" if service is None else image_of(service["Spec"])
         # The swarm keeps a pulled digest until the service's image changes, which a new build does not do. So for
         # a service that runs a build, the digest would later replace builds that are newer than the pull.
         if present == image:
@@ -84,5 +84,5 @@ def marked_if_pulled(request: ServiceRequest) -> ServiceRequest:
 
 def _marked_images(deployed: Iterable[Service]) -> set[str]:
     """Returns the images, without their digests, of the services that have ``PULLED_LABEL``."""
-    specs = (dict(service["Spec"]) for service in deployed if PULLED_LABEL in service["Spec"]["Labels"])
+    specs = (service["Spec"] for service in deployed if PULLED_LABEL in service["Spec"]["Labels"])
     return {image_of(spec).partition("@")[0] for spec in specs}

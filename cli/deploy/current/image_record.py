@@ -4,11 +4,13 @@ The record is a config with the stack's label, so whoever may deploy the project
 while it has an entry. ``planning/images.py`` has the rules for its use.
 """
 
+from __future__ import annotations
+
 import base64
 import re
 from collections.abc import Callable
 from http import HTTPStatus
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import filters_of
@@ -17,6 +19,9 @@ from pyswarm.common.docker.image import without_moved_in_suffix
 from pyswarm.common.docker.labels import IMAGE_RECORD_LABEL, STACK_LABEL
 from pyswarm.common.docker.object_names import MAX_FILE_NAME_CHARS
 from pyswarm.common.volumes.derived_names import derived_name
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.objects import SecretOrConfig
 
 #: Each line of the record is an image, followed by a service's name if the image is that of a removed service.
 _LINE = re.compile(r"^(?P<image>(?P<name>[^@\s]+)(?:@\w+:[0-9a-f]+)?)(?: (?P<service>\S+))?$", re.MULTILINE)
@@ -57,7 +62,7 @@ def change_images(client: Client, project: str, change: Callable[[ImageRecord], 
             return
 
 
-def _store(client: Client, project: str, config: Any, images: ImageRecord) -> None:
+def _store(client: Client, project: str, config: SecretOrConfig | None, images: ImageRecord) -> None:
     """Creates, updates or deletes the record's ``config``, which is None if it does not exist."""
     if images == _decode(config):
         return
@@ -74,11 +79,11 @@ def _store(client: Client, project: str, config: Any, images: ImageRecord) -> No
         client.delete(f"/configs/{config['ID']}")
 
 
-def _find_config(client: Client, project: str) -> Any:
+def _find_config(client: Client, project: str) -> SecretOrConfig | None:
     return next(iter(client.listed("configs", filters_of(project, {"label": [IMAGE_RECORD_LABEL]}))), None)
 
 
-def _decode(config: Any) -> ImageRecord:
+def _decode(config: SecretOrConfig | None) -> ImageRecord:
     text = "" if config is None else base64.b64decode(config["Spec"]["Data"]).decode(errors="replace")
     return {
         RecordKey(without_moved_in_suffix(line["name"]), line["service"] or ""): line["image"]

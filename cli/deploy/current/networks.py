@@ -10,7 +10,7 @@ No running task has to give way, as the keys stay ignored until the project is r
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
@@ -31,7 +31,7 @@ from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.types import NodeDescription
 
 if TYPE_CHECKING:
-    from pyswarm.cli.api.types.objects import Network, Service
+    from pyswarm.cli.api.types.objects import IPAMConfig, Network, Service
 
 _NOT_UPGRADED = SwarmNetwork("some nodes run a release of pyswarm before 0.8")
 
@@ -81,8 +81,9 @@ def known_networks(
     return found
 
 
-def _pool_of(network: Mapping[str, Any]) -> dict[str, Any]:
-    return next(iter(network["IPAM"].get("Config") or ()), {})
+def _pool_of(network: Network) -> IPAMConfig:
+    pools = network["IPAM"].get("Config")
+    return pools[0] if pools else {}
 
 
 def _has_addresses(project: Project, key: str) -> bool:

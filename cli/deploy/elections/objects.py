@@ -6,10 +6,11 @@ has changed. So these changes can safely be sent again. After such a refusal, mo
 first attempt or somebody else has caused it.
 """
 
+from __future__ import annotations
+
 import base64
-from collections.abc import Mapping
 from http import HTTPStatus
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.resend import AlreadyStored, ChangeRequest, ResendCheck
@@ -19,7 +20,9 @@ from pyswarm.cli.specs.schedule import has_schedule
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import UpdateOutOfSequence
 
-Spec = Mapping[str, Any]
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.objects import Service, Stored
+    from pyswarm.cli.api.types.specs import ServiceSpec, TaskSpec
 
 
 class _ObjectCheck(ResendCheck):
@@ -34,7 +37,7 @@ class _ObjectCheck(ResendCheck):
         """Fetches and returns the service, secret or config that the checked update request is for."""
         return self._client.get(self._change.path.removesuffix("/update"))
 
-    def _with_version_of(self, found: Any) -> ChangeRequest:
+    def _with_version_of(self, found: Stored) -> ChangeRequest:
         """Returns a copy of the checked request whose ``version`` parameter is the present ``Version.Index`` of
         the object ``found``.
         """
@@ -159,20 +162,20 @@ class BaselineUpdate(_ObjectCheck):
         return AlreadyStored() if base64.b64decode(content) == self._change.body else None
 
 
-def _run_of(job: Any) -> int:
-    return int(job.get("JobStatus", {}).get("JobIteration", {}).get("Index", 0))
+def _run_of(job: Service) -> int:
+    return job.get("JobStatus", {}).get("JobIteration", {}).get("Index", 0)
 
 
-def _has_files(spec: Spec) -> bool:
+def _has_files(spec: ServiceSpec) -> bool:
     container = spec["TaskTemplate"]["ContainerSpec"]
     return bool(container.get("Secrets") or container.get("Configs"))
 
 
-def _is_rolled_back(service: Any) -> bool:
-    return str((service.get("UpdateStatus") or {}).get("State", "")).startswith("rollback")
+def _is_rolled_back(service: Service) -> bool:
+    return (service.get("UpdateStatus") or {}).get("State", "").startswith("rollback")
 
 
-def _specs_given(service: Any) -> list[Spec]:
+def _specs_given(service: Service) -> list[ServiceSpec]:
     """Returns the specs that the service's last update may have sent: its present spec and, after a rollback, also
     the previous spec. The leader may roll a failed update back within seconds.
     """
@@ -181,19 +184,18 @@ def _specs_given(service: Any) -> list[Spec]:
     return [service["Spec"]]
 
 
-def _is_same(client: Client, stored: Spec, sent: Spec) -> bool:
+def _is_same(client: Client, stored: ServiceSpec, sent: ServiceSpec) -> bool:
     """Returns whether a service's ``stored`` spec is what sending the spec ``sent`` results in."""
     # Imported here, as it is slow to load and rarely needed.
     from pyswarm.cli.deploy.planning.spec_diff import differences
 
-    template = _with_kept_options(stored["TaskTemplate"], sent["TaskTemplate"])
-    wanted = {**_with_kept_options(stored, sent), "TaskTemplate": template}
     network_names = {network["Id"]: network["Name"] for network in client.listed("networks")}
-    return not differences(stored, wanted, network_names)
+    return not differences(stored, _with_kept_options(stored, sent), network_names)
 
 
-def _with_kept_options(stored: Spec, sent: Spec) -> Spec:
-    """Returns ``sent``, a service's spec or its ``TaskTemplate``, with the ``Pyswarm`` section of ``stored`` if it
-    has none itself. The swarm keeps that section of options if an update lacks it.
+def _with_kept_options(stored: ServiceSpec, sent: ServiceSpec) -> ServiceSpec:
+    """Returns the spec ``sent`` with the ``Pyswarm`` sections of ``stored`` where the spec or its ``TaskTemplate``
+    has none itself. The swarm keeps such a section of options if an update lacks it.
     """
-    return {"Pyswarm": stored.get("Pyswarm", {}), **sent}
+    template: TaskSpec = {"Pyswarm": stored["TaskTemplate"].get("Pyswarm", {}), **sent["TaskTemplate"]}
+    return {"Pyswarm": stored.get("Pyswarm", {}), **sent, "TaskTemplate": template}

@@ -2,7 +2,10 @@
 rules.
 """
 
+from __future__ import annotations
+
 from collections.abc import Iterator
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -15,6 +18,9 @@ from pyswarm.cli.shared.output import emit_lines, warn
 from pyswarm.cli.tasks.states import is_stopped
 from pyswarm.common.types import ServiceSpec
 from pyswarm.common.types.deployment import RollbackPlan, ServiceStep
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.specs import ServiceSpec as ServiceSpecJson
 
 
 def plan_rollback(client: Client, project: str, number: int, *, with_data: bool) -> RollbackPlan:
@@ -49,9 +55,10 @@ def _differences(step: ServiceStep) -> list[Difference]:
     image's build. The list is empty for a service that does not exist now.
     """
 
-    def shown(spec: ServiceSpec) -> dict[str, object]:
+    def shown(spec: ServiceSpec) -> ServiceSpecJson:
         extras = msgspec.structs.replace(spec.pyswarm, image_key="", build_architecture="")
-        return dict(msgspec.to_builtins(msgspec.structs.replace(spec, pyswarm=extras)))
+        plain: ServiceSpecJson = msgspec.to_builtins(msgspec.structs.replace(spec, pyswarm=extras))
+        return plain
 
     return [] if step.present is None else differences(shown(step.present), shown(step.wanted), {})
 

@@ -1,11 +1,13 @@
 """Keeps ``up`` from starting a project beside containers of Docker Compose, or other writers of its data."""
 
+from __future__ import annotations
+
 import posixpath
 from collections.abc import Collection, Iterator, Mapping
 from functools import partial
 from http import HTTPStatus
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
@@ -33,6 +35,7 @@ from pyswarm.common.text import abridged, escaped
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
+    from pyswarm.cli.api.types.specs import ServiceSpec
 
 MAX_NAMED = 5
 _NOTHING = Takeover(lambda: None)
@@ -48,7 +51,7 @@ class LeftBridge(NamedTuple):
 
 
 def require_no_other(
-    client: Client, project: Project, translation: Translation, command: str, deployed: Collection["Service"]
+    client: Client, project: Project, translation: Translation, command: str, deployed: Collection[Service]
 ) -> Takeover:
     """Raises CliError if a service would start beside Docker Compose's containers of the project, or beside
     another writer of its data (see ``require_no_writers``). An ordinary update, which starts no further service
@@ -130,7 +133,7 @@ def _require_no_containers(hosts: list[ForeignHost], project: str, remedy: str) 
             )
 
 
-def _mount_sources(spec: Mapping[str, Any]) -> set[str]:
+def _mount_sources(spec: ServiceSpec) -> set[str]:
     return {mount.get("Source", "") for mount in spec["TaskTemplate"]["ContainerSpec"].get("Mounts") or ()}
 
 

@@ -4,19 +4,16 @@ Updating a secret or config would also update the services that use it. So the j
 secrets and configs that a deployment would create or give a new content.
 """
 
-from typing import Any
-
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.composefile.convert.contents import read_contents
 from pyswarm.cli.composefile.convert.stack import FileObject, Stack
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.deploy.planning.contents import FileKey, compare_contents
 from pyswarm.cli.deploy.stack.deployment import StackFile
+from pyswarm.cli.specs.file_references import REFERENCE_KEYS, references_in
 from pyswarm.common.docker.labels import ONE_OFF_LABEL
 from pyswarm.common.docker.object_names import MAX_FILE_NAME_CHARS
 from pyswarm.common.volumes.derived_names import derived_name
-
-_FIELDS = {"secret": "Secret", "config": "Config"}
 
 
 def with_copies(client: Client, project: Project, stack: Stack, name: str) -> Stack:
@@ -27,12 +24,12 @@ def with_copies(client: Client, project: Project, stack: Stack, name: str) -> St
     files = [StackFile.of(*content) for content in read_contents(stack, [project.source])]
     versions = compare_contents(client, stack.name, files, ()).versions
     job = next(spec for spec in stack.services if spec["Name"] == name)
-    used_by_others = {key for spec in stack.services if spec is not job for key, _ in _references(spec)}
+    used_by_others = {key for spec in stack.services if spec is not job for key, _ in references_in(spec)}
     copies: dict[FileKey, str] = {}
-    for key, reference in _references(job):
+    for key, reference in references_in(job):
         if key in versions and versions[key] is None:
             copies[key] = derived_name(name, key[1], max_chars=MAX_FILE_NAME_CHARS)
-            reference[f"{_FIELDS[key[0]]}Name"] = copies[key]
+            reference[REFERENCE_KEYS[key[0]].name] = copies[key]
 
     def objects(kind: str, given: list[FileObject]) -> list[FileObject]:
         found = []
@@ -52,18 +49,6 @@ def remove_copies(client: Client, name: str) -> None:
     """Removes the copies of secrets and configs that were made for the ``compose run`` job ``name``. Call it once
     the job is removed.
     """
-    for kind in _FIELDS:
+    for kind in REFERENCE_KEYS:
         for copy in client.listed(f"{kind}s", {"label": [f"{ONE_OFF_LABEL}={name}"]}):
             client.delete(f"/{kind}s/{copy['ID']}")
-
-
-def _references(spec: dict[str, Any]) -> list[tuple[FileKey, dict[str, Any]]]:
-    """Returns a pair for each secret and config in a service's spec: its kind and name, such as ``("secret",
-    "shop_key")``, and the spec's entry that refers to it.
-    """
-    container = spec["TaskTemplate"]["ContainerSpec"]
-    return [
-        ((kind, reference[f"{field}Name"]), reference)
-        for kind, field in _FIELDS.items()
-        for reference in container.get(f"{field}s", ())
-    ]

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, NamedTuple
+from collections.abc import Collection, Iterator
+from typing import TYPE_CHECKING, NamedTuple
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import listed
 from pyswarm.cli.deploy.stack.deployment import StackFile
 from pyswarm.cli.shared.errors import Unsupported
+from pyswarm.cli.specs.file_references import REFERENCE_KEYS, references_in
 from pyswarm.cli.specs.file_versions import newest_version
 
 if TYPE_CHECKING:
@@ -17,7 +18,6 @@ if TYPE_CHECKING:
 #: The size at which a batch of files is full. Even with the largest config added, a request stays below the
 #: gateway's limit of 4 MiB.
 _BATCH_BYTES = 2 * 1024 * 1024
-_KEYS = {"secret": "Secrets", "config": "Configs"}
 
 FileKey = tuple[str, str]
 
@@ -41,18 +41,8 @@ class ContentChanges(NamedTuple):
         """Returns the kinds and names of the project's secrets and configs of which a service with this spec has
         another version than a deployment would give it.
         """
-        used = {key: newest_version(reference) for key, reference in file_references(spec).items()}
+        used = {key: newest_version(reference) for key, reference in references_in(spec)}
         return sorted(key for key, version in used.items() if self.versions.get(key, version) != version)
-
-
-def file_references(spec: Mapping[str, Any]) -> dict[FileKey, Any]:
-    """Returns a service spec's references to secrets and configs, by their kind and name."""
-    container = spec["TaskTemplate"]["ContainerSpec"]
-    return {
-        (kind, reference[f"{kind.capitalize()}Name"]): reference
-        for kind, field in _KEYS.items()
-        for reference in container.get(field, ())
-    }
 
 
 def compare_contents(
@@ -93,10 +83,11 @@ def _ask_leader(client: Client, files: list[StackFile], services: list[str]) -> 
     rebuilt: set[str] = set()
     if not files and not services:
         return changed, rebuilt
+    fields = {kind: keys.references for kind, keys in REFERENCE_KEYS.items()}
     for batch in _batches(files):
-        body = {field: [file.spec for file in batch if file.kind == kind] for kind, field in _KEYS.items()}
+        body = {field: [file.spec for file in batch if file.kind == kind] for kind, field in fields.items()}
         answer = client.post("/pyswarm/stacks/compare", {**body, "Services": services})
-        changed.update((kind, name) for kind, field in _KEYS.items() for name in answer[field])
+        changed.update((kind, name) for kind, field in fields.items() for name in answer[field])
         rebuilt.update(answer["Services"])
         services = []
     return changed, rebuilt

@@ -12,7 +12,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -24,12 +24,13 @@ from pyswarm.common.types import ServiceSpec
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
+    from pyswarm.cli.api.types.specs import ServiceSpec as ServiceSpecJson
     from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
     from pyswarm.cli.deploy.storage.data_guard.facts import DataChoice
     from pyswarm.common.types.deployment import RollbackPlan
 
 
-def require_one_writer(specs: Iterable[Mapping[str, Any]], deployed: Mapping[str, Service]) -> None:
+def require_one_writer(specs: Iterable[ServiceSpecJson], deployed: Mapping[str, Service]) -> None:
     """Raises CliError if one of the specs would newly let several replicas share a database's volume. A
     ``deployed`` service that does so already can still be updated.
     """
@@ -42,7 +43,7 @@ def require_one_writer(specs: Iterable[Mapping[str, Any]], deployed: Mapping[str
 
 
 def starting_specs(
-    before: ProjectSnapshot, changed: Mapping[str, Mapping[str, Any]], selected: Iterable[str]
+    before: ProjectSnapshot, changed: Mapping[str, ServiceSpecJson], selected: Iterable[str]
 ) -> list[ServiceSpec]:
     """Returns the specs with which a deployment starts tasks: the ``changed`` specs, and the present specs of the
     other ``selected`` services that are stopped.
@@ -88,7 +89,7 @@ def _refuse_sharing(
 
 
 def require_no_orphan_in_stack(
-    specs: Iterable[Mapping[str, Any]], orphans: Collection[Service], snapshot: Callable[[], ProjectSnapshot]
+    specs: Iterable[ServiceSpecJson], orphans: Collection[Service], snapshot: Callable[[], ProjectSnapshot]
 ) -> None:
     """Does for a stack what ``require_no_orphan_on_data`` does for a project, and calls ``snapshot`` only if two
     databases may meet. A stack's volume is separate on each host, so services that are pinned apart do not.

@@ -40,9 +40,8 @@ from pyswarm.common.docker.labels import ONE_OFF_LABEL
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
-    from pyswarm.cli.api.types.specs import TaskSpec
+    from pyswarm.cli.api.types.specs import Platform, ServiceSpec, TaskSpec
 
-Spec = dict[str, Any]
 #: The values of ``--resolve-image``. Services that ask the registry come first, so that the others follow.
 _POLICY_ORDER = ("always", "changed", "never")
 
@@ -54,7 +53,7 @@ class TagImage(NamedTuple):
 
     tag: str
     name: str
-    platforms: list[Any] | None = None
+    platforms: list[Platform] | None = None
 
     @property
     def has_digest(self) -> bool:
@@ -73,7 +72,7 @@ class WantedService(NamedTuple):
     the spec has the image that ``--move-in`` keeps.
     """
 
-    spec: Spec
+    spec: ServiceSpec
     policy: str
     auth: str
     is_built: bool
@@ -161,9 +160,9 @@ class ProjectImages:
     def _same_image(self, name: str, image: str) -> TagImage | None:
         """Returns ``image``, which means one exact image, with its platforms if the service ``name`` runs it."""
         deployed = self._deployed.get(name)
-        if deployed is None or with_tag(image_of(dict(deployed["Spec"]))) != image:
+        if deployed is None or with_tag(image_of(deployed["Spec"])) != image:
             return None
-        return TagImage(image, image, _platforms(dict(deployed["Spec"])))
+        return TagImage(image, image, _platforms(deployed["Spec"]))
 
     def _held_image(self, name: str, tag: str) -> TagImage | None:
         """Returns the image that the service ``name`` holds for the tag, or else the image that other services
@@ -234,7 +233,7 @@ def held_images(services: Iterable[Service]) -> dict[str, TagImage]:
     """
     held = {}
     for service in sorted(services, key=lambda service: parse_time(service["UpdatedAt"])):
-        image = _image_in(dict(service["Spec"]))
+        image = _image_in(service["Spec"])
         if image is not None and ONE_OFF_LABEL not in service["Spec"]["Labels"]:
             pulled = service.get("Pyswarm", {}).get("PulledImage")
             held[service["Spec"]["Name"]] = image._replace(name=pulled or image.name)
@@ -303,7 +302,7 @@ def _by_tag(held: Mapping[str, TagImage]) -> dict[str, TagImage]:
     return {image.tag: image for image in sorted(held.values(), key=lambda image: image.has_digest)}
 
 
-def _image_in(spec: Spec) -> TagImage | None:
+def _image_in(spec: ServiceSpec) -> TagImage | None:
     """Returns the image of a service's spec. Returns None if the Compose files give a digest, or if
     ``service update --image`` has chosen another tag than theirs.
     """
@@ -313,6 +312,5 @@ def _image_in(spec: Spec) -> TagImage | None:
     return TagImage(without_moved_in_suffix(written), image if "@" in image else written, _platforms(spec))
 
 
-def _platforms(spec: Spec) -> list[Any] | None:
-    platforms: list[Any] | None = (spec["TaskTemplate"].get("Placement") or {}).get("Platforms")
-    return platforms
+def _platforms(spec: ServiceSpec) -> list[Platform] | None:
+    return (spec["TaskTemplate"].get("Placement") or {}).get("Platforms")

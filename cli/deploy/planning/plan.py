@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple
+from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.composefile.cluster.mounts.storage import Directory
@@ -17,7 +17,7 @@ from pyswarm.cli.deploy.builds.pulling import marked_if_pulled, policies_without
 from pyswarm.cli.deploy.current.ownership import is_foreign, orphans
 from pyswarm.cli.deploy.current.sidecars import owners
 from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot, take_snapshot
-from pyswarm.cli.deploy.planning.contents import ContentChanges, compare_contents, file_references
+from pyswarm.cli.deploy.planning.contents import ContentChanges, compare_contents
 from pyswarm.cli.deploy.planning.databases import (
     replaced_databases,
     require_known_end,
@@ -60,6 +60,7 @@ from pyswarm.cli.deploy.storage.settings import VolumeChange, before_conversions
 from pyswarm.cli.deploy.traefik.routes import connect_others, with_routes
 from pyswarm.cli.deploy.waiting.health import awaits_former_ports, halted, is_complete_job
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.specs.file_references import references_in
 from pyswarm.cli.specs.mode import mode_of
 from pyswarm.cli.specs.registry_auth import registry_auth
 from pyswarm.cli.specs.schedule import has_schedule, is_scheduled
@@ -70,9 +71,7 @@ from pyswarm.common.docker.labels import DOMAIN_SECRET_LABELS, HAS_SIDECARS_LABE
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Network, Service
-    from pyswarm.cli.api.types.specs import Platform
-
-Spec = dict[str, Any]
+    from pyswarm.cli.api.types.specs import Platform, ServiceSpec, TaskSpec
 
 
 class Choices(NamedTuple):
@@ -355,7 +354,7 @@ class Planner:
             moves[name] = earlier_moves(request.spec, present.get(name), targets)
         return moves
 
-    def _existing_directories(self, specs: dict[str, Spec], translation: Translation) -> list[Directory]:
+    def _existing_directories(self, specs: dict[str, ServiceSpec], translation: Translation) -> list[Directory]:
         """Returns the project's directories, such as ``./data``, that the selected services mount as a volume
         which exists already. The user's edits in them may have to be sent to those volumes.
         """
@@ -409,7 +408,7 @@ class Planner:
                     )
         return steps._replace(present_files=[file for file in updated if file.key not in contents.same])
 
-    def _private_platforms(self, built: Collection[str], spec: Spec) -> list[Platform]:
+    def _private_platforms(self, built: Collection[str], spec: ServiceSpec) -> list[Platform]:
         """Returns the platforms of a service's image if it is pulled with the user's credentials, which the
         managers do not have yet. ``built`` are the images that the project builds.
         """
@@ -418,7 +417,9 @@ class Planner:
             return []
         return self._images.resolver.platforms(image, registry_auth(image))
 
-    def _service_requests(self, specs: dict[str, Spec], policies: dict[str, str]) -> dict[str, ServiceRequest]:
+    def _service_requests(
+        self, specs: dict[str, ServiceSpec], policies: dict[str, str]
+    ) -> dict[str, ServiceRequest]:
         """Returns the request of each service that may be deployed, by name, with its image resolved. ``policies``
         says for each service when to ask the registry.
         """
@@ -473,7 +474,7 @@ class Planner:
         if service is None:
             return ServiceChange("create", request, [], [])
         found = differences(service["Spec"], request.spec, network_names)
-        is_new = name in contents.rebuilt or image_of(request.spec) != image_of(dict(service["Spec"]))
+        is_new = name in contents.rebuilt or image_of(request.spec) != image_of(service["Spec"])
         if mode_of(service["Spec"]) != mode_of(request.spec):
             return ServiceChange("replace", request, found, [], is_new)
         outdated = list(contents.outdated_in(service["Spec"]))
@@ -489,7 +490,7 @@ class Planner:
         if why and not ((is_scheduled(service) and has_schedule(service["Spec"])) or has_schedule(request.spec)):
             reasons.append(f"restart: {why}")
             template = request.spec["TaskTemplate"]
-            forced = {**template, "ForceUpdate": template.get("ForceUpdate", 0) + 1}
+            forced: TaskSpec = {**template, "ForceUpdate": template.get("ForceUpdate", 0) + 1}
             request = request._replace(spec={**request.spec, "TaskTemplate": forced})
         if not found and not reasons:
             return None
@@ -542,18 +543,18 @@ class Planner:
             yield "secrets and configs count as changed, as a manager of an earlier release cannot compare them"
 
 
-def _built_images(project: Project, specs: Iterable[Spec]) -> set[str]:
+def _built_images(project: Project, specs: Iterable[ServiceSpec]) -> set[str]:
     """Returns the tagged names of the images that the project builds for these services."""
     services = project.model["services"]
     names = {service_name(project.name, key) for key, service in services.items() if "build" in service}
     return {with_tag(image_of(spec)) for spec in specs if spec["Name"] in names}
 
 
-def _needed_files(files: list[StackFile], specs: list[Spec], left_out: Collection[str]) -> list[StackFile]:
+def _needed_files(files: list[StackFile], specs: list[ServiceSpec], left_out: Collection[str]) -> list[StackFile]:
     """Returns those of the secrets and configs in ``files`` that a service uses which is not ``left_out``.
     Updating any other would restart a service that is left out.
     """
     specs = [spec for spec in specs if spec["Name"] not in left_out]
-    used = {key for spec in specs for key in file_references(spec)}
+    used = {key for spec in specs for key, _ in references_in(spec)}
     used |= {("secret", spec["Labels"].get(label, "")) for spec in specs for label in DOMAIN_SECRET_LABELS}
     return [file for file in files if file.key in used]

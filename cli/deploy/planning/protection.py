@@ -5,7 +5,7 @@ deployment, and those that the proxy then closes with the status 403.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -24,9 +24,8 @@ from pyswarm.common.types import Domain, DomainOptions, ServiceSpec
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
+    from pyswarm.cli.api.types.specs import ServiceSpec as ServiceSpecJson
 
-#: The spec of a service in the swarm, or of a service that is to be sent.
-Spec = Mapping[str, Any]
 _FIRST_CLOSING_RELEASE = (0, 5)
 
 
@@ -82,14 +81,16 @@ def _gone(steps: DeploymentSteps) -> set[str]:
     return {service["Spec"]["Name"] for service in steps.gone}
 
 
-def _specs_after(present: Mapping[str, Service], steps: DeploymentSteps) -> dict[str, Spec]:
+def _specs_after(present: Mapping[str, Service], steps: DeploymentSteps) -> dict[str, ServiceSpecJson]:
     """Returns the specs that the stack's services will have after the steps, by name."""
     gone = _gone(steps)
-    kept: dict[str, Spec] = {name: service["Spec"] for name, service in present.items() if name not in gone}
+    kept: dict[str, ServiceSpecJson] = {
+        name: service["Spec"] for name, service in present.items() if name not in gone
+    }
     return kept | {spec["Name"]: spec for spec in steps.services}
 
 
-def _sites(specs: Iterable[Spec]) -> list[Site]:
+def _sites(specs: Iterable[ServiceSpecJson]) -> list[Site]:
     return [_site(spec["Name"], labels_in(spec)) for spec in specs]
 
 

@@ -5,15 +5,19 @@ from __future__ import annotations
 import json
 import shlex
 from collections.abc import Iterator, Mapping
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 from msgspec.structs import astuple
 
+from pyswarm.cli.shared.json_objects import JsonObject, object_at
+from pyswarm.cli.specs.file_references import REFERENCE_KEYS
 from pyswarm.cli.specs.mode import mode_of
 from pyswarm.common.types import ServiceSpec
 
-Spec = dict[str, Any]
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.specs import PortConfig
+    from pyswarm.cli.api.types.specs import ServiceSpec as ServiceSpecJson
 
 #: The fields that hold lists of objects which are compared one by one, in any order. Each has a template for the
 #: key that tells its items apart.
@@ -36,7 +40,9 @@ class Difference(NamedTuple):
     wanted: str | None
 
 
-def differences(present: Mapping[str, Any], wanted: Spec, network_names: Mapping[str, str]) -> list[Difference]:
+def differences(
+    present: ServiceSpecJson, wanted: ServiceSpecJson, network_names: Mapping[str, str]
+) -> list[Difference]:
     """Returns the values that change if a service with the spec ``present`` gets ``wanted``, sorted by their full
     paths in the spec.
 
@@ -72,35 +78,36 @@ def _shown(path: tuple[str, ...]) -> list[str]:
     return [part for part in path[:-1] if part not in _LEFT_OUT] + [path[-1]]
 
 
-def _canonical(spec: Mapping[str, Any], network_names: Mapping[str, str]) -> Spec:
+def _canonical(spec: ServiceSpecJson, network_names: Mapping[str, str]) -> JsonObject:
     """Returns the spec in a form that can be compared: without defaults and without what the swarm fills in, and
     with network names instead of ids.
     """
     typed = msgspec.convert(spec, ServiceSpec)
-    found: Spec = _without_defaults(typed)
+    plain: ServiceSpecJson = _without_defaults(typed)
+    if typed.mode.is_job:
+        plain |= {"UpdateConfig": {}, "RollbackConfig": {}}
+    endpoint = plain.get("EndpointSpec", {})
+    if endpoint.get("Mode") == "vip":
+        del endpoint["Mode"]
+    template = plain["TaskTemplate"]
+    template.pop("Runtime", None)
+    for attachment in template.get("Networks", ()):
+        attachment["Target"] = network_names.get(attachment["Target"], attachment["Target"])
+    for keys in REFERENCE_KEYS.values():
+        for reference in template["ContainerSpec"].get(keys.references, ()):
+            reference.pop(keys.id, None)
+
+    # The mode, the ports and the variables are compared in other forms than the API has for them.
     numbers = {
         "replicated": {"Replicas": typed.replicas},
         "replicated-job": {"MaxConcurrent": typed.max_concurrent, "TotalCompletions": typed.completions},
     }
-    found |= {"Mode": mode_of(spec), **numbers.get(mode_of(spec), {})}
-    if typed.mode.is_job:
-        found |= {"UpdateConfig": {}, "RollbackConfig": {}}
-    endpoint = found.get("EndpointSpec", {})
-    if endpoint.get("Mode") == "vip":
-        del endpoint["Mode"]
+    found: JsonObject = {**plain, "Mode": mode_of(spec), **numbers.get(mode_of(spec), {})}
     if "Ports" in endpoint:
-        endpoint["Ports"] = sorted(map(_port, endpoint["Ports"]))
-    template = found["TaskTemplate"]
-    template.pop("Runtime", None)
-    for attachment in template.get("Networks", ()):
-        attachment["Target"] = network_names.get(attachment["Target"], attachment["Target"])
-    container = template["ContainerSpec"]
-    for kind in ("Secret", "Config"):
-        for reference in container.get(f"{kind}s", ()):
-            reference.pop(f"{kind}ID", None)
-    container["Env"] = dict(
-        text.split("=", 1) if "=" in text else (text, None) for text in container.get("Env", ())
-    )
+        object_at(found, ["EndpointSpec"])["Ports"] = sorted(map(_port, endpoint["Ports"]))
+    variables = (text.partition("=") for text in template["ContainerSpec"].get("Env", ()))
+    environment = {name: value if has_value else None for name, has_value, value in variables}
+    object_at(found, ["TaskTemplate", "ContainerSpec"])["Env"] = environment
     return found
 
 
@@ -117,14 +124,14 @@ def _without_defaults(value: Any) -> Any:
     return [_without_defaults(item) for item in value] if isinstance(value, tuple) else value
 
 
-def _port(port: Spec) -> str:
+def _port(port: PortConfig) -> str:
     """Returns a published port as one text that can be compared, such as ``8080:80/udp``."""
-    published = [str(port[field]) for field in ("HostIP", "PublishedPort") if field in port]
-    others = [port[field] for field in ("Protocol", "PublishMode", "Name") if field in port]
+    published = [str(port.get(field)) for field in ("HostIP", "PublishedPort") if field in port]
+    others = [str(port.get(field)) for field in ("Protocol", "PublishMode", "Name") if field in port]
     return "/".join([":".join([*published, str(port["TargetPort"])]), *others])
 
 
-def _values(path: tuple[str, ...], value: Any) -> Iterator[tuple[tuple[str, ...], str]]:
+def _values(path: tuple[str, ...], value: object) -> Iterator[tuple[tuple[str, ...], str]]:
     """Yields the path (a tuple of field names) and the text of every single value in ``value``, a part of a
     service's spec whose own path is ``path``. A list counts as one value, except lists such as ``Mounts``, whose
     items are told apart by a field such as ``Target``.

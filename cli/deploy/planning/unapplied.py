@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any
+from collections.abc import Collection, Iterable, Iterator
+from typing import TYPE_CHECKING
 
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.stack.support import NETWORK_OPTIONS
@@ -15,12 +15,12 @@ from pyswarm.common.docker.encrypted_option import ENCRYPTED_OPTION, asks_encryp
 from pyswarm.common.errors import InvalidArgument
 
 if TYPE_CHECKING:
-    from pyswarm.cli.api.types.objects import Network
-
-Spec = dict[str, Any]
+    from pyswarm.cli.api.types.objects import IPAMConfig, Network, NetworkSpec
 
 
-def changed_networks(project: Project, wanted: Iterable[Spec], networks: Iterable[Network]) -> Iterator[str]:
+def changed_networks(
+    project: Project, wanted: Iterable[NetworkSpec], networks: Iterable[Network]
+) -> Iterator[str]:
     """Yields a message for each existing network that differs from the files in a setting that
     ``network_differences`` compares. Networks cannot be updated.
     """
@@ -44,7 +44,7 @@ def changed_networks(project: Project, wanted: Iterable[Spec], networks: Iterabl
             )
 
 
-def network_differences(present: Network, wanted: Spec) -> list[str]:
+def network_differences(present: Network, wanted: NetworkSpec) -> list[str]:
     """Returns the names of the settings in which an existing network differs from the ``wanted`` spec. Raises
     CliError for an invalid encryption option.
 
@@ -68,13 +68,13 @@ def network_differences(present: Network, wanted: Spec) -> list[str]:
     return [key for key, is_equal in matches.items() if not is_equal]
 
 
-def _has_pool(network: Mapping[str, Any], wanted: Spec) -> bool:
+def _has_pool(network: Network, wanted: IPAMConfig) -> bool:
     """Returns whether a network has the subnet, gateway and range of the pool ``wanted``, as far as that names
     them. No range means the whole subnet.
     """
     fields = wanted.keys() & {"Subnet", "Gateway", "IPRange"}
     pools = ({"IPRange": pool["Subnet"], **pool} for pool in network["IPAM"].get("Config") or ())
-    return any(all(pool.get(field) == wanted[field] for field in fields) for pool in pools)
+    return any(all(pool.get(field) == wanted.get(field) for field in fields) for pool in pools)
 
 
 def nothing_to_do(project: str, snapshot: ProjectSnapshot, names: Collection[str], limits: Iterable[str]) -> str:

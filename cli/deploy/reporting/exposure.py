@@ -1,7 +1,9 @@
 """Lets each ``compose up`` warn of open database ports. The managers do so only when a port is opened."""
 
-from collections.abc import Iterable, Mapping
-from typing import Any
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -10,8 +12,11 @@ from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL
 from pyswarm.common.services.published_ports import open_databases
 from pyswarm.common.types import Endpoint
 
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.specs import ServiceSpec
 
-def warn_of_open_databases(specs: Iterable[Mapping[str, Any]]) -> None:
+
+def warn_of_open_databases(specs: Iterable[ServiceSpec]) -> None:
     """Adds one warning for the services' open database ports, except those of which the managers have warned."""
     found = []
     for spec in specs:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Callable
+from copy import deepcopy
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
 from urllib.parse import quote
@@ -12,7 +13,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import failed, listed, remove_services, swarm_if_admin
 from pyswarm.cli.deploy.stack.order import in_order
 from pyswarm.cli.deploy.stack.service_request import ServiceRequest
-from pyswarm.cli.deploy.stack.takeover import Spec, Takeover
+from pyswarm.cli.deploy.stack.takeover import Takeover
 from pyswarm.cli.shared.errors import CliError, DaemonError, Unsupported
 from pyswarm.cli.shared.labels import warn_of_labels
 from pyswarm.cli.shared.messages import warn_last
@@ -20,6 +21,7 @@ from pyswarm.cli.shared.output import emit, fail_with, warn
 from pyswarm.cli.shared.pacing import rounds
 from pyswarm.cli.specs.digests import unless_spread
 from pyswarm.cli.specs.domains import require_protection
+from pyswarm.cli.specs.file_references import REFERENCE_KEYS, references_in
 from pyswarm.cli.specs.file_versions import newest_version
 from pyswarm.cli.specs.schedule import require_schedules
 from pyswarm.common.command_lines import command_line, option
@@ -28,21 +30,21 @@ from pyswarm.common.docker.labels import DOMAIN_AUTH_LABEL, DOMAIN_CERTIFICATE_L
 from pyswarm.common.errors import InvalidArgument
 
 if TYPE_CHECKING:
-    from pyswarm.cli.api.types.objects import FileSpec, Network, SecretOrConfig, Service
+    from pyswarm.cli.api.types.objects import FileSpec, Network, NetworkSpec, SecretOrConfig, Service
     from pyswarm.cli.api.types.specs import ServiceSpec
     from pyswarm.cli.composefile.convert.stack import FileObject, Stack
 
 _REPORT_S, _POLL_S = 10.0, 0.05
 
 #: Makes the request for a service from its spec in the stack, and from its present spec if the service exists.
-RequestOf = Callable[[dict[str, Any], "ServiceSpec | None"], ServiceRequest]
+RequestOf = Callable[["ServiceSpec", "ServiceSpec | None"], ServiceRequest]
 
 
 class StackFile(NamedTuple):
     """A secret or config with its content, which is from ``path``. ``kind`` is ``secret`` or ``config``."""
 
     kind: str
-    spec: dict[str, Any]
+    spec: FileSpec
     path: str
 
     @classmethod
@@ -64,8 +66,8 @@ class DeploymentSteps(NamedTuple):
     present_files: list[StackFile]
     new_files: list[StackFile]
     gone: list[Service]
-    networks: list[dict[str, Any]]
-    services: list[dict[str, Any]]
+    networks: list[NetworkSpec]
+    services: list[ServiceSpec]
 
 
 def allowed_by_policy(client: Client) -> list[str] | None:
@@ -141,7 +143,9 @@ class StackDeployer:
         """Returns whether a secret or config that ``check`` found to exist belongs to the stack."""
         return bool((self._files[file.key]["Spec"].get("Labels") or {}).get(STACK_LABEL) == self._stack)
 
-    def _before_takeover(self, networks: list[Spec], services: list[Spec]) -> tuple[list[Spec], list[Spec]]:
+    def _before_takeover(
+        self, networks: list[NetworkSpec], services: list[ServiceSpec]
+    ) -> tuple[list[NetworkSpec], list[ServiceSpec]]:
         """Returns the specs of the networks and services without the ports, subnets and external bridge networks
         that Docker Compose still holds, so that the leader can check the rest. If the deployment takes nothing
         over from Docker Compose, the specs are returned unchanged.
@@ -207,7 +211,7 @@ class StackDeployer:
                 self._file_ids[kind, spec["Name"]] = found["ID"]
         return [file for file in files if file.key not in self._files]
 
-    def _missing_networks(self, networks: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    def _missing_networks(self, networks: list[NetworkSpec]) -> list[NetworkSpec]:
         """Returns those of the networks that the stack does not have in the swarm yet. Raises CliError for a
         network that is to be encrypted, and that the stack has without encryption.
         """
@@ -220,9 +224,9 @@ class StackDeployer:
     def _ask_leader(
         self,
         gone: list[Service],
-        networks: list[dict[str, Any]],
+        networks: list[NetworkSpec],
         files: list[StackFile],
-        services: list[dict[str, Any]],
+        services: list[ServiceSpec],
     ) -> None:
         """Has the leader check the changes of services and networks without making them, and raises CliError for a
         part that it would refuse. The new secrets and configs, ``files``, are not checked.
@@ -269,7 +273,7 @@ class StackDeployer:
             if number != newest_version(found):
                 emit(f"Updating {kind} {spec['Name']} (version {number})")
 
-    def _create_networks(self, networks: list[dict[str, Any]]) -> None:
+    def _create_networks(self, networks: list[NetworkSpec]) -> None:
         for spec in networks:
             emit(f"Creating network {spec['Name']}")
             warn_of_labels(spec["Labels"], "network")
@@ -302,22 +306,17 @@ class StackDeployer:
         # The daemon also finds objects by a unique prefix of their id.
         return found if name in (found.get("Name"), found.get("Spec", {}).get("Name")) else None
 
-    def _with_file_ids(self, spec: dict[str, Any], ids: dict[tuple[str, str], str]) -> dict[str, Any]:
+    def _with_file_ids(self, spec: ServiceSpec, ids: dict[tuple[str, str], str]) -> ServiceSpec:
         """Returns the spec with the ids of its secrets and configs filled in. ``ids`` have precedence over the ids
         that this deployer has noted.
         """
         ids = {**self._file_ids, **ids}
-        template = spec["TaskTemplate"]
-        container = dict(template["ContainerSpec"])
-        for kind, field in (("secret", "Secret"), ("config", "Config")):
-            if f"{field}s" in container:
-                container[f"{field}s"] = [
-                    {**reference, f"{field}ID": ids[kind, reference[f"{field}Name"]]}
-                    for reference in container[f"{field}s"]
-                ]
-        return {**spec, "TaskTemplate": {**template, "ContainerSpec": container}}
+        spec = deepcopy(spec)
+        for (kind, name), reference in references_in(spec):
+            reference[REFERENCE_KEYS[kind].id] = ids[kind, name]
+        return spec
 
-    def _put_service(self, spec: dict[str, Any], request_of: RequestOf) -> str:
+    def _put_service(self, spec: ServiceSpec, request_of: RequestOf) -> str:
         """Creates the service, or updates it if it exists, and returns its id."""
         name = spec["Name"]
         present = self.services.get(name)
@@ -341,9 +340,7 @@ class StackDeployer:
         return str((present or answer)["ID"])
 
 
-def _check_domain_secrets(
-    missing: list[StackFile], files: list[StackFile], services: list[dict[str, Any]]
-) -> None:
+def _check_domain_secrets(missing: list[StackFile], files: list[StackFile], services: list[ServiceSpec]) -> None:
     """Raises CliError if one of the secrets in ``files`` that a service's labels name as the TLS certificate or
     the password file of its domain has invalid content. Certificates are checked only if they are ``missing`` from
     the swarm, and password files even if they exist there.
@@ -388,7 +385,7 @@ def _kept_content_warning(file: StackFile, stored: FileSpec) -> str:
     )
 
 
-def _require_encryption(spec: dict[str, Any], stored: Network) -> None:
+def _require_encryption(spec: NetworkSpec, stored: Network) -> None:
     """Raises CliError if the spec asks for an encrypted network, and the ``stored`` network is not encrypted.
 
     Docker ignores new options of an existing network, which here would leave its traffic in clear unnoticed.

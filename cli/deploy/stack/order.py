@@ -4,18 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from graphlib import CycleError, TopologicalSorter
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from pyswarm.common.docker.labels import DOMAIN_LABEL
 from pyswarm.common.errors import InvalidArgument
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
+    from pyswarm.cli.api.types.specs import ServiceSpec
 
-Spec = dict[str, Any]
 
-
-def in_order(specs: list[Spec], present: Mapping[str, Service]) -> list[Spec]:
+def in_order(specs: list[ServiceSpec], present: Mapping[str, Service]) -> list[ServiceSpec]:
     """Returns the specs in the order in which a deployment sends them: each service after its dependencies.
 
     A service also comes after the services whose ports, addresses or domains it takes over, and after the service
@@ -51,12 +50,12 @@ def in_order(specs: list[Spec], present: Mapping[str, Service]) -> list[Spec]:
     return [by_name[name] for name in names if name in by_name]
 
 
-def _fixed_addresses(spec: Mapping[str, Any]) -> set[str]:
+def _fixed_addresses(spec: ServiceSpec) -> set[str]:
     networks = (spec.get("TaskTemplate") or {}).get("Networks") or ()
     return {attached["IPv4Address"] for attached in networks if attached.get("IPv4Address")}
 
 
-def _claims(spec: Mapping[str, Any]) -> set[str]:
+def _claims(spec: ServiceSpec) -> set[str]:
     """Returns the published ports, such as ``80/tcp``, and the domains that a service occupies. A service with a
     domain also occupies the ports of the proxy that serves domains on each host.
     """

@@ -5,12 +5,12 @@ the digest of its image.
 from __future__ import annotations
 
 from copy import deepcopy
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from pyswarm.cli.specs.digests import ImageResolver
 
 if TYPE_CHECKING:
-    from pyswarm.cli.api.types.specs import ServiceSpec
+    from pyswarm.cli.api.types.specs import ServiceSpec, TaskSpec
 
 
 class ServiceRequest(NamedTuple):
@@ -20,14 +20,14 @@ class ServiceRequest(NamedTuple):
     ``unresolved`` are the warnings about an image whose digest the registry did not give.
     """
 
-    spec: dict[str, Any]
+    spec: ServiceSpec
     auth: str
     takes_new_build: bool
     unresolved: list[str]
 
 
 def service_request(
-    spec: dict[str, Any], present: ServiceSpec | None, images: ImageResolver, resolve_image: str, auth: str
+    spec: ServiceSpec, present: ServiceSpec | None, images: ImageResolver, resolve_image: str, auth: str
 ) -> ServiceRequest:
     """Returns the request that gives a service the new ``spec``. ``present`` is the service's present spec, and is
     None for a new service.
@@ -42,9 +42,9 @@ def service_request(
     return ServiceRequest(spec, auth, resolve_image != "changed", unresolved)
 
 
-def image_of(spec: dict[str, Any]) -> str:
+def image_of(spec: ServiceSpec) -> str:
     """Returns the image in a service's spec."""
-    return str(spec["TaskTemplate"]["ContainerSpec"]["Image"])
+    return spec["TaskTemplate"]["ContainerSpec"]["Image"]
 
 
 def _was_deployed_from(image: str, present: ServiceSpec) -> bool:
@@ -54,12 +54,12 @@ def _was_deployed_from(image: str, present: ServiceSpec) -> bool:
     return bool((present.get("Labels") or {}).get(IMAGE_LABEL) == image)
 
 
-def _with_present_values(spec: dict[str, Any], present: ServiceSpec) -> dict[str, Any]:
+def _with_present_values(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
     """Returns the new ``spec`` with the ``present`` values that a stack file does not have: the number of forced
     updates and, if the image is the same, the digest and platforms that were found for it.
     """
     template, old = spec["TaskTemplate"], present["TaskTemplate"]
-    kept = {**template, "ForceUpdate": old.get("ForceUpdate", 0)}
+    kept: TaskSpec = {**template, "ForceUpdate": old.get("ForceUpdate", 0)}
     if _was_deployed_from(template["ContainerSpec"]["Image"], present):
         kept["ContainerSpec"] = {**template["ContainerSpec"], "Image": old["ContainerSpec"]["Image"]}
         if platforms := (old.get("Placement") or {}).get("Platforms"):

@@ -1,9 +1,15 @@
 """Ports and subnets that a deployment takes over from containers and bridges outside the swarm. Pure."""
 
-from collections.abc import Callable
-from typing import Any, NamedTuple
+from __future__ import annotations
 
-Spec = dict[str, Any]
+from collections.abc import Callable
+from typing import TYPE_CHECKING, NamedTuple
+
+from pyswarm.cli.shared.json_objects import without_keys
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.objects import NetworkSpec
+    from pyswarm.cli.api.types.specs import NetworkAttachmentConfig, ServiceSpec
 
 
 class Takeover(NamedTuple):
@@ -19,13 +25,13 @@ class Takeover(NamedTuple):
     networks: frozenset[str] = frozenset()
     external: frozenset[str] = frozenset()
 
-    def network_before(self, spec: Spec) -> Spec:
+    def network_before(self, spec: NetworkSpec) -> NetworkSpec:
         """Returns a network's spec without its subnets if a bridge of Docker Compose still holds them, so that the
         leader can check the spec before they are freed.
         """
-        return {key: value for key, value in spec.items() if key != "IPAM" or spec["Name"] not in self.networks}
+        return without_keys(spec, ["IPAM"]) if spec["Name"] in self.networks else spec
 
-    def service_before(self, spec: Spec) -> Spec:
+    def service_before(self, spec: ServiceSpec) -> ServiceSpec:
         """Returns a service's spec without the ports and addresses that Docker Compose's containers still hold,
         and without the external networks that are still bridges. So the leader can check the spec
         before these are freed.
@@ -42,6 +48,6 @@ class Takeover(NamedTuple):
         ]
         return spec if free == given else {**spec, "EndpointSpec": {**spec["EndpointSpec"], "Ports": free}}
 
-    def _attachment_before(self, attached: Spec) -> Spec:
+    def _attachment_before(self, attached: NetworkAttachmentConfig) -> NetworkAttachmentConfig:
         is_held = attached["Target"] in self.networks
-        return {key: value for key, value in attached.items() if key != "IPv4Address" or not is_held}
+        return without_keys(attached, ["IPv4Address"]) if is_held else attached

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import quote
 
 import msgspec
@@ -24,8 +24,7 @@ from pyswarm.common.volumes.settings import SETTINGS, is_sync, with_options
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Volume
-
-Spec = dict[str, Any]
+    from pyswarm.cli.api.types.specs import Mount, ServiceSpec
 
 
 class VolumeChange(NamedTuple):
@@ -58,7 +57,7 @@ class VolumeChange(NamedTuple):
         return f"volume {_ref(self.volume)}: {settings}{note}"
 
 
-def volume_changes(client: Client, specs: Iterable[Spec]) -> tuple[list[VolumeChange], list[str]]:
+def volume_changes(client: Client, specs: Iterable[ServiceSpec]) -> tuple[list[VolumeChange], list[str]]:
     """Returns the updates that the labels in these services' mounts ask of existing volumes, and notices.
 
     A notice names each volume that is larger than its label says, as a volume cannot shrink.
@@ -87,7 +86,7 @@ def volume_changes(client: Client, specs: Iterable[Spec]) -> tuple[list[VolumeCh
     return changes, notices
 
 
-def before_conversions(spec: Spec, changes: Iterable[VolumeChange]) -> Spec:
+def before_conversions(spec: ServiceSpec, changes: Iterable[VolumeChange]) -> ServiceSpec:
     """Returns a service's spec without the ``VolumeOptions`` of the existing volumes that are about to get their
     first fixed size.
 
@@ -98,7 +97,9 @@ def before_conversions(spec: Spec, changes: Iterable[VolumeChange]) -> Spec:
     if not plain:
         return spec
     template = spec["TaskTemplate"]
-    mounts = [{**mount, "VolumeOptions": {}} if mount.get("Source") in plain else mount for mount in _mounts(spec)]
+    mounts: list[Mount] = [
+        {**mount, "VolumeOptions": {}} if mount.get("Source") in plain else mount for mount in _mounts(spec)
+    ]
     return {**spec, "TaskTemplate": {**template, "ContainerSpec": {**template["ContainerSpec"], "Mounts": mounts}}}
 
 
@@ -116,11 +117,11 @@ def update_volumes(client: Client, changes: Iterable[VolumeChange]) -> None:
             follow(client, answer["Operation"])
 
 
-def _mounts(spec: Spec) -> list[Spec]:
+def _mounts(spec: ServiceSpec) -> list[Mount]:
     return list(spec["TaskTemplate"]["ContainerSpec"].get("Mounts", ()))
 
 
-def _settings_in_labels(mount: Spec) -> dict[str, str]:
+def _settings_in_labels(mount: Mount) -> dict[str, str]:
     """Returns the settings that a mount's volume labels ask for, by the setting's name."""
     labels = mount.get("VolumeOptions", {}).get("Labels", {}) if "Source" in mount else {}
     return {setting.name: labels[setting.label] for setting in SETTINGS if setting.label in labels}

@@ -8,7 +8,7 @@ import json
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -31,8 +31,9 @@ from pyswarm.common.volumes.settings import parse_interval
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import SwarmSpec, Volume
+    from pyswarm.cli.api.types.specs import Mount as MountJson
+    from pyswarm.cli.api.types.specs import ServiceSpec
 
-Json = Mapping[str, Any]
 
 _NO_COPY = "no copy on another host"
 #: The words for a volume's standby, by the value of its setting ``standby``.
@@ -42,7 +43,7 @@ _MAX_NAMES = 5
 _TEMPLATE = re.compile(r"\{\{.*?\}\}")
 
 
-def print_protection(client: Client, specs: Sequence[Json]) -> None:
+def print_protection(client: Client, specs: Sequence[ServiceSpec]) -> None:
     """Prints a line that says which backups and standbys (copies on other nodes that can take over) the services'
     data has. Prints nothing if they have no data, or if the daemon answers a request with an error.
     """
@@ -61,7 +62,7 @@ def print_protection(client: Client, specs: Sequence[Json]) -> None:
             emit(escaped(line))
 
 
-def _path_uses(client: Client, specs: Sequence[Json]) -> dict[str, PathUse]:
+def _path_uses(client: Client, specs: Sequence[ServiceSpec]) -> dict[str, PathUse]:
     """Returns what the label ``PATHS_LABEL`` of the deployed services says about each host path that they mount,
     such as whether it is on a network file system. Only services that write to a host path are read.
     """
@@ -75,7 +76,7 @@ def _path_uses(client: Client, specs: Sequence[Json]) -> dict[str, PathUse]:
 
 
 def protection_line(
-    specs: Sequence[Json],
+    specs: Sequence[ServiceSpec],
     volumes: Sequence[Volume],
     default_s: int,
     uses: Mapping[str, PathUse] | None = None,
@@ -114,7 +115,9 @@ def _listed(names: Sequence[str], protection: str) -> str:
     return f"{len(names)} {' and '.join(kinds)}"
 
 
-def _unrecorded_paths(specs: Sequence[Json], volumes: Sequence[Volume], uses: Mapping[str, PathUse]) -> list[str]:
+def _unrecorded_paths(
+    specs: Sequence[ServiceSpec], volumes: Sequence[Volume], uses: Mapping[str, PathUse]
+) -> list[str]:
     """Returns the host paths that the services write to, and that are neither on a network file system nor part of
     a path that the swarm tracks like a volume.
     """
@@ -156,7 +159,7 @@ def _may_be_too_large(volume: Volume) -> bool:
 
 
 def _protection_of_new_volumes(
-    specs: Sequence[Json], volumes: Sequence[Volume], default_s: int
+    specs: Sequence[ServiceSpec], volumes: Sequence[Volume], default_s: int
 ) -> Iterator[tuple[str, str]]:
     """Yields the name of each named volume on a host's disk that the specs mount but that no task has created yet,
     with a phrase for the backups and the standby copy that it will get.
@@ -190,20 +193,20 @@ def _protection_text(every_s: int, standby: str) -> str:
     return " and ".join(parts) or _NO_COPY
 
 
-def _mounts(spec: Json) -> list[Json]:
+def _mounts(spec: ServiceSpec) -> list[MountJson]:
     return spec["TaskTemplate"]["ContainerSpec"].get("Mounts") or []
 
 
-def _written_paths(spec: Json) -> list[str]:
+def _written_paths(spec: ServiceSpec) -> list[str]:
     paths = (_host_path(mount) for mount in _mounts(spec) if not mount.get("ReadOnly"))
     return [path for path in paths if path and may_hold_data(path)]
 
 
-def _host_path(mount: Json) -> str:
+def _host_path(mount: MountJson) -> str:
     return source_of(msgspec.convert(mount, Mount))
 
 
-def _is_local_volume(mount: Json) -> bool:
+def _is_local_volume(mount: MountJson) -> bool:
     """Returns whether the mount is a named volume on the host's own disk, and does not stand for a path of the
     host.
     """

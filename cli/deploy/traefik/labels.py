@@ -1,15 +1,19 @@
 """Recognizes Traefik among the specs of services, and adds the labels that it needs to find the others. Pure."""
 
+from __future__ import annotations
+
 import re
 from collections.abc import Collection, Mapping
-from typing import Any
+from typing import TYPE_CHECKING
 
 from pyswarm.common.docker.foreign import COMPOSE_SERVICE_LABEL
 from pyswarm.common.docker.labels import PROJECT_LABEL
 from pyswarm.common.docker.ownership import COMPOSE_PROJECT_LABEL
 from pyswarm.common.docker.traefik import NETWORK_LABEL, TRAEFIK_LABEL, traefik_labels
 
-Spec = dict[str, Any]
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.specs import ContainerSpec, ServiceSpec
+
 
 _IMAGE = re.compile(r"(.*/)?traefik([:@][^/]*)?")
 #: These match Traefik's options that turn a provider on, and the environment variables of the same names.
@@ -17,14 +21,14 @@ _DOCKER_PROVIDER = re.compile(r"(--|traefik_)providers[._]docker", re.IGNORECASE
 _SWARM_PROVIDER = re.compile(r"(--|traefik_)providers[._](swarm|docker[._]swarmmode)", re.IGNORECASE)
 
 
-def container_labels(spec: Mapping[str, Any]) -> dict[str, str]:
+def container_labels(spec: ServiceSpec) -> dict[str, str]:
     """Returns a copy of the labels of a service's containers, which are those that Traefik's Docker provider
     sees.
     """
     return dict(spec["TaskTemplate"]["ContainerSpec"].get("Labels") or {})
 
 
-def marked_if_traefik(spec: Spec) -> Spec:
+def marked_if_traefik(spec: ServiceSpec) -> ServiceSpec:
     """Returns the spec with the label by which the managers recognize Traefik, if the service is a Traefik that
     uses the Docker provider and whose options do not name the Swarm provider. Any other spec is returned
     unchanged.
@@ -33,7 +37,7 @@ def marked_if_traefik(spec: Spec) -> Spec:
     provider even if no option says so.
     """
     container = spec["TaskTemplate"]["ContainerSpec"]
-    words = [word for key in ("Command", "Args", "Env") for word in container.get(key, ())]
+    words = [*container.get("Command", ()), *container.get("Args", ()), *container.get("Env", ())]
     settings = [word for word in words if not word.endswith("=false")]
     has_docker = any(map(_DOCKER_PROVIDER.match, settings))
     if any(map(_SWARM_PROVIDER.match, settings)) or not (has_docker or _IMAGE.fullmatch(container["Image"])):
@@ -41,7 +45,7 @@ def marked_if_traefik(spec: Spec) -> Spec:
     return {**spec, "Labels": {**spec["Labels"], TRAEFIK_LABEL: "true"}}
 
 
-def networks_of(spec: Mapping[str, Any], specs: Mapping[str, Any], names: Mapping[str, str]) -> set[str]:
+def networks_of(spec: ServiceSpec, specs: Mapping[str, ServiceSpec], names: Mapping[str, str]) -> set[str]:
     """Returns the names of a service's networks. A service that runs in another service's network namespace has
     the networks of that service among ``specs``. ``names`` maps network ids to names, as stored specs have ids.
     """
@@ -50,7 +54,7 @@ def networks_of(spec: Mapping[str, Any], specs: Mapping[str, Any], names: Mappin
     return {names.get(target, target) for target in targets} - {"none"}
 
 
-def behind_traefik(spec: Spec, shared: Collection[str]) -> Spec:
+def behind_traefik(spec: ServiceSpec, shared: Collection[str]) -> ServiceSpec:
     """Returns the spec with the container labels that Traefik needs to route to the service: one of the ``shared``
     networks, and Compose's names of the project and the service.
 
@@ -64,5 +68,5 @@ def behind_traefik(spec: Spec, shared: Collection[str]) -> Spec:
         labels[NETWORK_LABEL] = min(shared)
     names = {COMPOSE_PROJECT_LABEL: project, COMPOSE_SERVICE_LABEL: spec["Name"].removeprefix(f"{project}_")}
     template = spec["TaskTemplate"]
-    container = {**template["ContainerSpec"], "Labels": names | labels}
+    container: ContainerSpec = {**template["ContainerSpec"], "Labels": names | labels}
     return {**spec, "TaskTemplate": {**template, "ContainerSpec": container}}

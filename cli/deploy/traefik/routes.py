@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import failed
@@ -21,6 +21,7 @@ from pyswarm.common.volumes.names import on_host
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
+    from pyswarm.cli.api.types.specs import ServiceSpec
 
 
 class _Projects:
@@ -28,16 +29,14 @@ class _Projects:
     Traefiks among them (``proxies``).
     """
 
-    def __init__(self, client: Client, wanted: list[dict[str, Any]]) -> None:
+    def __init__(self, client: Client, wanted: list[ServiceSpec]) -> None:
         self.deployed: list[Service] = client.listed("services", {"label": [PROJECT_LABEL]})
-        self._specs: dict[str, Any] = {
-            spec["Name"]: spec for spec in (*(service["Spec"] for service in self.deployed), *wanted)
-        }
+        self._specs = {spec["Name"]: spec for spec in (*(service["Spec"] for service in self.deployed), *wanted)}
         networks = client.listed("networks", {"scope": ["swarm"]})
         self._names = {network["Id"]: network["Name"] for network in networks}
         self.proxies = [spec for spec in self._specs.values() if TRAEFIK_LABEL in spec["Labels"]]
 
-    def shared(self, spec: Mapping[str, Any], proxy: Mapping[str, Any] | None = None) -> set[str]:
+    def shared(self, spec: ServiceSpec, proxy: ServiceSpec | None = None) -> set[str]:
         """Returns the names of the networks that a service has in common with the Traefik ``proxy``, or with any
         Traefik if that is None.
         """
@@ -46,7 +45,7 @@ class _Projects:
         return networks_of(spec, self._specs, self._names) & set().union(*of_proxies)
 
 
-def _has_routes(spec: Any) -> bool:
+def _has_routes(spec: ServiceSpec) -> bool:
     """Returns whether a service has container labels that ask Traefik for routes, and is not a job."""
     return is_routed(container_labels(spec)) and not is_job(mode_of(spec))
 
@@ -104,7 +103,7 @@ def _connect(client: Client, service: Service, shared: set[str], proxy: str) -> 
     """Updates a deployed service with the labels that the Traefik ``proxy`` needs to reach it, unless it has them
     already.
     """
-    present = dict(service["Spec"])
+    present = service["Spec"]
     if (spec := behind_traefik(present, shared)) == present:
         return
     emit(f"Updating service {spec['Name']}, so that {proxy} reaches it")

@@ -3,9 +3,11 @@ whatever the image's name means by now. If that image was deleted, the service k
 the time of the takeover.
 """
 
+from __future__ import annotations
+
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.composefile.cluster.translate import Translation
@@ -18,6 +20,9 @@ from pyswarm.cli.specs.digests import ImageResolver
 from pyswarm.cli.tasks.progress.images import push_progress
 from pyswarm.common.docker.image import repository_of, with_tag
 from pyswarm.common.text import escaped
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.specs import ServiceSpec
 
 #: How much of the old tag a new tag keeps. It leaves room for the image's ID in the 128 characters of a tag.
 _MAX_TAG_CHARS = 100
@@ -72,7 +77,7 @@ def with_pins(translation: Translation, pins: Mapping[str, Pin]) -> Translation:
     ``pins`` are by the services' names in the swarm. ``planning/images.py`` says how long a service keeps its pin.
     """
 
-    def pinned(spec: dict[str, Any]) -> dict[str, Any]:
+    def pinned(spec: ServiceSpec) -> ServiceSpec:
         if (pin := pins.get(spec["Name"])) is None:
             return spec
         template = spec["TaskTemplate"]

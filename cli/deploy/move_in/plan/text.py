@@ -6,8 +6,10 @@ avoid it and do not list it. ``tests/e2e/test_before_and_after.py`` moves a samp
 observes a difference that has no line.
 """
 
+from __future__ import annotations
+
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any
+from typing import TYPE_CHECKING
 
 from pyswarm.cli.composefile.cluster.differences import DIFFERENCES
 from pyswarm.cli.composefile.cluster.mounts.sharing import is_spread
@@ -34,7 +36,9 @@ from pyswarm.common.text import abridged
 from pyswarm.common.types.volume import is_anonymous
 from pyswarm.common.volumes.names import on_host
 
-Spec = Mapping[str, Any]
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.specs import ServiceSpec
+
 
 KEPT_DATA_HEADING = "This data stays where it is, and receives no edits from other copies of the project:"
 
@@ -118,7 +122,9 @@ def _copies(plan: MovePlan) -> Iterator[str]:
                 yield f"{source} ({service}): the {noun} at {target}, with the owner and mode of a {noun}"
 
 
-def difference_lines(plan: MovePlan, placed_specs: Sequence[Spec], lacking_commands: Iterable[str]) -> list[str]:
+def difference_lines(
+    plan: MovePlan, placed_specs: Sequence[ServiceSpec], lacking_commands: Iterable[str]
+) -> list[str]:
     """Returns the lines of the plan that say how the project behaves differently in the swarm than under Docker
     Compose.
 
@@ -156,7 +162,7 @@ def difference_lines(plan: MovePlan, placed_specs: Sequence[Spec], lacking_comma
     return [*plan.translation.notices, *smtp, *notices.lines(), *_changes_of_every_project(lacking_commands)]
 
 
-def _is_held_by_partner(plan: MovePlan, key: str, specs: Mapping[str, Spec]) -> bool:
+def _is_held_by_partner(plan: MovePlan, key: str, specs: Mapping[str, ServiceSpec]) -> bool:
     """Returns whether the service ``key`` shares its network namespace with another service that has to stay on
     Docker Compose's host, because of that host's programs, devices or published ports.
     """
@@ -179,7 +185,7 @@ def _changes_of_every_project(lacking_commands: Iterable[str]) -> Iterator[str]:
 
 
 def _replica_changes(
-    key: str, service: Config, spec: Spec, containers: Sequence[ServiceContainer]
+    key: str, service: Config, spec: ServiceSpec, containers: Sequence[ServiceContainer]
 ) -> Iterator[str]:
     running = sum(container.listed.is_running for container in containers)
     mode = spec.get("Mode", {})
@@ -196,7 +202,7 @@ def _replica_changes(
         )
 
 
-def _host_changes(plan: MovePlan, key: str, spec: Spec) -> Iterator[str]:
+def _host_changes(plan: MovePlan, key: str, spec: ServiceSpec) -> Iterator[str]:
     """Yields the texts that tell the user on which host a service will run once it is taken over from Docker
     Compose. Yields nothing if the service has data or was given a host for its data, or if the swarm has a single
     host.
@@ -249,7 +255,7 @@ def _container_changes(plan: MovePlan, container: ServiceContainer) -> Iterator[
         yield f"to go back to Docker Compose later, the anonymous volume at {target} has to be saved and unpacked"
 
 
-def _port_changes(plan: MovePlan, container: ServiceContainer, spec: Spec) -> Iterator[str]:
+def _port_changes(plan: MovePlan, container: ServiceContainer, spec: ServiceSpec) -> Iterator[str]:
     """Yields a text for each published port that a container of Docker Compose has now and its service will not
     have, or will not serve over IPv6.
     """

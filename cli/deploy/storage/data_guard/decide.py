@@ -123,7 +123,7 @@ def needs_deployed_image(project: ProjectFacts, service: ServiceFacts) -> bool:
         return False
     # If the image's name is unchanged, a rebuild has overwritten that tag, so the former image cannot be read any
     # more.
-    if image_of(dict(deployed)) == image_of(dict(service.spec)):
+    if image_of(deployed) == image_of(service.spec):
         return False
     volumes = project.image_volumes.get(service.name, ())
     moves = still_needed(_checked_moves(service), service.new_image)
@@ -162,7 +162,7 @@ def _check_service(project: ProjectFacts, service: ServiceFacts, decision: Guard
         if unchecked_moves and project.old_hostname:
             decision.warnings.append(
                 f"{service.name} starts empty if the VOLUME of its image has moved: "
-                f"{image_of(dict(service.spec))} cannot be read on this manager"
+                f"{image_of(service.spec)} cannot be read on this manager"
             )
     decision.moves[service.name] = moves
 

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple
+from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from pyswarm.cli.deploy.storage.data_guard.image_paths import ImagePaths
 from pyswarm.common.docker.image_volumes import RemountedVolume
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Volume
-
-Spec = Mapping[str, Any]
+    from pyswarm.cli.api.types.specs import ServiceSpec
 
 
 class DataChoice(NamedTuple):
@@ -49,7 +48,7 @@ class ProjectFacts(NamedTuple):
     #: The services that the Compose files define, including those of inactive profiles.
     defined: Collection[str]
     #: The specs of the services in the swarm, by name.
-    deployed: Mapping[str, Spec]
+    deployed: Mapping[str, ServiceSpec]
     #: All volumes of the swarm.
     volumes: Sequence[Volume]
     #: The volumes with data at the ``VOLUME`` paths of their images, by service. They outlast ``compose down``.
@@ -69,7 +68,7 @@ class ServiceFacts(NamedTuple):
     Each ``*_image`` field is None if that image was not needed or cannot be read.
     """
 
-    spec: Spec
+    spec: ServiceSpec
     #: What earlier runs of ``up`` have decided about the service's data, as far as it still applies.
     earlier_moves: Sequence[RemountedVolume]
     #: The image of a container that runs now.
@@ -82,4 +81,4 @@ class ServiceFacts(NamedTuple):
     @property
     def name(self) -> str:
         """The service's name in the swarm."""
-        return str(self.spec["Name"])
+        return self.spec["Name"]

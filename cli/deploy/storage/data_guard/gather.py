@@ -77,7 +77,7 @@ def service_facts(
         image = image_of(request.spec)
         service = service._replace(new_image=image_paths(client, image, request.auth, may_pull=may_pull))
     if needs_deployed_image(project, service):
-        image = image_of(dict(project.deployed[service.name]))
+        image = image_of(project.deployed[service.name])
         service = service._replace(deployed_image=image_paths(client, image, request.auth, may_pull=may_pull))
     return service
 

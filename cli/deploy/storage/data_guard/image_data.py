@@ -15,7 +15,7 @@ swarm records that volume once it has data. The rules:
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -33,8 +33,8 @@ from pyswarm.common.volumes.names import on_host
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service, Volume
+    from pyswarm.cli.api.types.specs import ServiceSpec
 
-Json = Mapping[str, Any]
 
 #: How long to wait for hosts to remove the volumes that were never written to. After ``down`` they go with their
 #: containers, which takes a moment.
@@ -43,7 +43,7 @@ _POLL_S = 1.0
 
 
 def check_image_data(
-    client: Client, specs: Sequence[Json], deployed: Mapping[str, Service]
+    client: Client, specs: Sequence[ServiceSpec], deployed: Mapping[str, Service]
 ) -> tuple[list[Volume], list[str]]:
     """Raises CliError if a service would start without its data in an image's ``VOLUME``, or with older data, by
     the rules of this module. Otherwise returns all volumes of the swarm, and notices about the volumes that the
@@ -76,7 +76,9 @@ def check_image_data(
     return volumes, notices
 
 
-def _notices_of_replaced_volumes(spec: Json, deployed_spec: Json, volumes: Sequence[Volume]) -> Iterator[str]:
+def _notices_of_replaced_volumes(
+    spec: ServiceSpec, deployed_spec: ServiceSpec, volumes: Sequence[Volume]
+) -> Iterator[str]:
     """Yields a notice for each existing volume that the deployed spec writes to, and that the new spec no longer
     mounts.
 
@@ -98,7 +100,7 @@ def _notices_of_replaced_volumes(spec: Json, deployed_spec: Json, volumes: Seque
             )
 
 
-def _settled_volumes(client: Client, new: Mapping[str, Json]) -> list[Volume]:
+def _settled_volumes(client: Client, new: Mapping[str, ServiceSpec]) -> list[Volume]:
     """Returns the swarm's volumes. First waits for the hosts to remove the volumes that were made for a ``VOLUME``
     of the ``new`` services' images and never got data, which happens a moment after ``down``.
 
@@ -124,7 +126,9 @@ def recorded(volumes: Sequence[Volume]) -> Iterator[tuple[Volume, ImageMount]]:
             yield volume, msgspec.convert(volume["Pyswarm"]["ImageMount"], ImageMount)
 
 
-def _unrecorded_volumes(volumes: Sequence[Volume], new: Mapping[str, Json]) -> Iterator[tuple[Volume, ImageMount]]:
+def _unrecorded_volumes(
+    volumes: Sequence[Volume], new: Mapping[str, ServiceSpec]
+) -> Iterator[tuple[Volume, ImageMount]]:
     """Yields each volume that was made for an image's ``VOLUME`` of one of the ``new`` services, but that the
     swarm does not track as that service's data. Each comes with its service, replica number and path.
 
@@ -147,7 +151,7 @@ def _unrecorded_volumes(volumes: Sequence[Volume], new: Mapping[str, Json]) -> I
 
 
 def _check_recorded_volume(
-    volume: Volume, path: str, spec: Json, deployed_spec: Json | None, volume_names: set[str]
+    volume: Volume, path: str, spec: ServiceSpec, deployed_spec: ServiceSpec | None, volume_names: set[str]
 ) -> Iterator[str]:
     """Checks the volume in which a service has had the data of its image's ``VOLUME`` at ``path`` against the
     service's new ``spec``.
@@ -192,13 +196,13 @@ def _check_recorded_volume(
     yield f"{name} no longer uses volume {ref}, which has its earlier data of {path}; to delete it, run {steps}"
 
 
-def is_cache(spec: Json) -> bool:
+def is_cache(spec: ServiceSpec) -> bool:
     """Returns whether a label says that the data in the volumes of the service's image may be lost."""
     label_sets = (spec.get("Labels"), spec["TaskTemplate"]["ContainerSpec"].get("Labels"))
     return any((labels or {}).get(IMAGE_VOLUMES_LABEL) == "cache" for labels in label_sets)
 
 
-def _is_of_stack(volume: Volume, spec: Json) -> bool:
+def _is_of_stack(volume: Volume, spec: ServiceSpec) -> bool:
     return bool((volume["Labels"] or {}).get(STACK_LABEL) == spec["Labels"][STACK_LABEL])
 
 

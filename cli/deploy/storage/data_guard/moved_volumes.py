@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from copy import deepcopy
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from pyswarm.cli.composefile.cluster.mounts.sharing import SLOT
 from pyswarm.cli.deploy.storage.data_guard.image_paths import ImagePaths, pgdata_in
@@ -21,25 +21,25 @@ from pyswarm.common.volumes.names import is_path
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service, Volume
+    from pyswarm.cli.api.types.specs import ContainerSpec, Mount, ServiceSpec
 
-Json = Mapping[str, Any]
 
 #: Where PostgreSQL's official image had its data up to version 17. Later versions look elsewhere, unless
 #: ``PGDATA`` is set.
 FORMER_PGDATA = "/var/lib/postgresql/data"
 
 
-def container_of(spec: Json) -> Any:
+def container_of(spec: ServiceSpec) -> ContainerSpec:
     """Returns the ``ContainerSpec`` in a service's spec."""
     return spec["TaskTemplate"]["ContainerSpec"]
 
 
-def mounts_of(spec: Json) -> dict[str, Any]:
+def mounts_of(spec: ServiceSpec) -> dict[str, Mount]:
     """Returns the mounts in a service's spec, by their normalized paths in the container."""
     return {clean_path(mount["Target"]): mount for mount in container_of(spec).get("Mounts") or ()}
 
 
-def written_mounts(spec: Json) -> dict[str, str]:
+def written_mounts(spec: ServiceSpec) -> dict[str, str]:
     """Returns the sources of a service's writable named volumes and bind mounts, by their paths in the
     container.
     """
@@ -58,7 +58,7 @@ def of_source(volumes: Iterable[Volume], source: str) -> list[Volume]:
     return [volume for volume in volumes if pattern.fullmatch(volume["Name"])]
 
 
-def earlier_moves(spec: Json, service: Service | None, recorded: Collection[str]) -> list[RemountedVolume]:
+def earlier_moves(spec: ServiceSpec, service: Service | None, recorded: Collection[str]) -> list[RemountedVolume]:
     """Returns the earlier choices about data at a former ``VOLUME`` path (where it is mounted, or that it is left
     out) that still apply to the new ``spec``. They are read from a label of the deployed ``service``.
 
@@ -75,7 +75,7 @@ def earlier_moves(spec: Json, service: Service | None, recorded: Collection[str]
     return [move for move in moved_volumes(labels or {}) if sources.get(move.path) == move.source]
 
 
-def with_moves(spec: dict[str, Any], moves: Sequence[RemountedVolume]) -> dict[str, Any]:
+def with_moves(spec: ServiceSpec, moves: Sequence[RemountedVolume]) -> ServiceSpec:
     """Returns the spec with ``moves`` applied and stored in a container label. A move says at which path the data
     of a former ``VOLUME`` is mounted, that it is left out, that it comes from the volume of a renamed service, or
     that the node has yet to check the path.
@@ -105,7 +105,7 @@ def with_moves(spec: dict[str, Any], moves: Sequence[RemountedVolume]) -> dict[s
 
 
 def with_shared(
-    moves: Mapping[str, list[RemountedVolume]], specs: Mapping[str, Json]
+    moves: Mapping[str, list[RemountedVolume]], specs: Mapping[str, ServiceSpec]
 ) -> dict[str, list[RemountedVolume]]:
     """Returns ``moves`` (the changes to each service's data mounts), extended so that all users of a renamed
     service's anonymous volume keep that volume.
@@ -145,7 +145,7 @@ def still_needed(moves: Iterable[RemountedVolume], image: ImagePaths) -> list[Re
     return needed
 
 
-def declared_mounts(spec: Json, volumes: Iterable[Volume]) -> set[str]:
+def declared_mounts(spec: ServiceSpec, volumes: Iterable[Volume]) -> set[str]:
     """Returns the paths of the Compose file's mounts that were at a ``VOLUME`` of the service's image when it last
     ran.
 
@@ -161,7 +161,7 @@ def declared_mounts(spec: Json, volumes: Iterable[Volume]) -> set[str]:
     return paths
 
 
-def _has_data_in(mount: Json, volume: Volume) -> bool:
+def _has_data_in(mount: Mount, volume: Volume) -> bool:
     """Returns whether a mount shows the files of ``volume``, which is a volume or a recorded path."""
     if not is_path(volume["Name"]):
         return bool(of_source([volume], mount["Source"]))
@@ -171,7 +171,11 @@ def _has_data_in(mount: Json, volume: Volume) -> bool:
 
 
 def left_mounts(
-    spec: Json, image: ImagePaths, former: ImagePaths | None, new: Collection[str], declared: Collection[str]
+    spec: ServiceSpec,
+    image: ImagePaths,
+    former: ImagePaths | None,
+    new: Collection[str],
+    declared: Collection[str],
 ) -> Iterator[str]:
     """Yields the paths of the Compose file's writable mounts whose data the service's new ``image`` would leave
     behind, as it keeps its data elsewhere: at one of the ``new`` paths, or at a ``PGDATA`` outside all mounts.

@@ -1,10 +1,12 @@
 """Recognizes a new service as a renamed one, by the data that it would have had under its former name. Pure."""
 
+from __future__ import annotations
+
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from pyswarm.cli.deploy.stack.service_request import image_of
-from pyswarm.cli.deploy.storage.data_guard.facts import ImageVolume, ProjectFacts, ServiceFacts, Spec
+from pyswarm.cli.deploy.storage.data_guard.facts import ImageVolume, ProjectFacts, ServiceFacts
 from pyswarm.cli.deploy.storage.data_guard.image_data import volume_ref
 from pyswarm.cli.deploy.storage.data_guard.moved_volumes import mounts_of, of_source, written_mounts
 from pyswarm.cli.shared.errors import CliError
@@ -13,6 +15,9 @@ from pyswarm.common.docker.image import repository_of
 from pyswarm.common.docker.image_volumes import RemountedVolume
 from pyswarm.common.docker.recorded_paths import is_within
 from pyswarm.common.volumes.derived_names import anonymous_name
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.specs import ServiceSpec
 
 
 class Rename(NamedTuple):
@@ -165,8 +170,8 @@ def _has_other_successor(old_name: str, new_name: str, renames: Sequence[Rename]
     return any(rename.old == old_name and rename.new != new_name for rename in renames)
 
 
-def _repository(spec: Spec) -> str:
-    return repository_of(image_of(dict(spec)))
+def _repository(spec: ServiceSpec) -> str:
+    return repository_of(image_of(spec))
 
 
 def _problem(new_name: str, old_name: str, path: str, ref: str) -> str:

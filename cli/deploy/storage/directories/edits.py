@@ -38,6 +38,7 @@ from pyswarm.common.volumes.file_digests import ABSENT, DIRECTORY, Differences, 
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
+    from pyswarm.cli.api.types.specs import ServiceSpec
 
 #: How often a volume is compared and written to while containers keep changing it.
 _ATTEMPTS = 3
@@ -75,7 +76,7 @@ class Edits(NamedTuple):
             yield f"    and {more} more"
 
 
-def mounted_volumes(spec: Mapping[str, Any]) -> set[str]:
+def mounted_volumes(spec: ServiceSpec) -> set[str]:
     """Returns the names of the volumes that a service's spec mounts."""
     mounts = spec["TaskTemplate"]["ContainerSpec"].get("Mounts") or ()
     return {mount.get("Source", "") for mount in mounts if mount["Type"] == "volume"}

@@ -7,7 +7,7 @@ import posixpath
 import socket
 import stat
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from pyswarm.cli.composefile.cluster.mounts.storage import ProjectStorage
 from pyswarm.cli.composefile.convert.names import service_name
@@ -20,6 +20,7 @@ from pyswarm.common.volumes.names import is_path, on_host
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Volume
+    from pyswarm.cli.api.types.specs import ServiceSpec
 
 
 class LiveCopy(NamedTuple):
@@ -87,7 +88,7 @@ def live_copies(
     project: str,
     host_paths: Mapping[str, str],
     storage: ProjectStorage,
-    specs: Mapping[str, Mapping[str, Any]],
+    specs: Mapping[str, ServiceSpec],
     volumes: Sequence[Volume],
     recordings: Sequence[Recording],
 ) -> list[LiveCopy]:

@@ -2,8 +2,10 @@
 managers track the host paths that services write to like volumes.
 """
 
+from __future__ import annotations
+
 from collections.abc import Sequence
-from typing import Any
+from typing import TYPE_CHECKING
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import failed
@@ -15,7 +17,8 @@ from pyswarm.common.docker.labels import HOST_LABEL, PORT_HOST_LABEL
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, encode_paths
 from pyswarm.common.text import escaped
 
-Spec = dict[str, Any]
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.specs import ServiceSpec
 
 
 def with_placement(stack: Stack, decision: PlacementDecision) -> Stack:
@@ -57,11 +60,11 @@ def record_paths(client: Client, recordings: Sequence[Recording]) -> None:
             raise failed(f"failed to record the paths of {', '.join(recording.services)}", exc) from exc
 
 
-def _with_label(spec: Spec, label: str, value: str) -> Spec:
+def _with_label(spec: ServiceSpec, label: str, value: str) -> ServiceSpec:
     return {**spec, "Labels": {**spec["Labels"], label: value}}
 
 
-def _with_constraint(spec: Spec, constraint: str) -> Spec:
+def _with_constraint(spec: ServiceSpec, constraint: str) -> ServiceSpec:
     template = spec["TaskTemplate"]
     placement = template.get("Placement", {})
     # The Compose file may have the same constraint already.

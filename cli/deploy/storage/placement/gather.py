@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -23,6 +23,7 @@ from pyswarm.cli.deploy.storage.placement.facts import (
 )
 from pyswarm.cli.deploy.storage.placement.groups import groups_to_place
 from pyswarm.cli.shared.errors import Unsupported
+from pyswarm.cli.shared.json_objects import JsonObject, without_keys
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.labels import HOST_LABEL, ONE_OFF_LABEL, PORT_HOST_LABEL, PROJECT_LABEL
@@ -32,11 +33,10 @@ from pyswarm.common.types import hosts as api
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node, Service, Volume
-    from pyswarm.cli.api.types.specs import Platform
+    from pyswarm.cli.api.types.specs import Platform, ServiceSpec
 
-Spec = dict[str, Any]
 #: Returns the platforms of a service's image, if the managers could not find them out themselves.
-PlatformLookup = Callable[[Spec], list["Platform"]]
+PlatformLookup = Callable[["ServiceSpec"], list["Platform"]]
 
 _HOSTS_ROUTE = "/pyswarm/stacks/hosts"
 _PLAIN_HOSTNAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
@@ -82,7 +82,7 @@ def gather_facts(
     return _with_room(client, facts, specs, platforms_of)
 
 
-def _wanted_service(spec: Spec, *, is_sent: bool) -> WantedService:
+def _wanted_service(spec: ServiceSpec, *, is_sent: bool) -> WantedService:
     template = spec["TaskTemplate"]
     return WantedService(
         mount_sources=frozenset(mount.get("Source", "") for mount in template["ContainerSpec"].get("Mounts", ())),
@@ -93,19 +93,19 @@ def _wanted_service(spec: Spec, *, is_sent: bool) -> WantedService:
     )
 
 
-def _has_one_task(spec: Spec) -> bool:
+def _has_one_task(spec: ServiceSpec) -> bool:
     """Returns whether the service asks for at most one task at a time: it is not global, and has at most one
     replica or, as a job, one concurrent task.
     """
     mode = spec.get("Mode", {})
     if "Global" in mode or "GlobalJob" in mode:
         return False
-    replicas: int = mode.get("Replicated", {}).get("Replicas", 1)
-    concurrent_runs: int = mode.get("ReplicatedJob", {}).get("MaxConcurrent", 1)
+    replicas = mode.get("Replicated", {}).get("Replicas", 1)
+    concurrent_runs = mode.get("ReplicatedJob", {}).get("MaxConcurrent", 1)
     return replicas <= 1 and concurrent_runs <= 1
 
 
-def _answers_only_on_its_host(spec: Spec) -> bool:
+def _answers_only_on_its_host(spec: ServiceSpec) -> bool:
     """Returns whether the service publishes a port in mode ``host``, or uses the host's network."""
     ports = spec.get("EndpointSpec", {}).get("Ports", ())
     networks = spec["TaskTemplate"].get("Networks", ())
@@ -143,7 +143,7 @@ def _copies_by_name(volumes: Sequence[Volume]) -> dict[str, list[VolumeOnNode]]:
     return copies
 
 
-def _with_hosts(client: Client, facts: PlacementFacts, specs: Mapping[str, Spec]) -> PlacementFacts:
+def _with_hosts(client: Client, facts: PlacementFacts, specs: Mapping[str, ServiceSpec]) -> PlacementFacts:
     """Asks the swarm which services' constraints each node meets, and what it has at the paths that they mount.
     Returns ``facts`` with the answers, or unchanged if no placement depends on them or the managers are too old to
     say.
@@ -172,7 +172,7 @@ def _with_hosts(client: Client, facts: PlacementFacts, specs: Mapping[str, Spec]
 
 
 def _with_room(
-    client: Client, facts: PlacementFacts, specs: Mapping[str, Spec], platforms_of: PlatformLookup
+    client: Client, facts: PlacementFacts, specs: Mapping[str, ServiceSpec], platforms_of: PlatformLookup
 ) -> PlacementFacts:
     """Asks the managers which nodes have no room for each group that has no host yet and for which the client
     chooses among several hosts. Returns ``facts`` with the answers in ``full_node_ids``. A node that cannot run
@@ -187,7 +187,7 @@ def _with_room(
     return facts._replace(full_node_ids=full_node_ids)
 
 
-def _ask_nodes(client: Client, query: Mapping[str, Any]) -> list[api.HostAnswer]:
+def _ask_nodes(client: Client, query: JsonObject) -> list[api.HostAnswer]:
     return msgspec.convert(client.post(_HOSTS_ROUTE, query), list[api.HostAnswer])
 
 
@@ -216,21 +216,21 @@ def _host(node: api.HostAnswer, paths: Sequence[str], hostname_counts: Counter[s
     )
 
 
-def _constraints_of(spec: Spec) -> list[str]:
+def _constraints_of(spec: ServiceSpec) -> list[str]:
     return list(spec["TaskTemplate"].get("Placement", {}).get("Constraints", ()))
 
 
-def _scheduling_demands(spec: Spec, platforms_of: PlatformLookup) -> Spec:
+def _scheduling_demands(spec: ServiceSpec, platforms_of: PlatformLookup) -> ServiceSpec:
     """Returns the parts of a service's spec from which the managers judge whether a node has room for its tasks,
     such as its mode, resources, networks and published ports.
     """
-    template = {key: value for key, value in spec["TaskTemplate"].items() if key in ("Placement", "Resources")}
+    template = without_keys(spec["TaskTemplate"], spec["TaskTemplate"].keys() - {"Placement", "Resources"})
     template["ContainerSpec"] = {"Image": spec["TaskTemplate"]["ContainerSpec"]["Image"]}
     attachments = spec["TaskTemplate"].get("Networks") or ()
     template["Networks"] = [{"Target": attached["Target"]} for attached in attachments]
     if platforms := platforms_of(spec):
         template["Placement"] = {**template.get("Placement", {}), "Platforms": platforms}
-    demands: Spec = {key: value for key, value in spec.items() if key in ("Mode", "EndpointSpec")}
+    demands = without_keys(spec, spec.keys() - {"Mode", "EndpointSpec"})
     demands["TaskTemplate"] = template
     demands["Labels"] = {PROJECT_LABEL: spec["Labels"].get(PROJECT_LABEL, "")}
     return demands
