@@ -2,10 +2,12 @@
 client.
 """
 
+from __future__ import annotations
+
 import json
 import time
 from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, urlsplit
 
 from pyswarm.cli.api.client import Client
@@ -15,6 +17,9 @@ from pyswarm.cli.dashboard.changes import EVENT_FILTERS
 from pyswarm.cli.dashboard.request import PageRequest, PageRoute
 from pyswarm.cli.shared.errors import DaemonError, UsageError
 from pyswarm.common.values.moments import parse_moment
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.objects import Task
 
 #: The requests that are forwarded to the swarm's API with their query, and without a body. None of them returns
 #: join tokens, private keys or the content of the swarm's secrets. The specs of services and tasks do show their
@@ -94,7 +99,7 @@ def tasks(request: PageRequest) -> Any:
     in their specs. The parts left out are most of a task's size.
     """
     with request.swarm.client() as client:
-        found = client.request("GET", "/tasks", request.pairs)
+        found: list[Task] = client.request("GET", "/tasks", request.pairs)
     for task in found:
         spec = task["Spec"]
         task["Spec"] = {"ContainerSpec": {"Image": spec["ContainerSpec"]["Image"]}, "Resources": spec["Resources"]}

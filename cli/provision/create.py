@@ -60,7 +60,7 @@ from pyswarm.common.security.https_settings import check_https
 from pyswarm.common.types import HttpsSettings
 
 if TYPE_CHECKING:
-    from pyswarm.cli.api.types.objects import Node, Swarm
+    from pyswarm.cli.api.types.objects import Node, Swarm, SwarmInfo
 
 _LEADER_TIMEOUT_S = 30.0
 _NOTIFY_TARGET = "default"
@@ -297,7 +297,7 @@ def _use_context(name: str, url: str) -> None:
 
 
 def _print_summary(manager: Client, has_token: bool) -> None:
-    swarm = manager.get("/info")["Swarm"]
+    swarm: SwarmInfo = manager.get("/info")["Swarm"]
     emit(f"The swarm is ready. Nodes: {swarm['Nodes']}, managers: {swarm['Managers']}.")
     emit(f"Traffic between containers is {'encrypted' if is_encrypted(swarm['Cluster']) else 'not encrypted'}.")
     if every_s := swarm_interval_s(swarm["Cluster"]["Spec"]):

@@ -12,6 +12,7 @@ from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.specs.file_references import REFERENCE_KEYS
 
 if TYPE_CHECKING:
+    from pyswarm.cli.api.types.objects import SecretOrConfig
     from pyswarm.cli.api.types.specs import ContainerSpec, FileReference, FileTarget
 
 
@@ -95,7 +96,9 @@ def resolved(client: Client, kind: str, given: tuple[FileReference, ...]) -> lis
             raise CliError(f"duplicate {kind} target for {reference[keys.name]} not allowed")
         targets.add(reference["File"]["Name"])
     # The filter can find more, as it matches beginnings of names.
-    found = client.listed(f"{kind}s", {"name": [reference[keys.name] for reference in given]})
+    found: list[SecretOrConfig] = client.listed(
+        f"{kind}s", {"name": [reference[keys.name] for reference in given]}
+    )
     ids = {obj["Spec"]["Name"]: obj["ID"] for obj in found}
     references = [reference.copy() for reference in given]
     for reference in references:

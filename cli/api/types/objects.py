@@ -525,7 +525,8 @@ class FileSpec(TypedDict, total=False):
     Name: str
     Labels: dict[str, str]
     Data: str
-    Templating: Templating
+    #: An update sends None to turn templating off.
+    Templating: Templating | None
 
 
 class Templating(TypedDict, total=False):

@@ -24,7 +24,7 @@ from pyswarm.cli.tasks.states import is_stopped
 from pyswarm.common.docker.secret_versions import split_name, versioned
 
 if TYPE_CHECKING:
-    from pyswarm.cli.api.types.objects import SecretOrConfig, Service
+    from pyswarm.cli.api.types.objects import FileSpec, SecretOrConfig, Service
 
 _POLL_S = 0.2
 #: How long to wait for a new version to appear in a service's spec. The leader normally puts it there at once.
@@ -53,7 +53,7 @@ def _make_update(kind: str, example: str) -> click.Command:
         found: SecretOrConfig = client.one(f"{kind}s", name)
         if split_name(found["Spec"]["Name"])[1]:
             raise UsageError(f"a version never changes: update {kind} {split_name(name)[0]} instead")
-        spec = {**found["Spec"], "Data": data}
+        spec: FileSpec = {**found["Spec"], "Data": data}
         if label:
             spec["Labels"] = pairs(label)
             warn_of_labels(pairs(label), kind)

@@ -22,6 +22,7 @@ from pyswarm.common.text import escaped, is_number
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Task
+    from pyswarm.cli.api.types.specs import ServiceSpec
 
 
 @command("logs", "pyswarm service logs -f --tail 20 web\npyswarm service logs --since 10m --raw web")
@@ -92,7 +93,7 @@ def _width(kind: str, found: Any) -> int:
     """
     if kind == "tasks":
         return len(_slot(found))
-    spec = found["Spec"]
+    spec: ServiceSpec = found["Spec"]
     if mode_of(spec) == "replicated-job":
         return len(str(max(completions_of(spec) - 1, 0)))
     return len(str((spec["Mode"].get("Replicated") or {}).get("Replicas", 0)))

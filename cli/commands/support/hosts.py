@@ -2,10 +2,12 @@
 host itself, or over SSH.
 """
 
+from __future__ import annotations
+
 import os
 from collections.abc import Iterator, Sequence
 from contextlib import closing
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.endpoint import DAEMON_DATA_DIRECTORY, DEFAULT_SOCKET, DaemonEndpoint
@@ -23,6 +25,9 @@ from pyswarm.common.nodes.host_report import (
     hostname_in,
     report_script,
 )
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.objects import Node
 
 _PATH = "/pyswarm/support"
 #: The files by which a daemon's run directory is known, also after the daemon has crashed or was stopped.
@@ -79,7 +84,7 @@ def through_swarm(
     chosen = _chosen(state.answers["nodes"], refs) if "nodes" in state.answers else []
     others = [node for node in chosen if node["ID"] != own_id]
 
-    def report(client: Client, node: Any) -> HostReport:
+    def report(client: Client, node: Node | None) -> HostReport:
         hostname = _hostname(node) if node else info.get("Name", str(host))
         if node and "nodes" in state.stale:
             return HostReport(hostname, {}, "the swarm has no leader, which alone reaches other hosts")
@@ -108,12 +113,12 @@ def _own_report(client: Client, state: SwarmAnswers) -> str:
     return collect_report(run_dir).decode(errors="replace")
 
 
-def _chosen(nodes: list[Any], refs: Sequence[str]) -> list[Any]:
+def _chosen(nodes: list[Node], refs: Sequence[str]) -> list[Node]:
     """Returns the nodes that ``refs`` name by hostname or id prefix, or all nodes if ``refs`` is empty. Raises
     CliError for an unknown ref.
     """
 
-    def is_called(node: Any, ref: str) -> bool:
+    def is_called(node: Node, ref: str) -> bool:
         return ref == _hostname(node) or (bool(ref) and node["ID"].startswith(ref))
 
     for ref in refs:
@@ -124,8 +129,8 @@ def _chosen(nodes: list[Any], refs: Sequence[str]) -> list[Any]:
     return [node for node in nodes if any(is_called(node, ref) for ref in refs)]
 
 
-def _hostname(node: Any) -> str:
-    return str(node.get("Description", {}).get("Hostname") or node["ID"])
+def _hostname(node: Node) -> str:
+    return node.get("Description", {}).get("Hostname") or node["ID"]
 
 
 def _parsed(report: str, hostname: str = "") -> HostReport:

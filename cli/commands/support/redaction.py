@@ -15,6 +15,8 @@ import re
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from pyswarm.cli.shared.json_objects import JsonObject
+
 REDACTED = "<redacted>"
 #: The least length of a private value that is removed from other text. Shorter values, such as ``1`` or ``true``,
 #: occur in many texts by chance, and are removed only from their own fields.
@@ -56,7 +58,7 @@ class Redactor:
     answers by name.
     """
 
-    def __init__(self, state: dict[str, Any]) -> None:
+    def __init__(self, state: JsonObject) -> None:
         private, names = set(), set()
         for path, text in _texts(state):
             private.update(_HEALTH_OUTPUT.findall(text))
@@ -130,7 +132,7 @@ def _quoted_forms(value: str) -> Iterator[str]:
         yield from (line, json.dumps(line, ensure_ascii=False)[1:-1], json.dumps(line)[1:-1], repr(line)[1:-1])
 
 
-def _texts(value: Any, path: _Path = ()) -> Iterator[tuple[_Path, str]]:
+def _texts(value: object, path: _Path = ()) -> Iterator[tuple[_Path, str]]:
     """Yields every string in a JSON value, with the keys that lead to it."""
     if isinstance(value, str):
         yield path, value

@@ -103,7 +103,7 @@ class ServiceUpdate(_ObjectCheck):
     def before_resend(self) -> AlreadyStored | None:
         if not self._runs_job:
             return None
-        job = self._read_object()
+        job: Service = self._read_object()
         is_stored = _run_of(job) != self._run_before and _is_same(self._client, job["Spec"], self._change.body)
         return AlreadyStored({}) if is_stored else None
 
@@ -112,7 +112,8 @@ class ServiceUpdate(_ObjectCheck):
             return None
         if self._runs_job:
             return super().after_refusal(refusal, was_resent=was_resent)
-        service, sent = self._read_object(), self._change.body
+        service: Service = self._read_object()
+        sent: ServiceSpec = self._change.body
         has_spec = was_resent and any(_is_same(self._client, stored, sent) for stored in _specs_given(service))
         if has_spec and (_is_rolled_back(service) or not self._lacks_new_build()):
             return AlreadyStored({})
@@ -132,7 +133,7 @@ class ServiceUpdate(_ObjectCheck):
         """
         from pyswarm.cli.deploy.planning.contents import compare_contents
 
-        sent = self._change.body
+        sent: ServiceSpec = self._change.body
         if not _has_files(sent) or dict(self._change.query).get("resolveImage") != "1":
             return False
         stack = (sent.get("Labels") or {}).get(STACK_LABEL, "")

@@ -6,8 +6,10 @@ progress that it stores is whether the takeover has finished. A repeated command
 hosts.
 """
 
+from __future__ import annotations
+
 import base64
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -20,6 +22,9 @@ from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.docker.labels import MOVED_IN_LABEL
 from pyswarm.common.volumes.derived_names import derived_name
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.objects import SecretOrConfig
 
 _MAX_NAME_CHARS = 64
 
@@ -152,7 +157,7 @@ def forget_move(client: Client, project: str) -> None:
         client.delete(f"/configs/{config['ID']}")
 
 
-def _find_config(client: Client, project: str) -> Any:
+def _find_config(client: Client, project: str) -> SecretOrConfig | None:
     """Returns the swarm config with the record of the project's takeover from Docker Compose, or None. It is found
     by its label, which only admins may set.
     """

@@ -13,6 +13,7 @@ from pyswarm.cli.specs.file_references import REFERENCE_KEYS, references_in
 from pyswarm.cli.specs.file_versions import newest_version
 
 if TYPE_CHECKING:
+    from pyswarm.cli.api.types.objects import SecretOrConfig
     from pyswarm.cli.api.types.specs import ServiceSpec
 
 #: The size at which a batch of files is full. Even with the largest config added, a request stays below the
@@ -51,7 +52,7 @@ def compare_contents(
     """Asks the leader which of the ``files`` would give the stack's secrets and configs a new version, and which
     of the ``services`` have a newer build of their image.
     """
-    stored = {}
+    stored: dict[FileKey, SecretOrConfig] = {}
     for kind in sorted({file.kind for file in files}):
         for found in listed(client, f"{kind}s", stack):
             stored[kind, found["Spec"]["Name"]] = found
