@@ -106,8 +106,8 @@ class TaskGroupOwner:
     """Holds the background asyncio tasks of one component.
 
     A loop is started with ``keep``, and runs again after an exception. Work that ends is started with ``spawn``.
-    Its exception is reported as a failure of this process, unless ``stop()`` was called. An owner whose tasks pass
-    their exceptions on to a caller gives ``on_failure``, which is then called instead.
+    Its exception is reported as a failure of this process, unless ``stop()`` has cancelled it. An owner whose
+    tasks pass their exceptions on to a caller gives ``on_failure``, which is then called instead.
     """
 
     def __init__(self, name: str, on_failure: Callable[[str, BaseException], None] | None = None) -> None:
@@ -115,7 +115,7 @@ class TaskGroupOwner:
         self._on_failure = on_failure
         #: An ordered set, so that the order in which tasks are cancelled does not depend on memory addresses.
         self._tasks: dict[asyncio.Task[Any], None] = {}
-        self._stopping = False
+        self._stopped: set[asyncio.Task[Any]] = set()
 
     async def to_the_end(self, coro: Coroutine[Any, Any, T], name: str) -> T:
         """Runs ``coro`` as a background task and returns its result. The task goes on even if the caller is
@@ -156,6 +156,8 @@ class TaskGroupOwner:
 
     def _done(self, task: asyncio.Task[Any]) -> None:
         self._tasks.pop(task, None)
+        was_stopped = task in self._stopped
+        self._stopped.discard(task)
         if task.cancelled():
             return
         error = task.exception()
@@ -163,7 +165,7 @@ class TaskGroupOwner:
             return
         if self._on_failure is not None:
             self._on_failure(task.get_name(), error)
-        elif not self._stopping:
+        elif not was_stopped:
             FAILURES.report(task.get_name(), error)
 
     async def ended(self) -> None:
@@ -173,11 +175,11 @@ class TaskGroupOwner:
 
     async def stop(self, timeout_s: float = 10.0) -> None:
         """Cancels every background task, except the one that calls this, and waits for them for at most
-        ``timeout_s`` seconds. Logs those that have not ended by then.
+        ``timeout_s`` seconds. Logs those that have not ended by then. The owner can be used again afterwards.
         """
-        self._stopping = True
         current = asyncio.current_task()
         waiting = [t for t in self._tasks if t is not current]
+        self._stopped.update(waiting)
         for task in waiting:
             task.cancel()
         if not waiting:

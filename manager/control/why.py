@@ -4,9 +4,12 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
+from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.failures import Isolation
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types import EPOCH, Service, ServiceDiagnosis, Task, TaskDiagnosis, timestamp
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.access.users.advice import advice_for_user
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
@@ -65,10 +68,17 @@ class WhyControl:
         domains. Raises NotFound for an unknown service or node, and if the requested slot or node has no task of
         the service.
         """
-        slot = request.slot
         await self._raft.read_barrier()
         view = callers_view(self._store.view)
         service = view.services.find(request.ref)
+        diagnosis = ServiceDiagnosis(service_id=service.id, service_name=service.spec.name)
+        with Isolation("manager.why", FailedObject("service", service.id), passing=(PyswarmError,)):
+            diagnosis = await self._diagnose(view, service, request.slot)
+        failures = failure_notes(view, service, self._status.failures(), is_limited=view is not self._store.view)
+        diagnosis = replace(diagnosis, text="; ".join(filter(None, [*failures, diagnosis.text])))
+        return object_reply(advice_for_user(require_caller(self._store.view, ORIGIN.get()), diagnosis))
+
+    async def _diagnose(self, view: View, service: Service, slot: str) -> ServiceDiagnosis:
         asked = tasks_in(view, service, slot) if slot else view.tasks.by_service(service.id)
         slices, now = Slices(self._clock), timestamp(self._clock.now())
         snapshot: SchedulerSnapshot | None = None
@@ -91,12 +101,11 @@ class WhyControl:
                 found.append(own)
             else:
                 more += 1
-        failures = failure_notes(view, service, self._status.failures(), is_limited=view is not self._store.view)
-        advice = [*failures, *service_notes(view, service.id), *await self._advice_on_lost_hosts(view, service)]
+        advice = [*service_notes(view, service.id), *await self._advice_on_lost_hosts(view, service)]
         problem = failure_problem(view, service, {task.slot_key for task in asked}, now)
         if problem is not None:
             (problem,) = await self._status.tails.add_to([problem])
-        diagnosis = ServiceDiagnosis(
+        return ServiceDiagnosis(
             service_id=service.id,
             service_name=service.spec.name,
             tasks=tuple(found),
@@ -106,7 +115,6 @@ class WhyControl:
             domains=() if slot else await self._domains.diagnose(service),
             problem=problem,
         )
-        return object_reply(advice_for_user(require_caller(self._store.view, ORIGIN.get()), diagnosis))
 
     async def _advice_on_lost_hosts(self, view: View, service: Service) -> list[str]:
         """Returns, for each host that is down, the advice that ``pyswarm status`` gives for this service. The
@@ -114,8 +122,11 @@ class WhyControl:
         """
         if not any(node.status.is_away for node in view.nodes.values()):
             return []
-        plans = (visible_part(plan, view) for plan in await self._status.losses.recent() if plan.is_down)
-        return [service_advice(view, plan, service.id) for plan in plans]
+        # The plans cover all services, so their error may have nothing to do with this service.
+        with Isolation("manager.host-loss-advice", None, passing=(PyswarmError,)):
+            plans = (visible_part(plan, view) for plan in await self._status.losses.recent() if plan.is_down)
+            return [service_advice(view, plan, service.id) for plan in plans]
+        return []
 
 
 def _diagnosis_of_waiting(placing: TaskDiagnosis, own: TaskDiagnosis | None, failures: str) -> TaskDiagnosis:

@@ -4,12 +4,14 @@ taken back from it.
 ``volume_records/moved_out.py`` has the rules.
 """
 
+from collections.abc import Sequence
 from functools import partial
 
 from pyswarm.common.errors import NotLeader, PyswarmError
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Node, Service, Volume
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.replication import ReplicaOrder
 from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.nodes.queries import QueryBroker
@@ -46,6 +48,9 @@ class MoveOutLoop(StoreLoop):
     async def begin(self, view: View) -> None:
         self._is_due, self._next_check_s = True, 0.0
 
+    def retry(self, failed: Sequence[FailedObject]) -> None:
+        self._is_due, self._next_check_s = True, 0.0
+
     def handle(self, event: Event) -> None:
         old, new = event.old, event.new
         if isinstance(event.obj, Service | Volume):
@@ -70,14 +75,15 @@ class MoveOutLoop(StoreLoop):
                 requests.setdefault(node_id, []).append(volume.spec.name)
         replies = (await self._queries.ask_all(FOREIGN_USE, requests, at_most_s=_TIMEOUT_S)).replies
         for data in unmounted:
-            if not moved_out.is_used_by_compose(data.volume, replies.get(data.node_id, {}), view.services.get):
-                continue
-            if not await self._disown(data):
-                continue
-            if await self.store.update(partial(_let_go, data=data), reason="volume moved out"):
-                log.info(
-                    "a volume has moved out to Docker Compose", volume=data.volume.spec.name, node=data.node_id
-                )
+            with self.retries.isolate(FailedObject("volume", data.volume.id)):
+                if moved_out.is_used_by_compose(data.volume, replies.get(data.node_id, {}), view.services.get):
+                    await self._move_out(data)
+
+    async def _move_out(self, data: NodeData) -> None:
+        if await self._disown(data) and await self.store.update(
+            partial(_let_go, data=data), reason="volume moved out"
+        ):
+            log.info("a volume has moved out to Docker Compose", volume=data.volume.spec.name, node=data.node_id)
 
     async def _disown(self, data: NodeData) -> bool:
         """Has a node delete the replication state that it has saved for data that Docker Compose has taken back,

@@ -9,6 +9,7 @@ import of_api_parity
 import of_backup_stores
 import of_backups
 import of_bad_objects_on_hosts
+import of_bad_objects_on_leaders
 import of_calls
 import of_certificates
 import of_client
@@ -116,6 +117,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_images.MUTANTS,
     *of_operations.MUTANTS,
     *of_backup_stores.MUTANTS,
+    *of_bad_objects_on_leaders.MUTANTS,
     *of_calls.MUTANTS,
     *of_limits.MUTANTS,
     *of_agents.MUTANTS,

@@ -30,6 +30,7 @@ from pyswarm.common.types.status import SwarmStatus
 from pyswarm.common.types.task import ContainerStatus
 from pyswarm.manager.consensus.state import Stored, View
 from pyswarm.manager.consensus.state.view import LiveView
+from pyswarm.manager.monitoring.status.checks import Checks
 from pyswarm.manager.monitoring.status.report import StatusFacts, swarm_status
 from pyswarm.manager.monitoring.status.services import examine
 from pyswarm.manager.resources.volume_records import volume_id
@@ -138,9 +139,18 @@ def view_of(*objects: Stored) -> View:
 def status_in(view: View, **facts: Any) -> SwarmStatus:
     if facts.get("no_leader") is None:
         facts.setdefault("loss_plans", list(map(LossPlanner(view, NOW).plan, (n.id for n in view.nodes.values()))))
-    return swarm_status(
+    return checked_status(
         view, StatusFacts(NOW, [examine(view, each, NOW) for each in view.services.values()], **facts)
     )
+
+
+def checked_status(view: View, facts: StatusFacts) -> SwarmStatus:
+    """Returns the status, and raises the error of any check that has failed."""
+    checks = Checks()
+    status = swarm_status(view, facts, checks)
+    if checks.errors:
+        raise next(iter(checks.errors.values()))
+    return status
 
 
 def status_of(*objects: Stored, **facts: Any) -> SwarmStatus:

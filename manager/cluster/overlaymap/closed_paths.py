@@ -6,7 +6,9 @@ and now answers 403. Closed paths are in the map as a service that has no tasks 
 treat every spelling of such a path as protected, and proxies of release 0.4 keep it closed too.
 """
 
-from pyswarm.common.types import DomainOptions, DomainTarget
+from collections.abc import Iterable
+
+from pyswarm.common.types import Domain, DomainOptions, DomainTarget
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.domains.closed_paths import closed_paths
 from pyswarm.overlay.etcd.model import ServiceEntry
@@ -16,14 +18,14 @@ CLOSED_PATHS_ID = "pyswarm.closed"
 _NOBODY = DomainOptions(allow=("0.0.0.0/32",))
 
 
-def closed_paths_entry(view: View) -> ServiceEntry | None:
+def closed_paths_entry(view: View, kept: Iterable[Domain] = ()) -> ServiceEntry | None:
     """Returns a pseudo-service's entry for etcd, which makes the hosts' HTTP proxies deny all clients access to
     the closed URL paths. A closed path was protected, for example by a password, and its service no longer serves
-    it.
+    it. ``kept`` are further paths that have to stay closed.
 
     Returns None if no path is closed, or if no service has a domain.
     """
-    closed = closed_paths(view)
+    closed = tuple(dict.fromkeys((*(path.domain for path in closed_paths(view)), *kept)))
     routed = [service.endpoint for service in view.services.values() if service.endpoint.domains] if closed else []
     if not routed:
         return None
@@ -32,7 +34,7 @@ def closed_paths_entry(view: View) -> ServiceEntry | None:
         name=CLOSED_PATHS_ID,
         # Hosts ignore a service without a mesh network. Any network will do, because there is no task to reach.
         mesh_network_id=max(endpoint.mesh_network_id for endpoint in routed),
-        domains=tuple(path.domain for path in closed),
+        domains=closed,
         domain_options=_NOBODY,
         domain_target=DomainTarget(),
         scaled_to_zero=True,

@@ -32,7 +32,6 @@ from pyswarm.overlay.etcd.controller import (
 from pyswarm.overlay.etcd.errors import EtcdFenced
 from pyswarm.overlay.etcd.plan import EtcdStep, Settled, why_no_member
 from pyswarm.overlay.etcd.server import Release, release_of
-from pyswarm.overlay.etcd.writer import EtcdWriter
 
 log = get_logger("etcd")
 
@@ -193,7 +192,7 @@ class EtcdManagement:
         raft = self._raft
         return OverlaySync(
             self._store,
-            EtcdWriter(client),
+            client,
             fence=lambda: (raft.term, raft.applied_index),
             clock=self._clock,
             metrics=self._sync_metrics,

@@ -9,13 +9,22 @@ With 100,000 tasks it takes 0.4 s to compute the whole map, which is too long to
   Replacement tasks have other addresses, as the old addresses stay reserved.
 - The containers of a suspect node, whose heartbeats are overdue, may be frozen like its daemon. Its tasks get
   connections only if no replica can take them on a node that is neither suspect nor away.
+
+An object whose entries cannot be computed keeps its last entries, and nothing is opened meanwhile:
+
+- A task that has ended loses its entries all the same, because another task may get its address.
+- If a service's last entry lacks the service's present protection, no further task of the service gets traffic.
+- A closed path that a service has taken stays closed until the service's entry has it.
+- An error in the closed paths or in the set of protected names fails the whole map, because a protected path
+  would go to another service.
 """
 
-from collections.abc import Hashable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from typing import Any, TypeVar
 
 from pyswarm.common.docker.labels import STACK_LABEL
-from pyswarm.common.types import Cluster, Network, Node, Service, Task, Volume
+from pyswarm.common.types import Cluster, Domain, Network, Node, Service, Task, Volume
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.manager.access.users.isolation import isolated_stacks
 from pyswarm.manager.cluster.overlaymap.closed_paths import CLOSED_PATHS_ID, closed_paths_entry
 from pyswarm.manager.cluster.overlaymap.entries import (
@@ -30,6 +39,7 @@ from pyswarm.manager.cluster.overlaymap.entries import (
 )
 from pyswarm.manager.cluster.overlaymap.shared_addresses import is_outranked, sharers_of
 from pyswarm.manager.consensus.state import Event, Store, View
+from pyswarm.manager.consensus.state.isolation import owner_of
 from pyswarm.manager.consensus.state.tables import Table
 from pyswarm.manager.resources.allocator.transports import is_encrypted
 from pyswarm.manager.resources.domains.protection import has_name_among, names_with_protected_path
@@ -45,16 +55,26 @@ from pyswarm.overlay.etcd.model import (
 K = TypeVar("K")
 V = TypeVar("V")
 
+_KINDS: dict[str, type] = {"node": Node, "network": Network, "service": Service}
+
+
+def _raise(_object: FailedObject, error: Exception) -> None:
+    raise error
+
 
 class OverlayMap:
     """Computes the overlay map and keeps it in the attribute ``state``.
 
     The map has the nodes, networks and services, and the addresses of every task that may run. ``state`` is empty
     until ``scan_all`` fills it from the replicated store, and ``follow`` then applies the store's changes to it.
+    ``on_error`` is called for each object whose entries cannot be computed.
     """
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: Store, on_error: Callable[[FailedObject, Exception], None] = _raise) -> None:
         self._store = store
+        self._on_error = on_error
+        #: The services whose entries could not be computed, by ID.
+        self._stale: dict[str, Service] = {}
         self.state = OverlayState()
         self._network_ids: dict[str, set[str]] = {}  # task -> the networks on which it has an endpoint
         self._isolated: frozenset[str] = frozenset()
@@ -68,6 +88,17 @@ class OverlayMap:
         #: A cache for one pass: by service ID, the ``reached_by`` keys of the ready tasks on nodes that are
         #: neither suspect nor away.
         self._served: dict[str, set[Hashable]] = {}
+
+    def start_from(self, state: OverlayState) -> None:
+        """Replaces all entries with those that an earlier leader has written. Call ``scan_all`` next."""
+        self.state = state
+        self._network_ids, self._restricted = {}, {}
+        for network_id, task_id in state.endpoints:
+            self._network_ids.setdefault(task_id, set()).add(network_id)
+        for node in state.nodes.values():
+            for port in node.restricted or ():
+                _, earlier = self._restricted.get(port.task_id, ("", ()))
+                self._restricted[port.task_id] = node.node_id, (*earlier, port)
 
     def scan_all(self) -> Iterator[dict[EntryKey, object]]:
         """Recomputes every entry of the overlay map from the replicated store.
@@ -85,21 +116,25 @@ class OverlayMap:
         kinds: tuple[tuple[type, Table[Any], Iterable[str]], ...] = (
             (Node, view.nodes, state.nodes),
             (Network, view.networks, state.networks),
-            (Service, view.services, (*state.services, CLOSED_PATHS_ID)),
+            (Service, view.services, sorted({*state.services, *self._stale} - {CLOSED_PATHS_ID})),
         )
         for kind, table, known in kinds:
             for object_id in _ids(table, known):
                 changed: dict[EntryKey, object] = {}
                 self._update_entry(kind, object_id, changed)
                 yield changed
+        changed = {}
+        self._update_closed_paths(changed)
+        yield changed
         # All tasks are recomputed here, so the tasks that were returned above need no extra pass.
         for task_id in _ids(view.tasks, (*self._network_ids, *self._restricted)):
             changed = {}
             self._update_task(task_id, changed)
             yield changed
 
-    def follow(self, events: Iterable[Event]) -> dict[EntryKey, object]:
+    def follow(self, events: Iterable[Event], retried: Iterable[FailedObject] = ()) -> dict[EntryKey, object]:
         """Updates the overlay map for ``events``, which must be all changes of the store since the last call.
+        The entries of the objects in ``retried`` are computed again too.
 
         Returns a dict that maps the key of each changed entry to the entry's previous value, or to None for a new
         entry.
@@ -124,11 +159,21 @@ class OverlayMap:
                 affected, self._isolated = isolated ^ self._isolated, isolated
                 others |= {(Service, s.id): None for s in view.services.values() if _is_in(s, affected)}
                 tasks |= {task.id: None for task in view.tasks.values() if _is_in(task, affected)}
-        self._add_dependent_entries(others, has_cluster=has_cluster, has_volumes=has_volumes)
+        for failed in retried:
+            if failed.kind == "task":
+                tasks[failed.id] = None
+                continue
+            others[_KINDS[failed.kind], failed.id] = None
+            if failed.kind == "service":
+                tasks |= {task.id: None for task in view.tasks.by_service(failed.id)}
+        has_paths = has_cluster or any(kind is Service for kind, _ in others)
+        self._add_dependent_entries(others, has_paths=has_paths, has_volumes=has_volumes)
         for kind, object_id in others:
             for task in self._update_entry(kind, object_id, changed):
                 tasks[task.id] = None
                 service_ids.add(task.service_id)
+        if has_paths:
+            self._update_closed_paths(changed)
         for node_id in sorted(self._suspect_ids):
             tasks |= {task.id: None for task in view.tasks.by_node(node_id) if task.service_id in service_ids}
         for task_id in tasks:
@@ -136,18 +181,17 @@ class OverlayMap:
         return changed
 
     def _add_dependent_entries(
-        self, outdated: dict[tuple[type, str], None], *, has_cluster: bool, has_volumes: bool
+        self, outdated: dict[tuple[type, str], None], *, has_paths: bool, has_volumes: bool
     ) -> None:
         """Adds to ``outdated``, as (type, ID) keys, the nodes and services whose entries for etcd must be
         recomputed because another object has changed.
 
         Services' entries depend on which URL paths have restricted access, and on whether the swarm publishes
         ports over IPv6. Nodes' entries depend on the volumes' DRBD ports, and on whether the swarm is encrypted.
-        ``has_cluster`` and ``has_volumes`` say whether the cluster object or a volume has changed.
+        ``has_paths`` says that the cluster object or a service has changed, and ``has_volumes`` that a volume has.
         """
         view = self._store.view
-        if has_cluster or any(kind is Service for kind, _ in outdated):
-            outdated[Service, CLOSED_PATHS_ID] = None
+        if has_paths:
             outdated |= {(Service, service.id): None for service in self._follow_protected_names()}
         if has_volumes:
             outdated |= {(Node, node_id): None for node_id in self._follow_replicated_ports()}
@@ -183,21 +227,15 @@ class OverlayMap:
         value in ``changed`` if it differs. Returns the tasks whose own entries may have to change with it.
         """
         view, state = self._store.view, self.state
-        if (kind, object_id) == (Service, CLOSED_PATHS_ID):
-            _put(state.services, "services", object_id, closed_paths_entry(view), changed)
-            return []
         if kind is Service:
-            service = view.services.get(object_id)
-            entry = None
-            if service is not None:
-                entry = service_entry(
-                    service, self._isolated, self._protected_names, has_ipv6=self._has_ipv6_ports
-                )
-            before = _put(state.services, "services", object_id, entry, changed)
-            return view.tasks.by_service(object_id) if _inherited(entry) != _inherited(before) else []
+            return view.tasks.by_service(object_id) if self._update_service(object_id, changed) else []
         if kind is Network:
             network = view.networks.get(object_id)
-            new_network = None if network is None else network_entry(network)
+            try:
+                new_network = None if network is None else network_entry(network)
+            except Exception as exc:  # noqa: BLE001 - the network keeps its entry
+                self._on_error(FailedObject("network", object_id), exc)
+                return []
             old_network = _put(state.networks, "networks", object_id, new_network, changed)
             return view.tasks.by_network(object_id) if (new_network is None) != (old_network is None) else []
         node = view.nodes.get(object_id)
@@ -208,16 +246,53 @@ class OverlayMap:
         # Endpoints also depend on the node's state, which its entry does not have.
         return view.tasks.by_node(object_id)
 
+    def _update_service(self, service_id: str, changed: dict[EntryKey, object]) -> bool:
+        """Recomputes a service's entry. Returns whether the entries of its tasks may have to change with it."""
+        service, entry = self._store.view.services.get(service_id), None
+        was_stale = self._stale.pop(service_id, None) is not None
+        if service is not None:
+            try:
+                entry = service_entry(
+                    service, self._isolated, self._protected_names, has_ipv6=self._has_ipv6_ports
+                )
+            except Exception as exc:  # noqa: BLE001 - the service keeps its entry
+                self._on_error(FailedObject("service", service_id), exc)
+                self._stale[service_id] = service
+                # The allow lists of its ports in mode ``host`` are in the entries of its tasks' nodes.
+                return True
+        before = _put(self.state.services, "services", service_id, entry, changed)
+        return was_stale or _inherited(entry) != _inherited(before)
+
+    def _update_closed_paths(self, changed: dict[EntryKey, object]) -> None:
+        """Recomputes the entry for closed paths. A path that a service has taken stays in it until that service's
+        own entry has the path.
+        """
+        view, services = self._store.view, self.state.services
+        kept: list[Domain] = []
+        if (before := services.get(CLOSED_PATHS_ID)) is not None:
+            closed = set(before.domains or ())
+            for service in view.services.values():
+                entry = services.get(service.id)
+                served = (entry.domains or ()) if entry is not None else ()
+                kept += [
+                    domain for domain in service.endpoint.domains if domain in closed and domain not in served
+                ]
+        _put(services, "services", CLOSED_PATHS_ID, closed_paths_entry(view, kept), changed)
+
     def _put_node(self, node_id: str, changed: dict[EntryKey, object]) -> None:
         node, entry = self._store.view.nodes.get(node_id), None
         if node is not None and node.underlay_addr:
             own = sorted(task_id for task_id, (on, _) in self._restricted.items() if on == node_id)
-            entry = node_entry(
-                node,
-                encrypted=self._encrypted,
-                replicates=self._replicated.get(node_id, ()),
-                restricted=tuple(port for task_id in own for port in self._restricted[task_id][1]),
-            )
+            try:
+                entry = node_entry(
+                    node,
+                    encrypted=self._encrypted,
+                    replicates=self._replicated.get(node_id, ()),
+                    restricted=tuple(port for task_id in own for port in self._restricted[task_id][1]),
+                )
+            except Exception as exc:  # noqa: BLE001 - the node keeps its entry
+                self._on_error(FailedObject("node", node_id), exc)
+                return
         _put(self.state.nodes, "nodes", node_id, entry, changed)
 
     def _update_restricted_ports(self, task_id: str, task: Task | None, changed: dict[EntryKey, object]) -> None:
@@ -225,13 +300,15 @@ class OverlayMap:
         from the previous one, it updates the entry for etcd of the task's node, which lists those ports, and notes
         the entry's previous value in ``changed``.
         """
-        node_id, known = self._restricted.pop(task_id, ("", ()))
+        node_id, known = self._restricted.get(task_id, ("", ()))
         ports: tuple[RestrictedPort, ...] = ()
         if task is not None and task.node_id and task.ports:
             node_id = task.node_id
             ports = restricted_ports(task, self._store.view.services.get(task.service_id), known)
         if ports:
             self._restricted[task_id] = node_id, ports
+        elif known:
+            del self._restricted[task_id]
         if ports != known:
             self._put_node(node_id, changed)
 
@@ -239,15 +316,17 @@ class OverlayMap:
         """Recomputes a task's data for etcd: its addresses on overlay networks, and its host ports that only
         certain client networks may reach. The previous value of each entry that changes is noted in ``changed``.
         """
-        view, state = self._store.view, self.state
-        task = view.tasks.get(task_id)
-        self._update_restricted_ports(task_id, task, changed)
-        node = None if task is None else view.nodes.get(task.node_id)
+        state, task = self.state, self._store.view.tasks.get(task_id)
         found: dict[tuple[str, str], EndpointEntry] = {}
-        if task is not None and node is not None and node.id in state.nodes and not is_outranked(view, task):
-            is_spared = node.status.is_suspect and reached_by(task) in self._served_elsewhere(task.service_id)
-            service = state.services.get(task.service_id)
-            found = endpoints_of(task, node, state.networks, service, self._isolated, is_spared)
+        if task is None or task.status.state.ended:
+            self._update_restricted_ports(task_id, None, changed)
+        else:
+            try:
+                self._update_restricted_ports(task_id, task, changed)
+                found = self._endpoints_of(task)
+            except Exception as exc:  # noqa: BLE001 - the task keeps its entries
+                self._on_error(owner_of(task), exc)
+                return
         network_ids = {network_id for network_id, _ in found}
         for network_id in self._network_ids.get(task_id, set()) | network_ids:
             key = (network_id, task_id)
@@ -256,6 +335,18 @@ class OverlayMap:
             self._network_ids[task_id] = network_ids
         else:
             self._network_ids.pop(task_id, None)
+
+    def _endpoints_of(self, task: Task) -> dict[tuple[str, str], EndpointEntry]:
+        view, state = self._store.view, self.state
+        node = view.nodes.get(task.node_id)
+        if node is None or node.id not in state.nodes or is_outranked(view, task):
+            return {}
+        is_spared = node.status.is_suspect and reached_by(task) in self._served_elsewhere(task.service_id)
+        service = state.services.get(task.service_id)
+        if task.service_id in self._stale and _lacks_protection(service, self._stale[task.service_id]):
+            known = (state.endpoints.get((attached.network_id, task.id)) for attached in task.networks)
+            is_spared |= not any(endpoint is not None and endpoint.ready for endpoint in known)
+        return endpoints_of(task, node, state.networks, service, self._isolated, is_spared)
 
     def _served_elsewhere(self, service_id: str) -> set[Hashable]:
         """Returns the ways in which clients can reach the service's tasks that may get traffic, counting only
@@ -287,6 +378,16 @@ def withdraws(changed: Mapping[EntryKey, object], present: OverlayState) -> bool
             if endpoint is None or not endpoint.ready:
                 return True
     return False
+
+
+def _lacks_protection(entry: ServiceEntry | None, service: Service) -> bool:
+    """Returns whether a service has an allow list or a password that its earlier entry lacks."""
+    if entry is None:
+        return False
+    allow, options = service.endpoint.ports_allow, service.endpoint.domain_options
+    if allow and allow != entry.ports_allow:
+        return True
+    return options.is_protected and options != entry.domain_options
 
 
 def _has_ipv6_ports(view: View) -> bool:

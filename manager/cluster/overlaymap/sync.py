@@ -3,7 +3,7 @@ keeps it in line with the replicated store.
 """
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
 from prometheus_client import CollectorRegistry, Counter, Gauge
@@ -16,8 +16,11 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.pace import Pace
 from pyswarm.manager.cluster.overlaymap.bursts import may_wait
 from pyswarm.manager.cluster.overlaymap.map import OverlayMap, withdraws
-from pyswarm.manager.consensus.state import ResyncRequired, Store, Watch
-from pyswarm.manager.consensus.state.loop import Slices
+from pyswarm.manager.consensus.state import Event, ResyncRequired, Store, Watch
+from pyswarm.manager.consensus.state.loop import Slices, WakeTimer
+from pyswarm.manager.consensus.state.retries import ObjectRetries
+from pyswarm.overlay.etcd.client import EtcdClient
+from pyswarm.overlay.etcd.codec import KeyLayout, Mirror
 from pyswarm.overlay.etcd.errors import EtcdError, EtcdFenced
 from pyswarm.overlay.etcd.model import EntryKey
 from pyswarm.overlay.etcd.writer import EtcdWriter
@@ -67,20 +70,23 @@ class OverlaySync:
     def __init__(
         self,
         store: Store,
-        writer: EtcdWriter,
+        client: EtcdClient,
         fence: Callable[[], Fence],
         clock: Clock,
         metrics: OverlaySyncMetrics,
         on_synced: Callable[[int, Fence], None] = lambda _index, _fence: None,
     ) -> None:
         self._store = store
-        self._writer = writer
+        self._client = client
+        self._writer = EtcdWriter(client)
         self._fence = fence
         self._clock = clock
         self._metrics = metrics
         self._on_synced = on_synced
         self._synced_fence: Fence | None = None
-        self._map = OverlayMap(store)
+        self._retries = ObjectRetries("leader.overlay-map", store, clock)
+        self._map = OverlayMap(store, self._retries.fail)
+        self._has_written = False
         self._slices = Slices(clock)
         self._scan_due_s = 0.0
         #: The entries that changed since the last write, with what they were before.
@@ -112,14 +118,30 @@ class OverlaySync:
         for key, before in changed.items():
             self._changed.setdefault(key, before)
 
+    def _apply(self, events: Sequence[Event]) -> None:
+        """Updates the map for changes of the store, and for the failing objects that are due."""
+        for event in events:
+            self._retries.changed(event.obj)
+        with self._retries.round() as due:
+            self._note(self._map.follow(events, due))
+
     async def _follow(self, watch: Watch) -> None:
+        timer = WakeTimer("overlay-map", self._clock, watch.poke)
+        try:
+            await self._write_changes(watch, timer)
+        finally:
+            await timer.stop()
+
+    async def _write_changes(self, watch: Watch, timer: WakeTimer) -> None:
         await self._scan_all()
         await self._sync_until_done(watch)
         changes = aiter(watch)
         while True:
+            if (delay_s := self._retries.next_in_s()) is not None:
+                timer.set_in(delay_s)
             with suppress(TimeoutError):
                 async with asyncio.timeout(FULL_SYNC_S):
-                    self._note(self._map.follow(await anext(changes)))
+                    self._apply(await anext(changes))
             if self._may_wait():
                 await until_first_ends(self._gather(watch), self._clock.sleep(MAX_BURST_WAIT_S))
             await self._clock.sleep(self._pace.pause_s(self._clock.monotonic()))
@@ -134,13 +156,29 @@ class OverlaySync:
     async def _gather(self, watch: Watch) -> None:
         """Follows the store's changes until one of them must be written at once."""
         async for events in watch:
-            self._note(self._map.follow((*events, *watch.drain())))
+            self._apply((*events, *watch.drain()))
             if not self._may_wait():
                 return
 
     async def _sync_until_done(self, watch: Watch) -> None:
         while not await self._sync(watch):
             await self._clock.sleep(RETRY_S)
+
+    async def _start_from_etcd(self, watch: Watch) -> None:
+        """Computes the map anew on top of what etcd holds, so that a failing object keeps the entries that an
+        earlier leader has written. Raises EtcdError.
+        """
+        keys = KeyLayout()
+        mirror = Mirror(keys)
+        for entry in (await self._client.list(keys.root)).kvs:
+            mirror.apply(entry.key, entry.value)
+            await self._slices.pause()
+        if not mirror.complete:
+            self._apply(watch.drain())
+            # Hosts keep their map while etcd is incomplete. A map that lacks an entry could open a port.
+            raise EtcdError("etcd was emptied, and cannot be filled while some entries cannot be computed")
+        self._map.start_from(mirror.snapshot())
+        await self._scan_all()
 
     async def _sync(self, watch: Watch) -> bool:
         """Writes the pending changes of the overlay networks' data to etcd. Returns False if the write failed and
@@ -149,12 +187,14 @@ class OverlaySync:
         Raises EtcdFenced if a newer leader has written, and ResyncRequired if changes of the store were missed.
         """
         began_s = self._clock.monotonic()
-        if watch.has_gap:
-            raise ResyncRequired("changes were missed")
-        self._note(self._map.follow(watch.drain()))
-        index, fence, state = self._store.view.index, self._fence(), self._map.state
-        ask = self._asks or withdraws(self._changed, state)
         try:
+            if self._retries.is_failing and not self._has_written:
+                await self._start_from_etcd(watch)
+            if watch.has_gap:
+                raise ResyncRequired("changes were missed")
+            self._apply(watch.drain())
+            index, fence, state = self._store.view.index, self._fence(), self._map.state
+            ask = self._asks or withdraws(self._changed, state)
             result = await self._writer.sync(state, fence, changed=self._changed, ask=ask)
         except EtcdFenced:
             raise
@@ -173,12 +213,12 @@ class OverlaySync:
             log.info("can write to etcd again")
         self._pace.worked(began_s, self._clock.monotonic())
         self._failing_since_s, self._warned = None, False
-        self._changed, self._asks = {}, False
+        self._changed, self._asks, self._has_written = {}, False, True
         if result.reported:
             self._synced_fence = fence
         if self._synced_fence is not None:
             self._on_synced(index, self._synced_fence)
-        self._metrics.up_to_date.set(1)
+        self._metrics.up_to_date.set(not self._retries.is_failing)
         self._metrics.entries.labels("put").inc(result.puts)
         self._metrics.entries.labels("delete").inc(result.deletes)
         return True

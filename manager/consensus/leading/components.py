@@ -9,7 +9,7 @@ from typing import Any, Protocol
 
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.log import get_logger
-from pyswarm.manager.consensus.state.loop import PASSING_ERRORS
+from pyswarm.manager.consensus.state.retries import PASSING_ERRORS
 
 log = get_logger("leader")
 

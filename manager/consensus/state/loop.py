@@ -4,18 +4,22 @@ A loop subscribes to the store, and calls ``begin`` and ``tick``. For each batch
 ``handle`` for every event, and ``tick`` once. A loop that has missed changes starts over. A change that fails
 because the leadership was lost ends the loop without an error, because whoever runs the loop learns of the loss
 too, and stops the loop anyway.
+
+Each ``tick`` is one round of the loop's ``ObjectRetries``, so that one bad object harms only itself.
 """
 
 import asyncio
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from pyswarm.common.errors import NotLeader, OutcomeUnknown, Unavailable
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.manager.consensus.state.event import Event
+from pyswarm.manager.consensus.state.retries import ObjectRetries
 from pyswarm.manager.consensus.state.store import Store
 from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.consensus.state.watch import Watch
@@ -23,9 +27,6 @@ from pyswarm.manager.consensus.state.watch import Watch
 log = get_logger("loop")
 
 RETRY_DELAY_S = 0.2
-#: The errors that say nothing about a loop or an object: the leadership is being lost, or the store or another
-#: manager cannot be reached at the moment.
-PASSING_ERRORS = (NotLeader, OutcomeUnknown, Unavailable)
 #: How long a computation may run before it yields to the event loop.
 SLICE_S = 0.01
 
@@ -88,6 +89,7 @@ class StoreLoop(ABC):
         self.store = store
         self.clock = clock
         self.slices = Slices(clock)
+        self.retries = ObjectRetries(f"leader.{self.name}", store, clock)
         self._timer: WakeTimer | None = None
 
     async def run(self) -> None:
@@ -111,15 +113,30 @@ class StoreLoop(ABC):
         timer = self._timer = WakeTimer(self.name, self.clock, watch.poke)
         try:
             await self.begin(self.store.view)
-            await self.tick()
+            await self._run_round()
             async for batch in watch:
                 for event in (*batch, *watch.drain()):
+                    self.retries.changed(event.obj)
                     self.handle(event)
                     await self.slices.pause()
-                await self.tick()
+                await self._run_round()
         finally:
             self._timer = None
             await timer.stop()
+
+    async def _run_round(self) -> None:
+        with self.retries.round() as due:
+            if due:
+                self.retry(due)
+            await self.tick()
+        if (delay_s := self.retries.next_in_s()) is not None:
+            self.wake_in(delay_s)
+
+    def retry(self, failed: Sequence[FailedObject]) -> None:
+        """Makes the next call of ``tick`` do the work for these objects again. A loop that uses ``retries`` must
+        override this method.
+        """
+        raise NotImplementedError
 
     def wake_in(self, delay_s: float) -> None:
         """Schedules a call of ``tick`` in ``delay_s`` seconds, even if the store does not change. Only the

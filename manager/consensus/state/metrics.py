@@ -5,13 +5,13 @@ from collections.abc import Iterable
 
 from prometheus_client import CollectorRegistry
 from prometheus_client.core import GaugeMetricFamily
-from prometheus_client.registry import Collector
 
+from pyswarm.common.runtime.metrics import IsolatedCollector
 from pyswarm.common.types import TaskState
 from pyswarm.manager.consensus.state.store import Store
 
 
-class StoreMetrics(Collector):
+class StoreMetrics(IsolatedCollector):
     """A Prometheus collector for the number of objects of some kinds, such as nodes and services, the number of
     tasks by state, and the applied log index.
 
@@ -22,7 +22,7 @@ class StoreMetrics(Collector):
         self._store = store
         collectors.register(self)
 
-    def collect(self) -> Iterable[GaugeMetricFamily]:
+    def compute(self) -> Iterable[GaugeMetricFamily]:
         """Yields the store's metrics, counted from its current state."""
         view = self._store.view
         objects = GaugeMetricFamily("pyswarm_store_objects", "Objects in the store", labels=["kind"])

@@ -91,6 +91,9 @@ class ProposalQueue:
             if not isinstance(exc, Exception):
                 # Stopped while the proposal was on its way: it may be in the log by now.
                 failure = OutcomeUnknown("the manager is stopping; the change may be stored")
+            elif not isinstance(exc, PyswarmError):
+                # After any other error, a caller may build its change again, and would then store it twice.
+                failure = OutcomeUnknown("internal error of the manager; the change may be stored")
             for queued in taken:
                 if not queued.future.done():
                     queued.future.set_exception(failure)

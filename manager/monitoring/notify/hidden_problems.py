@@ -3,6 +3,7 @@
 A problem may be hidden:
 
 - while the status omits problems because there are too many;
+- while a check that could have listed the problem fails;
 - while one of the nodes that the problem is about is in the swarm but not ready;
 - if it is about unsent data: while its node has other unsent data, whose problem may now include that data;
 - if it is about a service or the requests to its domains: while that service fails for another cause, or is no job
@@ -17,6 +18,7 @@ from pyswarm.common.types.notify import Alert
 from pyswarm.common.types.status import Severity, SwarmStatus
 from pyswarm.common.volumes.names import split_ref
 from pyswarm.manager.consensus.state.view import View
+from pyswarm.manager.monitoring.status.checks import is_unchecked
 
 #: For how long a starting task may hide a problem. After this time, the status lists the slow start as a problem.
 _LONGEST_START = START_GRACE + timedelta(minutes=1)
@@ -27,7 +29,7 @@ def may_be_hidden(alert: Alert, status: SwarmStatus, view: View) -> bool:
     list it. ``alert`` is the record of the announcement. That is so, for example, while the problem's node is
     down, or while its service fails for another cause.
     """
-    if status.omitted:
+    if status.omitted or is_unchecked(alert.id, status.problems):
         return True
     for node_id in alert.node_ids:
         node = view.nodes.get(node_id)

@@ -30,6 +30,7 @@ from pyswarm.manager.monitoring.notify.delivery import Deliver, deliver, order_f
 from pyswarm.manager.monitoring.notify.protocol import DeliveryOrder, DeliveryOutcome, Result
 from pyswarm.manager.monitoring.notify.reboot_effects import reboots_explain_lost_quorum
 from pyswarm.manager.monitoring.notify.unstored import Unstored
+from pyswarm.manager.monitoring.status.checks import Check
 from pyswarm.manager.monitoring.status.collector import StatusCollector
 from pyswarm.manager.monitoring.status.nodes import LEADER_PROBLEM_ID
 
@@ -42,6 +43,8 @@ FAILURES_SHOWN = 3
 _FIRST_RETRY_S, _LONGEST_RETRY_S = 10.0, 300.0
 #: For how long a step waits for a majority of the managers. Two such waits fit into a round.
 _MAJORITY_TIMEOUT_S = 2.0
+#: The IDs of the problems that a manager announces without a leader.
+_OF_LEADER = (LEADER_PROBLEM_ID, Check.LEADER.problem_id)
 
 
 @dataclass
@@ -229,7 +232,7 @@ class Notifier:
         problems = tuple(
             replace(problem, last_resort="", commands=())
             for problem in status.problems
-            if cannot_store and problem.id == LEADER_PROBLEM_ID and (is_announced or not is_expected)
+            if cannot_store and problem.id in _OF_LEADER and (is_announced or not is_expected)
         )
         status, view, now_s = (
             replace(status, problems=problems, omitted=0),

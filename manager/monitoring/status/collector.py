@@ -11,16 +11,18 @@ from msgspec.structs import replace
 
 from pyswarm.common.errors import NotLeader
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.runtime.failures import FAILURES
+from pyswarm.common.runtime.failures import FAILURES, Isolation
 from pyswarm.common.runtime.shared_failures import as_failure
 from pyswarm.common.types import TaskDiagnosis, User, timestamp
+from pyswarm.common.types.host_loss import HostLossPlan
 from pyswarm.common.types.operation import OperationProgress
-from pyswarm.common.types.status import Severity, SwarmStatus
+from pyswarm.common.types.status import RunningOperation, Severity, SwarmStatus
 from pyswarm.common.types.usage import NodeUsage
 from pyswarm.manager.access.users import view_for
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.consensus.state.loop import Slices
+from pyswarm.manager.monitoring.status.checks import Check, Checks
 from pyswarm.manager.monitoring.status.domain_observer import DomainObserver, RecentRequests
 from pyswarm.manager.monitoring.status.host_loss_facts import FactFinder, Resolve
 from pyswarm.manager.monitoring.status.host_losses import HostLosses
@@ -28,7 +30,7 @@ from pyswarm.manager.monitoring.status.log_tails import LogTails, ReadLogs
 from pyswarm.manager.monitoring.status.nodes import NoLeader
 from pyswarm.manager.monitoring.status.observer import NodeObserver
 from pyswarm.manager.monitoring.status.operations import running_operations
-from pyswarm.manager.monitoring.status.own_failures import NodeFailure, failures_in
+from pyswarm.manager.monitoring.status.own_failures import CHECKS_PART, NodeFailure, failures_in
 from pyswarm.manager.monitoring.status.promotions import pending_promotions
 from pyswarm.manager.monitoring.status.report import MAX_PROBLEMS, StatusFacts, swarm_status
 from pyswarm.manager.monitoring.status.services import ServiceHealth, examine
@@ -130,8 +132,10 @@ class StatusCollector:
                 self._cached.clear()
                 if self.has_leader() and self._raft.is_leader:
                     with suppress(NotLeader):
-                        await self.domains.observe()
-                        await self._observer.observe()
+                        with Isolation("manager.domain-observer", None, passing=(NotLeader,)):
+                            await self.domains.observe()
+                        with Isolation("manager.node-observer", None, passing=(NotLeader,)):
+                            await self._observer.observe()
                         await self._shared(None, None)
                 else:
                     self._observer.forget()
@@ -170,7 +174,8 @@ class StatusCollector:
         """Returns the status as the leader knows it, limited to the caller's stacks. The first few problems that
         name a failed task get its last log lines.
         """
-        await self.losses.refresh_paths()
+        with Isolation("manager.path-reports", None, passing=(NotLeader,)):
+            await self.losses.refresh_paths()
         status = await self._shared(caller, None)
         return replace(status, problems=await self.tails.add_to(status.problems))
 
@@ -197,7 +202,9 @@ class StatusCollector:
             cached = self._cached.get(key)
             if cached is not None and cached.is_current(index, start_s):
                 return cached.status
-            status = await self._collect(view_for(caller, self._store.view), no_leader)
+            checks = Checks()
+            status = await self._collect(view_for(caller, self._store.view), no_leader, checks)
+            self._report(checks, is_whole=not key[0])
             end_s = self._clock.monotonic()
             self._cached[key] = _Cached(status, index, end_s, end_s - start_s)
             if key == ((), None):
@@ -206,20 +213,38 @@ class StatusCollector:
                 }
             return status
 
-    async def _collect(self, view: View, no_leader: NoLeader | None) -> SwarmStatus:
+    def _report(self, checks: Checks, *, is_whole: bool) -> None:
+        """Records the errors of a status for the log, the metrics and ``service why``. Only a status of the whole
+        swarm shows that an earlier error is over.
+        """
+        for failed, error in checks.errors.items():
+            FAILURES.report(CHECKS_PART, error, failed)
+        if not is_whole:
+            return
+        for failing in FAILURES.failing():
+            if failing.part == CHECKS_PART and failing.failed_object not in checks.errors:
+                FAILURES.succeeded(CHECKS_PART, failing.failed_object)
+
+    async def _collect(self, view: View, no_leader: NoLeader | None, checks: Checks) -> SwarmStatus:
         now, slices = timestamp(self._clock.now()), Slices(self._clock)
         services: list[ServiceHealth] = []
         for service in list(view.services.values()):
-            services.append(examine(view, service, now))
+            with checks.examining(service):
+                services.append(examine(view, service, now))
             await slices.pause()
-        placements = await self._explain_placements(view, services, slices)
+        placements = await self._explain_placements(view, services, slices, checks)
         # A follower has a connection to the leader only, or to all managers while it asks for their votes.
         if no_leader is None or not no_leader.is_elected:
             unreachable = {node.id for node in view.nodes.managers() if not self._is_reachable(node.id)}
         else:
             unreachable = {node.id for node in view.nodes.managers() if node.status.is_away}
         observer = self._observer
-        self._promotions = pending_promotions(self._store.view, self._promotions, now)
+        with checks.running(Check.PROMOTIONS):
+            self._promotions = pending_promotions(self._store.view, self._promotions, now)
+        loss_plans: list[HostLossPlan] = []
+        if no_leader is None:
+            with checks.running(Check.HOST_LOSSES):
+                loss_plans = [visible_part(plan, view) for plan in await self.losses.recent()]
         facts = StatusFacts(
             now,
             services,
@@ -231,7 +256,7 @@ class StatusCollector:
             self._first_seen,
             self._node_usage(),
             observer.firewall_faults,
-            [visible_part(plan, view) for plan in await self.losses.recent()] if no_leader is None else (),
+            loss_plans,
             # Tasks get an image from a backup store too.
             missing_images=self._missing_images() - self._stored_images() if no_leader is None else frozenset(),
             promotions=self._promotions,
@@ -252,13 +277,16 @@ class StatusCollector:
             failures=self.failures(),
             is_limited=view is not self._store.view,
         )
-        # A user who is limited to stacks is not told about the load of others.
-        can_rebalance = no_leader is None and view is self._store.view and await would_help(view, slices)
-        operations = running_operations(view, self._progress_of)
-        return replace(swarm_status(view, facts), can_rebalance=can_rebalance, operations=operations)
+        can_rebalance, operations = False, tuple[RunningOperation, ...]()
+        with checks.running(Check.REBALANCING):
+            # A user who is limited to stacks is not told about the load of others.
+            can_rebalance = no_leader is None and view is self._store.view and await would_help(view, slices)
+        with checks.running(Check.OPERATIONS):
+            operations = running_operations(view, self._progress_of)
+        return replace(swarm_status(view, facts, checks), can_rebalance=can_rebalance, operations=operations)
 
     async def _explain_placements(
-        self, view: View, services: list[ServiceHealth], slices: Slices
+        self, view: View, services: list[ServiceHealth], slices: Slices, checks: Checks
     ) -> dict[str, TaskDiagnosis]:
         """Returns the scheduler's explanation for one unplaced task of each service that has such a task, by the
         service's ID. At most ``MAX_PROBLEMS`` services get an explanation.
@@ -266,9 +294,11 @@ class StatusCollector:
         waiting = list(islice(filter(None, (health.unplaced for health in services)), MAX_PROBLEMS))
         if not waiting:
             return {}
-        snapshot = await take_snapshot(self._store.view, view, slices)
         found = {}
-        for task in waiting:
-            found[task.service_id] = why_task(task, snapshot)
-            await slices.pause()
+        with checks.running(Check.PLACEMENTS):
+            snapshot = await take_snapshot(self._store.view, view, slices)
+            for task in waiting:
+                with checks.running(Check.PLACEMENTS):
+                    found[task.service_id] = why_task(task, snapshot)
+                await slices.pause()
         return found

@@ -8,7 +8,9 @@ from datetime import datetime
 
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.failures import Isolation
 from pyswarm.common.types import EPOCH, Service, Task, timestamp
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.usage import RequestCounts
 from pyswarm.manager.consensus.state import Store
 from pyswarm.manager.consensus.state.loop import Slices
@@ -67,9 +69,10 @@ class DomainObserver:
         view, now, slices = self._store.view, timestamp(self._clock.now()), Slices(self._clock)
         judged = {}
         for service in self._services():
-            earlier = self.availability.get(service.id, Availability())
-            requests = self._requests(service.id)
-            judged[service.id] = judge(view, service, earlier, ports=self._ports, requests=requests, now=now)
+            earlier = judged[service.id] = self.availability.get(service.id, Availability())
+            with Isolation("manager.domain-availability", FailedObject("service", service.id)):
+                requests = self._requests(service.id)
+                judged[service.id] = judge(view, service, earlier, ports=self._ports, requests=requests, now=now)
             await slices.pause()
         self.availability = judged
         self._asked_at = {key: at for key, at in self._asked_at.items() if key in judged}
@@ -90,13 +93,17 @@ class DomainObserver:
     async def _ask_about_services(self, services: Iterator[Service]) -> None:
         for service in services:
             self._asked_at[service.id] = timestamp(self._clock.now())
-            unserved = routed_domains(service)
-            tasks = sorted(serving_tasks(self._store.view, service), key=self._order_of_asking)
-            for task in tasks[:_TASKS_PER_ROUND]:
-                ports = self._ports[task.id] = await self._ask_about_task(task)
-                unserved = [domain for domain in unserved if task.port_of(domain) not in ports.open_ports]
-                if not unserved:
-                    break
+            with Isolation("manager.domain-listeners", FailedObject("service", service.id)):
+                await self._ask_about_service(service)
+
+    async def _ask_about_service(self, service: Service) -> None:
+        unserved = routed_domains(service)
+        tasks = sorted(serving_tasks(self._store.view, service), key=self._order_of_asking)
+        for task in tasks[:_TASKS_PER_ROUND]:
+            ports = self._ports[task.id] = await self._ask_about_task(task)
+            unserved = [domain for domain in unserved if task.port_of(domain) not in ports.open_ports]
+            if not unserved:
+                break
 
     def _order_of_asking(self, task: Task) -> tuple[bool, datetime]:
         """Returns the sort key that decides which of a service's tasks are checked first.

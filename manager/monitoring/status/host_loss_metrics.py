@@ -6,14 +6,14 @@ from collections.abc import Sequence
 
 from prometheus_client import Metric
 from prometheus_client.core import GaugeMetricFamily
-from prometheus_client.registry import Collector
 
+from pyswarm.common.runtime.metrics import IsolatedCollector
 from pyswarm.common.types.host_loss import HostLossPlan
 from pyswarm.manager.monitoring.status.host_losses import HostLosses
 from pyswarm.manager.volume_data.recovery.loss_wording import oldest_copy
 
 
-class HostLossMetrics(Collector):
+class HostLossMetrics(IsolatedCollector):
     """A Prometheus collector for what the loss of each host would cost.
 
     Only the leader reports the metrics. A scrape reads the results that the leader has last worked out, and
@@ -23,7 +23,7 @@ class HostLossMetrics(Collector):
     def __init__(self, losses: HostLosses) -> None:
         self._losses = losses
 
-    def collect(self) -> Sequence[Metric]:
+    def compute(self) -> Sequence[Metric]:
         """Returns, for a Prometheus scrape, the metrics of what the loss of each host would cost, as the leader
         has last worked that out.
         """

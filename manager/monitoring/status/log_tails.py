@@ -59,7 +59,7 @@ class LogTails:
 
     def _lines(self, task_id: str) -> tuple[str, ...]:
         tail = self._tails.get(task_id)
-        return tail.result() if tail is not None and tail.done() and not tail.cancelled() else ()
+        return tail.result() if tail is not None and _has_result(tail) else ()
 
     async def _fetch(self, task_id: str) -> tuple[str, ...]:
         options = pb.LogOptions(stdout=True, stderr=True, tail=TAIL_LINES)
@@ -74,3 +74,7 @@ class LogTails:
                     del lines[:-TAIL_LINES]
         # Lines that only underline or point at another one mean nothing without their indentation.
         return tuple(line for line in lines if any(map(str.isalnum, line)))
+
+
+def _has_result(task: asyncio.Task[tuple[str, ...]]) -> bool:
+    return task.done() and not task.cancelled() and task.exception() is None

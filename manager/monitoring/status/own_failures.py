@@ -15,15 +15,20 @@ from typing import NamedTuple
 
 from pyswarm.common.command_lines import command_line
 from pyswarm.common.text import abridged
-from pyswarm.common.types import Node, NodeState, Service
+from pyswarm.common.types import Node, NodeState, Service, Volume
 from pyswarm.common.types.failures import CRASH_WINDOW_S, Failure, FailureKind
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.wording import MAX_NAMED
+from pyswarm.manager.resources.domains.protection import has_name_among
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 
-_REPORT = "If the error does not point to the host, such as its disk, report it with the archive of this command."
-_SUPPORT = command_line("pyswarm support")
+REPORT_REMEDY = (
+    "If the error does not point to the host, such as its disk, report it with the archive of this command."
+)
+SUPPORT_COMMAND = command_line("pyswarm support")
+#: The part under which failed checks are recorded. They have problems of their own (``checks.py``).
+CHECKS_PART = "manager.checks"
 
 
 class NodeFailure(NamedTuple):
@@ -53,7 +58,7 @@ def own_failure_problems(view: View, failures: Iterable[NodeFailure], *, is_limi
     by_part: dict[tuple[str, str, str], list[NodeFailure]] = {}
     for found in failures:
         node, failure = found
-        if not failure.is_lasting:
+        if not failure.is_lasting or failure.part == CHECKS_PART:
             continue
         if failure.kind is not FailureKind.PART:
             yield _process_problem(node, failure, "" if is_limited else failure.error)
@@ -99,8 +104,8 @@ def _part_problem(view: View, of_part: Sequence[NodeFailure], *, is_limited: boo
         since=failure.since,
         cause=cause,
         detail="" if is_limited else failure.detail,
-        remedy=_REPORT,
-        commands=(_SUPPORT,),
+        remedy=REPORT_REMEDY,
+        commands=(SUPPORT_COMMAND,),
         affected=tuple(sorted(service.spec.name for service in services)),
     )
 
@@ -109,12 +114,16 @@ def _process_problem(node: Node, failure: Failure, error: str) -> Problem:
     """Returns the problem of a process that keeps crashing, or that has stopped for good."""
     name = node.display_name
     if failure.kind is FailureKind.CRASHES:
-        severity, title, remedy = Severity.WARNING, f"The {failure.process} on {name} keeps crashing", _REPORT
+        severity, title, remedy = (
+            Severity.WARNING,
+            f"The {failure.process} on {name} keeps crashing",
+            REPORT_REMEDY,
+        )
         cause = f"It has crashed {failure.crashes} times in {CRASH_WINDOW_S / 60:g} minutes, and is restarted."
     else:
         severity, title = Severity.ERROR, f"The {failure.process} on {name} has stopped"
         cause = "It is not started again, as that would not help. It does not count for the quorum."
-        remedy = f"Fix the error, and restart pyswarmd on {name}. {_REPORT}"
+        remedy = f"Fix the error, and restart pyswarmd on {name}. {REPORT_REMEDY}"
     return Problem(
         id=f"node/{node.id}/{failure.kind.value}/{failure.process}",
         severity=severity,
@@ -124,7 +133,7 @@ def _process_problem(node: Node, failure: Failure, error: str) -> Problem:
         since=failure.since,
         cause=cause,
         remedy=remedy,
-        commands=(_SUPPORT,),
+        commands=(SUPPORT_COMMAND,),
     )
 
 
@@ -137,8 +146,8 @@ def _object_name(view: View, found: NodeFailure) -> str:
         return f"task {task.name}"
     if kind == "network" and (network := view.networks.get(object_id)) is not None:
         return f"network {network.spec.name}"
-    if kind == "volume" and (volume := view.volumes.get(_volume_id(view, found))) is not None:
-        return f"volume {volume.spec.name}"
+    if (volume := _volume_of(view, found)) is not None:
+        return f"volume {volume.spec.name}" if kind == "volume" else f"the backups of volume {volume.spec.name}"
     return ""
 
 
@@ -151,12 +160,19 @@ def _service_ids(view: View, found: NodeFailure) -> set[str]:
         return {task.service_id}
     if kind == "network":
         return {task.service_id for task in view.tasks.by_network(object_id)}
-    if kind == "volume" and (volume := view.volumes.get(_volume_id(view, found))) is not None:
+    if kind == "certificate":
+        return {service.id for service in view.services.values() if has_name_among(service, {object_id})}
+    if (volume := _volume_of(view, found)) is not None:
         return {claim.service_id for claim in volume.claims}
     return set()
 
 
-def _volume_id(view: View, found: NodeFailure) -> str:
-    """Returns the ID of the volume for which a part fails. A host knows its volumes only by their names."""
+def _volume_of(view: View, found: NodeFailure) -> Volume | None:
+    """Returns the volume for which, or for whose backups, a part fails. A host knows its volumes only by their
+    names, and backups and standbys know them by their ``uid``.
+    """
+    if found.failure.object_kind not in ("volume", "backups"):
+        return None
     reported = found.failure.object_id
-    return reported if view.volumes.get(reported) is not None else volume_id(found.node.id, reported)
+    volume = view.volumes.get(reported) or view.volumes.get(volume_id(found.node.id, reported))
+    return volume or next((other for other in view.volumes.values() if other.uid == reported), None)

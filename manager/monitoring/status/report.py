@@ -17,34 +17,48 @@ The rules for the result:
 - A drained or paused node is a problem only while a service waits for it.
 - Errors come before warnings. Then problems are sorted by kind, the nearest to the root cause first, and then by
   age.
+- A check or a service that raises an exception is an error of its own (``checks.py``).
 - The swarm is healthy if there is no error.
 """
 
-from collections.abc import Iterator, Mapping, Sequence, Set
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from datetime import datetime
 
 from msgspec.structs import replace
 
 from pyswarm.common.nodes.reboots import is_rebooting, requires_reboot
-from pyswarm.common.types import EPOCH, Node, NodeAvailability, NodeState, TaskDiagnosis, Volume, VolumeInfo
+from pyswarm.common.types import (
+    EPOCH,
+    Node,
+    NodeAvailability,
+    NodeState,
+    Service,
+    TaskDiagnosis,
+    Volume,
+    VolumeInfo,
+)
 from pyswarm.common.types.host_loss import HostLossPlan
 from pyswarm.common.types.paths import HostNetwork
 from pyswarm.common.types.status import (
     ManagerCount,
     NodeCount,
+    OpenPort,
     Problem,
+    ProblemSubject,
     ServiceCount,
     Severity,
     Summary,
     SwarmStatus,
     TaskCount,
+    Unprotected,
 )
 from pyswarm.common.types.usage import NodeUsage
 from pyswarm.common.types.volume import ForeignUse, VolumeUsage
 from pyswarm.manager.access.users.isolation import find_dependency
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status import nodes, volumes
+from pyswarm.manager.monitoring.status.checks import Check, Checks, unexamined_id
 from pyswarm.manager.monitoring.status.conflicts import conflict_problems
 from pyswarm.manager.monitoring.status.damage import damage_problems, history_problems
 from pyswarm.manager.monitoring.status.domains import certificate_problems, request_problems
@@ -84,6 +98,8 @@ from pyswarm.manager.volume_data.recovery.loss_wording import swarm_summary
 MAX_PROBLEMS = 200
 #: The kinds of problems in the order in which they are listed: the nearer to the root cause, the earlier.
 _KINDS = ("swarm", "node", "network", "volume", "service", "domain", "backup")
+
+_Checklist = Mapping[Check, Callable[[], Iterable[Problem]]]
 
 
 @dataclass(frozen=True)
@@ -142,68 +158,129 @@ class StatusFacts:
     is_limited: bool = False
 
 
-def swarm_status(view: View, facts: StatusFacts) -> SwarmStatus:
+def swarm_status(view: View, facts: StatusFacts, checks: Checks) -> SwarmStatus:
     """Returns the status of the swarm as ``view`` shows it: its problems with the worst first, a summary in
-    numbers, and hints that are no problems, such as data without a backup or open database ports.
+    numbers, and hints that are no problems, such as data without a backup or open database ports. ``checks`` has
+    the errors that arose while the facts were gathered, and gets those that arise here.
     """
-    causes = _RootCauses(view, facts)
-    own: list[Problem] = []
-    affected: dict[str, list[str]] = {}
-    broken: set[str] = set()
-    imageless = missing_images(view, facts.missing_images)
-    own_ids: dict[str, str] = {}
-    for health in facts.services:
-        if root := causes.root_of(health):
-            affected.setdefault(root, []).append(health.service.spec.name)
-            broken.add(health.service.spec.name)
-        elif problem := _own_problem(view, health, facts, imageless.get(health.service.id)):
-            own.append(problem)
-            own_ids[f"service/{health.service.id}"] = problem.id
-            if problem.severity is Severity.ERROR:
-                broken.add(health.service.spec.name)
-    # A dependency is blamed as ``service/ID``, but the problem of its lost image has another ID.
-    affected = {own_ids.get(root, root): names for root, names in affected.items()}
-    found = [*causes.problems, *own, *certificate_problems(view, facts.now)]
-    of_pyswarm = own_failure_problems(view, facts.failures, is_limited=facts.is_limited)
-    for problem in (*request_problems(view, facts.availability), *of_pyswarm):
+    causes = _RootCauses(view, facts, checks)
+    own, affected, broken = _service_problems(view, facts, causes, checks)
+    found = [*causes.problems, *own]
+    found += _run(checks, {Check.CERTIFICATES: lambda: certificate_problems(view, facts.now)})
+    breaking: _Checklist = {
+        Check.REQUESTS: lambda: request_problems(view, facts.availability),
+        Check.FAILURES: lambda: own_failure_problems(view, facts.failures, is_limited=facts.is_limited),
+    }
+    for problem in _run(checks, breaking):
         found.append(problem)
         broken.update(problem.affected)
-    found += repeated_elections(facts.stalled_leaders)
+    found += _run(checks, {Check.ELECTIONS: lambda: repeated_elections(facts.stalled_leaders)})
     # Draining a node is no problem until a service waits for it.
     if nodes.INACTIVE_PROBLEM_ID in affected:
-        found.append(nodes.inactive_problem(view, causes.awaited.values()))
+        with checks.running(Check.INACTIVE_NODES):
+            found.append(nodes.inactive_problem(view, causes.awaited.values()))
     # Without a leader no backup or standby is made, which is no problem of its own.
     if facts.no_leader is None or facts.no_leader.is_elected:
-        found += volumes.copy_problems(view, facts.now)
-        found += delivery_problems(view)
-        found += damage_problems(view)
-        found += drill_problems(view)
-        found += unrestorable_problems(view, facts.path_reports)
-        found += zone_problems(view)
-        found += history_problems(view, facts.now)
-        found += unsent_problems(view, facts.unsent, facts.path_reports, facts.renaming_ids)
-        found += set_aside_problems(view, facts.exposed)
-        found += outdated_use_problems(view, facts.outdated_uses)
-        found += keeper_problems(view, facts.keeper_faults)
-        found += unsaved_image_problems(view, facts.unsaved_images)
-        found += stalled_promotions(view, facts.promotions, facts.now)
-        found += conflict_problems(view, facts.refused_hosts)
+        found += _run(checks, _checks_with_leader(view, facts))
+    hints = _hints(view, facts, {problem.id for problem in found}, checks)
+    subjects: dict[str, ProblemSubject] = {}
+    with checks.running(Check.SUBJECTS):
+        subjects = subjects_of(view, (problem.id for problem in found))
+    found += checks.problems(is_limited=facts.is_limited)
     problems = sorted(
         (_with_affected_and_since(problem, affected.get(problem.id, ()), facts) for problem in found), key=_rank
     )
+    listed = tuple(problems[:MAX_PROBLEMS])
     return SwarmStatus(
         healthy=all(problem.severity is not Severity.ERROR for problem in problems),
         stale=facts.no_leader is not None,
         time=facts.now,
-        summary=_summary(view, facts, len(broken)),
-        problems=tuple(problems[:MAX_PROBLEMS]),
-        omitted=max(len(problems) - MAX_PROBLEMS, 0),
-        unprotected=unprotected(view, {problem.id for problem in problems}),
-        subjects=subjects_of(view, (problem.id for problem in problems[:MAX_PROBLEMS])),
-        open_ports=open_ports(view),
+        summary=_summary(view, facts, broken, checks.unexamined.values()),
+        problems=listed,
+        omitted=len(problems) - len(listed),
+        subjects={problem.id: subjects[problem.id] for problem in listed if problem.id in subjects},
         reboot_required=tuple(sorted(node.display_name for node in view.nodes.values() if _awaits_reboot(node))),
-        host_loss=swarm_summary(view, facts.loss_plans),
+        unprotected=hints.unprotected,
+        open_ports=hints.open_ports,
+        host_loss=hints.host_loss,
     )
+
+
+def _run(checks: Checks, checklist: _Checklist) -> list[Problem]:
+    """Runs checks, and returns their problems, including those that a check has yielded before an error."""
+    found: list[Problem] = []
+    for check, find in checklist.items():
+        with checks.running(check):
+            found.extend(find())
+    return found
+
+
+def _checks_with_leader(view: View, facts: StatusFacts) -> _Checklist:
+    """Returns the checks that explain nothing, and that are skipped while there is no leader."""
+    return {
+        Check.COPIES: lambda: volumes.copy_problems(view, facts.now),
+        Check.NOTIFICATIONS: lambda: delivery_problems(view),
+        Check.DAMAGED_BACKUPS: lambda: damage_problems(view),
+        Check.DRILLS: lambda: drill_problems(view),
+        Check.UNRESTORABLE_PATHS: lambda: unrestorable_problems(view, facts.path_reports),
+        Check.ZONES: lambda: zone_problems(view),
+        Check.LOST_HISTORY: lambda: history_problems(view, facts.now),
+        Check.UNSENT_DATA: lambda: unsent_problems(view, facts.unsent, facts.path_reports, facts.renaming_ids),
+        Check.SET_ASIDE_VOLUMES: lambda: set_aside_problems(view, facts.exposed),
+        Check.OUTDATED_COPIES: lambda: outdated_use_problems(view, facts.outdated_uses),
+        Check.KEEPERS: lambda: keeper_problems(view, facts.keeper_faults),
+        Check.UNSAVED_IMAGES: lambda: unsaved_image_problems(view, facts.unsaved_images),
+        Check.PROMOTIONS: lambda: stalled_promotions(view, facts.promotions, facts.now),
+        Check.CONFLICTS: lambda: conflict_problems(view, facts.refused_hosts),
+    }
+
+
+def _service_problems(
+    view: View, facts: StatusFacts, causes: "_RootCauses", checks: Checks
+) -> tuple[list[Problem], dict[str, list[str]], set[str]]:
+    """Returns the services' own problems, the names of the affected services by the ID of their root cause, and
+    the names of all services that have an error.
+    """
+    own: list[Problem] = []
+    affected: dict[str, list[str]] = {}
+    broken: set[str] = set()
+    imageless: Mapping[str, Problem] = {}
+    with checks.running(Check.MISSING_IMAGES):
+        imageless = missing_images(view, facts.missing_images)
+    own_ids: dict[str, str] = {}
+    for health in facts.services:
+        with checks.examining(health.service):
+            if root := causes.root_of(health):
+                affected.setdefault(root, []).append(health.service.spec.name)
+                broken.add(health.service.spec.name)
+            elif problem := _own_problem(view, health, facts, imageless.get(health.service.id)):
+                own.append(problem)
+                own_ids[f"service/{health.service.id}"] = problem.id
+                if problem.severity is Severity.ERROR:
+                    broken.add(health.service.spec.name)
+    own_ids |= {f"service/{service.id}": unexamined_id(service) for service in checks.unexamined.values()}
+    # A dependency is blamed as ``service/ID``, but the problem of its lost image, for example, has another ID.
+    return own, {own_ids.get(root, root): names for root, names in affected.items()}, broken
+
+
+@dataclass
+class _Hints:
+    """The parts of the status that are no problems."""
+
+    unprotected: tuple[Unprotected, ...] = ()
+    open_ports: tuple[OpenPort, ...] = ()
+    host_loss: str = ""
+
+
+def _hints(view: View, facts: StatusFacts, problem_ids: Set[str], checks: Checks) -> _Hints:
+    hints = _Hints()
+    with checks.running(Check.UNPROTECTED_DATA):
+        hints.unprotected = unprotected(view, problem_ids)
+    with checks.running(Check.OPEN_PORTS):
+        hints.open_ports = open_ports(view)
+    with checks.running(Check.HOST_LOSSES):
+        hints.host_loss = swarm_summary(view, facts.loss_plans)
+    return hints
 
 
 def _awaits_reboot(node: Node) -> bool:
@@ -241,7 +318,9 @@ def _rank(problem: Problem) -> tuple[bool, int, datetime, str]:
     return problem.severity is not Severity.ERROR, _KINDS.index(problem.kind), problem.since or EPOCH, problem.id
 
 
-def _summary(view: View, facts: StatusFacts, broken: int) -> Summary:
+def _summary(view: View, facts: StatusFacts, broken: Set[str], unexamined: Iterable[Service]) -> Summary:
+    unknown = {service.spec.name for service in unexamined}
+    names = unknown.union(health.service.spec.name for health in facts.services)
     ready = sum(node.status.state is NodeState.READY for node in view.nodes.values())
     managers = len(view.nodes.managers())
     counts = [health.counts for health in facts.services if not health.service.spec.mode.is_job]
@@ -250,7 +329,7 @@ def _summary(view: View, facts: StatusFacts, broken: int) -> Summary:
     return Summary(
         NodeCount(ready, len(view.nodes)),
         ManagerCount(managers - len(facts.unreachable_managers), managers),
-        ServiceCount(len(facts.services) - broken, len(facts.services)),
+        ServiceCount(len(names - broken - unknown), len(names)),
         TaskCount(running, sum(count.desired_tasks for count in counts)),
     )
 
@@ -260,7 +339,7 @@ class _RootCauses:
     trouble.
     """
 
-    def __init__(self, view: View, facts: StatusFacts) -> None:
+    def __init__(self, view: View, facts: StatusFacts, checks: Checks) -> None:
         self._view = view
         self._by_id = {health.service.id: health for health in facts.services}
         #: These four map what is broken to the ID of its problem. ``_outages`` is by the ID of a node that has an
@@ -271,13 +350,18 @@ class _RootCauses:
         self._tunnels: dict[str, str] = {}
         self._stranded: dict[tuple[str, int], str] = {}
         self._full: dict[tuple[str, int], str] = {}
-        self.problems = [
-            *self._node_problems(facts),
-            *self._network_problems(facts),
-            *self._volume_problems(facts),
-        ]
-        self.problems += firewall_problems(view, facts.firewall_faults)
-        self.problems += nodes.clock_problems(view, facts.clock_offsets_s)
+        checklist: _Checklist = {
+            Check.LEADER: lambda: self._leader_problems(facts),
+            Check.NODES: lambda: self._node_problems(facts),
+            Check.NETWORKS: lambda: self._network_problems(host_network_problems(view, facts.host_networks)),
+            Check.TUNNELS: lambda: self._network_problems(tunnel_problems(view, facts.failed_paths)),
+            Check.SYNCHRONOUS_STANDBYS: lambda: self._synchronous_problems(facts),
+            Check.MISSING_VOLUMES: self._missing_volume_problems,
+            Check.VOLUME_SPACE: lambda: self._space_problems(facts),
+            Check.FIREWALLS: lambda: firewall_problems(view, facts.firewall_faults),
+            Check.CLOCKS: lambda: nodes.clock_problems(view, facts.clock_offsets_s),
+        }
+        self.problems = _run(checks, checklist)
         #: ``_inactive`` has the nodes that work, but are drained or paused. ``awaited`` has, by ID, those of them
         #: for which ``root_of`` has found a service waiting.
         self._inactive = [
@@ -287,17 +371,20 @@ class _RootCauses:
         ]
         self.awaited: dict[str, Node] = {}
 
+    def _leader_problems(self, facts: StatusFacts) -> Iterator[Problem]:
+        view = self._view
+        if facts.no_leader is not None:
+            managers = view.nodes.managers()
+            unreachable = [node for node in managers if node.id in facts.unreachable_managers]
+            autolock = view.cluster is not None and view.cluster.spec.auto_lock_managers
+            yield nodes.leader_problem(facts.no_leader, unreachable, managers, autolock=autolock)
+
     def _node_problems(self, facts: StatusFacts) -> Iterator[Problem]:
         view = self._view
         stranded: dict[str, list[Volume]] = {}
         for volume in stranded_volumes(view):
             stranded.setdefault(volume.node_id, []).append(volume)
         plans = {plan.node_id: plan for plan in facts.loss_plans if plan.is_down}
-        if facts.no_leader is not None:
-            managers = view.nodes.managers()
-            unreachable = [node for node in managers if node.id in facts.unreachable_managers]
-            autolock = view.cluster is not None and view.cluster.spec.auto_lock_managers
-            yield nodes.leader_problem(facts.no_leader, unreachable, managers, autolock=autolock)
         for node in view.nodes.values():
             is_unreachable = node.id in facts.unreachable_managers
             kept = stranded.get(node.id, [])
@@ -314,21 +401,24 @@ class _RootCauses:
         for volume in stranded:
             self._stranded |= {(claim.service_id, claim.slot): problem_id for claim in volume.claims}
 
-    def _network_problems(self, facts: StatusFacts) -> Iterator[Problem]:
-        of_hosts = host_network_problems(self._view, facts.host_networks)
-        for ends, problem in (*of_hosts, *tunnel_problems(self._view, facts.failed_paths)):
+    def _network_problems(self, found: Iterable[tuple[Iterable[str], Problem]]) -> Iterator[Problem]:
+        for ends, problem in found:
             self._tunnels = dict.fromkeys(ends, problem.id) | self._tunnels
             yield problem
 
-    def _volume_problems(self, facts: StatusFacts) -> Iterator[Problem]:
+    def _synchronous_problems(self, facts: StatusFacts) -> Iterator[Problem]:
         has_quorum = facts.no_leader is None or facts.no_leader.is_elected
         for volume, problem in synchronous_problems(self._view, () if has_quorum else facts.unreachable_managers):
             if problem.severity is Severity.ERROR:
                 self._stranded |= {(claim.service_id, claim.slot): problem.id for claim in volume.claims}
             yield problem
+
+    def _missing_volume_problems(self) -> Iterator[Problem]:
         for volume, problem in missing_volumes(self._view):
             self._stranded |= {(claim.service_id, claim.slot): problem.id for claim in volume.claims}
             yield problem
+
+    def _space_problems(self, facts: StatusFacts) -> Iterator[Problem]:
         for node, volume in volumes.nearly_full(self._view):
             problem = volumes.space_problem(self._view, node, volume, facts.usages)
             if problem.severity is Severity.ERROR:

@@ -7,10 +7,12 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from prometheus_client import CollectorRegistry, Metric
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
-from prometheus_client.registry import Collector
 
 from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.runtime.failures import Isolation
+from pyswarm.common.runtime.metrics import IsolatedCollector
 from pyswarm.common.types import Node, NodeState, Service, Task, TaskState
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.consensus.state.statuses import is_on_live_node, status_of
@@ -47,7 +49,7 @@ _FAILED = (TaskState.FAILED, TaskState.REJECTED)
 _Values = Iterator[tuple[str, float | None]]
 
 
-class UsageMetrics(Collector):
+class UsageMetrics(IsolatedCollector):
     """A Prometheus collector for the metrics of services, nodes and the projects' drills.
 
     Only the leader reports the metrics, because only the leader has the nodes' samples, and so that a sum over all
@@ -62,7 +64,7 @@ class UsageMetrics(Collector):
         self._usage = usage
         collectors.register(self)
 
-    def collect(self) -> Iterable[Metric]:
+    def compute(self) -> Iterable[Metric]:
         """Returns the metrics for a scrape, or nothing if this manager does not lead."""
         if not self._raft.is_leader:
             return ()
@@ -80,9 +82,10 @@ def service_metrics(view: View, usage: UsageLoop) -> Sequence[Metric]:
     )
     for service in view.services.values():
         labels = (service.spec.name, service.spec.labels.get(STACK_LABEL, ""))
-        for name, value in _service_values(view, service, usage):
-            if value is not None:
-                families[name].add_metric(labels, value)
+        with Isolation("metrics.services", FailedObject("service", service.id)):
+            for name, value in _service_values(view, service, usage):
+                if value is not None:
+                    families[name].add_metric(labels, value)
         if service.update_status is not None and service.update_status.state:
             updates.add_metric((*labels, service.update_status.state), 1)
     return *families.values(), updates

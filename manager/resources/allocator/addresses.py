@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 import msgspec
 
 from pyswarm.common.types import Network, Service, Task, TaskNetwork, TaskState
+from pyswarm.manager.consensus.state.isolation import Isolate, no_isolation, owner_of
 from pyswarm.manager.consensus.state.tables import AddressKey, held_addresses, owned_addresses
 from pyswarm.manager.resources.allocator.pool import AddressPool, mac_of
 
@@ -89,11 +90,14 @@ class AddressPlanner:
         for key in held:
             self._hold(service_id, key)
 
-    def plan(self, why_busy: Callable[[Task], str] = lambda _task: "") -> Iterator[Allocation]:
+    def plan(
+        self, why_busy: Callable[[Task], str] = lambda _task: "", isolate: Isolate = no_isolation
+    ) -> Iterator[Allocation]:
         """Yields an allocation for each waiting task: its new addresses, or a new reason why it still has to wait.
 
         The addresses count as in use at once. If an allocation cannot be stored, call ``observe_task`` with the
         stored task to free them. ``why_busy`` returns why a task cannot have its fixed addresses yet, or "".
+        A task whose error ``isolate`` has suppressed waits for the next call of ``observe_task``.
         """
         self._new |= self._awaiting_fixed
         self._awaiting_fixed.clear()
@@ -101,13 +105,14 @@ class AddressPlanner:
             task_id = next(iter(self._new))
             task = self._new.pop(task_id)
             self._unblock(task_id)
-            if err := why_busy(task):
-                self._awaiting_fixed[task_id] = task
-                allocation = _waiting(task, err)
-            else:
-                allocation = self._allocate(task)
-            if allocation is not None:
-                yield allocation
+            with isolate(owner_of(task)):
+                if err := why_busy(task):
+                    self._awaiting_fixed[task_id] = task
+                    allocation = _waiting(task, err)
+                else:
+                    allocation = self._allocate(task)
+                if allocation is not None:
+                    yield allocation
 
     def _retry(self) -> bool:
         """Queues for another attempt the tasks that wait for a network in which addresses may have become free, on

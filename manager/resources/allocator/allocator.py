@@ -4,16 +4,14 @@ from collections.abc import Sequence
 
 import msgspec
 
-from pyswarm.common.errors import NotLeader, OutcomeUnknown, PyswarmError, Unavailable
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Network, Service, Task, TaskState, TaskStatus
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.manager.consensus.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
+from pyswarm.manager.consensus.state.isolation import owner_of
 from pyswarm.manager.resources.allocator.addresses import AddressPlanner, Allocation, needs_allocation
 from pyswarm.manager.resources.allocator.fixed_addresses import why_address_is_busy
 from pyswarm.manager.resources.allocator.subnets import allocate_network
-
-log = get_logger("allocator")
 
 
 class Allocator(StoreLoop):
@@ -45,6 +43,15 @@ class Allocator(StoreLoop):
             self._planner.observe_task(task.id, task)
             await self.slices.pause()
 
+    def retry(self, failed: Sequence[FailedObject]) -> None:
+        view = self.store.view
+        for kind, object_id in failed:
+            if kind == "network":
+                self._observe_network(object_id, view.networks.get(object_id))
+            else:
+                for task in filter(needs_allocation, view.tasks.by_service(object_id)):
+                    self._planner.observe_task(task.id, task)
+
     def handle(self, event: Event) -> None:
         new = event.new
         if isinstance(event.obj, Task):
@@ -64,7 +71,9 @@ class Allocator(StoreLoop):
         for network_id in list(self._bare):
             await self._complete_network(network_id)
         batch: list[Allocation] = []
-        for allocation in self._planner.plan(lambda task: why_address_is_busy(self.store.view, task)):
+        for allocation in self._planner.plan(
+            lambda task: why_address_is_busy(self.store.view, task), self.retries.isolate
+        ):
             batch.append(allocation)
             if len(batch) >= MAX_CHANGES:
                 await self._commit(batch)
@@ -74,7 +83,10 @@ class Allocator(StoreLoop):
             await self._commit(batch)
 
     async def _commit(self, batch: Sequence[Allocation]) -> None:
-        for allocation in await self.store.update_each(batch, _carry_out, reason="allocator"):
+        outdated = await self.retries.update_each(
+            lambda item: owner_of(item.task), batch, _carry_out, reason="allocator"
+        )
+        for allocation in outdated:
             task_id = allocation.task.id
             self._planner.observe_task(task_id, self.store.view.tasks.get(task_id))
 
@@ -88,13 +100,9 @@ class Allocator(StoreLoop):
             if network is not None and not (network.subnet and network.vni):
                 tx.update(allocate_network(tx.view, network))
 
-        network = self._bare.pop(network_id)
-        try:
+        del self._bare[network_id]
+        with self.retries.isolate(FailedObject("network", network_id)):
             await self.store.update(build, reason="allocator")
-        except (NotLeader, OutcomeUnknown, Unavailable):
-            raise
-        except PyswarmError as exc:
-            log.warning("cannot allocate a subnet for a network", network=network.spec.name, reason=str(exc))
 
 
 def _carry_out(tx: Transaction, allocation: Allocation) -> bool:

@@ -1,6 +1,7 @@
 """The leader's loop that keeps an HTTPS certificate for each domain name of a service."""
 
 import asyncio
+from collections.abc import Sequence
 from datetime import datetime
 from functools import partial
 from typing import NamedTuple
@@ -35,7 +36,8 @@ _NAMES_PER_TRANSACTION = 20
 #: The longest time between two checks. Timers do not follow changes of the wall clock, by which certificates
 #: expire.
 _LONGEST_SLEEP_S = 3600.0
-_PAUSE_AFTER_BUG_S = 600.0
+_MINUTES_AFTER_BUG = 10
+_ORDERS = "leader.certificate-orders"
 _ACME_ACTIONS = (CertificateAction.ORDER, CertificateAction.ASK_RENEWAL_INFO)
 
 
@@ -64,7 +66,7 @@ class CertificateLoop(StoreLoop):
         self._check_at_s = 0.0
 
     async def run(self) -> None:
-        self._owner, self._jobs = TaskGroupOwner(self.name), {}
+        self._jobs = {}
         try:
             await super().run()
         finally:
@@ -72,6 +74,9 @@ class CertificateLoop(StoreLoop):
 
     async def begin(self, view: View) -> None:
         self._wanted, self._check_at_s = None, 0.0
+
+    def retry(self, failed: Sequence[FailedObject]) -> None:
+        self._check_at_s = 0.0
 
     def handle(self, event: Event) -> None:
         has_domains = any(isinstance(obj, Service) and obj.endpoint.domains for obj in (event.old, event.new))
@@ -83,6 +88,7 @@ class CertificateLoop(StoreLoop):
     async def tick(self) -> None:
         if self.clock.monotonic() >= self._check_at_s:
             if self._wanted is None:
+                # An error here fails the whole loop, as the certificate of a skipped name would be deleted.
                 self._wanted = plan.wanted_certificates(self.store.view)
             self._check_at_s = self.clock.monotonic() + _LONGEST_SLEEP_S
             await self._check(self._wanted)
@@ -99,21 +105,24 @@ class CertificateLoop(StoreLoop):
         to_change = [name for name in wanted if name not in records]
         for_acme: list[tuple[datetime, DomainCertificate, CertificateAction]] = []
         for record in records.values():
-            due = plan.schedule(record, wanted.get(record.name), now)
-            is_pruned = plan.pruned(record, wanted.get(record.name), now) == record
-            if not is_pruned or any(at <= now for action, at in due.items() if action not in _ACME_ACTIONS):
-                to_change.append(record.name)
-                continue
-            for action, at in due.items():
-                if at > now:
-                    self._check_in((at - now).total_seconds())
-                else:
-                    for_acme.append((at, record, action))
+            with self.retries.isolate(_as_failed(record.name)):
+                due = plan.schedule(record, wanted.get(record.name), now)
+                is_pruned = plan.pruned(record, wanted.get(record.name), now) == record
+                if not is_pruned or any(at <= now for action, at in due.items() if action not in _ACME_ACTIONS):
+                    to_change.append(record.name)
+                    continue
+                for action, at in due.items():
+                    if at > now:
+                        self._check_in((at - now).total_seconds())
+                    else:
+                        for_acme.append((at, record, action))
         for _, record, action in sorted(for_acme, key=lambda job: (job[2] is not CertificateAction.ORDER, job[0])):
             self._start_job(record, action, wanted[record.name].server)
-        # The resulting events bring the next check, and with it the remaining names.
-        batch = to_change[:_NAMES_PER_TRANSACTION]
-        await self.store.update_each(batch, partial(_change, wanted), reason="certificates")
+        for start in range(0, len(to_change), _NAMES_PER_TRANSACTION):
+            batch = to_change[start : start + _NAMES_PER_TRANSACTION]
+            await self.retries.update_each(_as_failed, batch, partial(_change, wanted), reason="certificates")
+            if not all(self.retries.has_failed(_as_failed(name)) for name in batch):
+                return  # The resulting events bring the next check, and with it the remaining names.
 
     def _check_in(self, delay_s: float) -> None:
         self._check_at_s = min(self._check_at_s, self.clock.monotonic() + delay_s)
@@ -130,20 +139,29 @@ class CertificateLoop(StoreLoop):
             task.add_done_callback(partial(self._job_ended, record.name))
 
     async def _work(self, record: DomainCertificate, action: CertificateAction, server: AcmeServer) -> None:
+        failed = _as_failed(record.name)
         try:
             if action is CertificateAction.ORDER:
                 await self._orders.order(record, server)
             else:
                 await self._orders.ask_renewal_info(record, server)
         except Exception as exc:  # noqa: BLE001 - only this domain waits
-            # No backoff was stored, and repeating at once would use up the CA's rate limits.
-            FAILURES.report("leader.certificates", exc, FailedObject("domain", record.name))
-            await self.clock.sleep(_PAUSE_AFTER_BUG_S)
+            # No backoff was stored, and repeating at once would use up the CA's rate limits. The error is reported
+            # each minute, as it would otherwise be forgotten during the pause.
+            for _ in range(_MINUTES_AFTER_BUG):
+                FAILURES.report(_ORDERS, exc, failed)
+                await self.clock.sleep(60)
+        else:
+            FAILURES.succeeded(_ORDERS, failed)
 
     def _job_ended(self, name: str, _task: asyncio.Task[None]) -> None:
         self._jobs.pop(name, None)
         self._check_at_s = 0.0
         self.wake_in(0)
+
+
+def _as_failed(name: str) -> FailedObject:
+    return FailedObject("certificate", name)
 
 
 def _change(all_wanted: dict[str, WantedCertificate], tx: Transaction, name: str) -> bool:

@@ -5,11 +5,13 @@ from collections.abc import Callable, Iterable, Mapping
 
 from prometheus_client import CollectorRegistry
 from prometheus_client.core import GaugeMetricFamily
-from prometheus_client.registry import Collector
 
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.failures import Isolation
+from pyswarm.common.runtime.metrics import IsolatedCollector
 from pyswarm.common.types import timestamp
 from pyswarm.common.types.domain_status import DomainState, DomainStatus
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.resources.domains.availability import Availability
 from pyswarm.manager.resources.domains.status import DomainStatuses
@@ -18,7 +20,7 @@ from pyswarm.manager.resources.domains.tasks import is_stopped
 _STOPPED = "stopped"
 
 
-class DomainMetrics(Collector):
+class DomainMetrics(IsolatedCollector):
     """The Prometheus collector for the states of domains and the expiry of their certificates. Every manager has
     one. ``availability`` returns the faults that visitors meet, by the service's ID, which only the leader knows.
     """
@@ -35,7 +37,7 @@ class DomainMetrics(Collector):
         self._clock = clock
         collectors.register(self)
 
-    def collect(self) -> Iterable[GaugeMetricFamily]:
+    def compute(self) -> Iterable[GaugeMetricFamily]:
         """Returns the current metrics of the domains. Prometheus calls it for each scrape."""
         return domain_metrics(self._store.view, self._clock.now(), self._availability())
 
@@ -50,7 +52,8 @@ def domain_metrics(
     found: list[DomainStatus] = []
     for service in view.services.values():
         if service.endpoint.domains:
-            found.extend(statuses.of(service))
+            with Isolation("metrics.domains", FailedObject("service", service.id)):
+                found.extend(statuses.of(service))
     states = GaugeMetricFamily("pyswarm_domains", "Domains by their state in 'domain ls'", labels=("state",))
     counts: Counter[str] = Counter()
     for status in found:

@@ -3,10 +3,12 @@ up to date. The records follow their services' labels, and what the default back
 paths' size.
 """
 
+from collections.abc import Sequence
 from functools import partial
 
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL
 from pyswarm.common.types import Service, Volume
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.consensus.state import Event, StoreLoop, View
@@ -25,6 +27,9 @@ class PathKeeper(StoreLoop):
     async def begin(self, view: View) -> None:
         self._is_due = True
 
+    def retry(self, failed: Sequence[FailedObject]) -> None:
+        self._is_due = True
+
     def handle(self, event: Event) -> None:
         obj = event.obj
         self._is_due |= (
@@ -38,6 +43,7 @@ class PathKeeper(StoreLoop):
             return
         self._is_due = False
         for node_id in sorted({v.node_id for v in self.store.view.volumes.values() if is_path(v.spec.name)}):
-            while await self.store.update(partial(regroup, node_id=node_id), reason="paths"):
-                await self.slices.pause()
+            with self.retries.isolate(FailedObject("node", node_id)):
+                while await self.store.update(partial(regroup, node_id=node_id), reason="paths"):
+                    await self.slices.pause()
             await self.slices.pause()

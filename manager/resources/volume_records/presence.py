@@ -19,6 +19,7 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.text import escaped, one_line
 from pyswarm.common.types import Cluster, Node, Task, TaskState, Volume, VolumeInfo, VolumeQuery
 from pyswarm.common.types.copies import CopyState, TrashEntry
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.hosts import PathInfo, PathState
 from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.common.volumes.names import is_path
@@ -67,6 +68,9 @@ class PresenceWatcher(StoreLoop):
     async def begin(self, view: View) -> None:
         self._due, self._retried, self._round_at_s = set(), set(), 0.0
 
+    def retry(self, failed: Sequence[FailedObject]) -> None:
+        self._round_at_s = 0.0
+
     def handle(self, event: Event) -> None:
         old, new = event.old, event.new
         if isinstance(new, Volume) and (
@@ -95,6 +99,7 @@ class PresenceWatcher(StoreLoop):
         now_s, cluster = self.clock.monotonic(), self.store.view.cluster
         # The migration alone is no reason to leave the format that an earlier release can read.
         if cluster is not None and not cluster.has_marked_copies and self.store.format >= features.DATA_IDENTITY:
+            # An error fails the whole loop, as the end of the migration says that no record lacks its mark.
             await self.store.update_each(to_migrate(self.store.view), migrate, reason="marks of copies")
             await self.store.update(end_migration, reason="marks of copies")
         if now_s >= self._round_at_s:
@@ -102,7 +107,7 @@ class PresenceWatcher(StoreLoop):
             self._round_at_s = now_s + INTERVAL_S
             can_store = self.store.can_store(features.DATA_IDENTITY)
             if lacking := ownership.unmigrated(self.store.view, can_store=can_store):
-                await self.store.update_each(lacking, ownership.migrate, reason="volume provenance")
+                await self.retries.update_each(_as_failed, lacking, ownership.migrate, reason="volume provenance")
         if now_s >= self._retry_at_s:
             self._due, self._retried = self._due | self._retried, set()
         due, self._due = self._due, set()
@@ -145,9 +150,12 @@ class PresenceWatcher(StoreLoop):
             return True
 
         known = {volume.id: volume for volume in (*volumes, *missing)}
-        outdated = [volume for volume in known.values() if changed(self.store.view, volume) != volume]
-        if outdated:
-            await self.store.update_each(outdated, store, reason="volume presence")
+        outdated = []
+        for volume in known.values():
+            with self.retries.isolate(_as_failed(volume)):
+                if changed(self.store.view, volume) != volume:
+                    outdated.append(volume)
+        await self.retries.update_each(_as_failed, outdated, store, reason="volume presence")
         lacking_ids = {volume.node_id for volume in volumes if Dataset(volume).is_missing_on_host}
         self._retry_soon({*answers.failed, *failed_for_paths, *lacking_ids})
 
@@ -171,6 +179,10 @@ class PresenceWatcher(StoreLoop):
             requests.setdefault(volume.node_id, []).append(volume.spec.name)
         answers = await self._queries.ask_all(INSPECT_PATHS, requests, at_most_s=_TIMEOUT_S)
         return by_volume_id(requests, answers.replies), list(answers.failed)
+
+
+def _as_failed(volume: Volume) -> FailedObject:
+    return FailedObject("volume", volume.id)
 
 
 def _updated_path(view: View, record: Volume, info: PathInfo | None, *, can_record_links: bool) -> Volume:

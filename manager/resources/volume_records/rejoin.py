@@ -18,6 +18,7 @@ from pyswarm.common.security.node_proof import MAX_PROOFS, NodeProof, signer_of
 from pyswarm.common.security.roots import issuer_among, key_id, roots_in
 from pyswarm.common.security.tls import identity_of
 from pyswarm.common.types import Node, NodeState, VolumeQuery
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.manager.ca.rotation import all_roots
 from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.nodes.queries import QueryBroker
@@ -54,6 +55,9 @@ class RejoinWatcher(StoreLoop):
     async def begin(self, view: View) -> None:
         self._proofs, self._is_due = {}, True
 
+    def retry(self, failed: Sequence[FailedObject]) -> None:
+        self._is_due = True
+
     def handle(self, event: Event) -> None:
         if isinstance(event.obj, Node):
             self._is_due = True
@@ -73,9 +77,10 @@ class RejoinWatcher(StoreLoop):
         newer = [n for n in view.nodes.values() if n.created_at >= earliest and n.status.state is NodeState.READY]
         await self._ask_for_proofs([node.id for node in newer if node.id not in self._proofs])
         for node in newer:
-            for proof in [proof for proof in self._proofs.get(node.id, ()) if proof.node_id in gone]:
-                if await self._use_proof(node, proof):
-                    self._proofs[node.id].remove(proof)
+            with self.retries.isolate(FailedObject("node", node.id)):
+                for proof in [proof for proof in self._proofs.get(node.id, ()) if proof.node_id in gone]:
+                    if await self._use_proof(node, proof):
+                        self._proofs[node.id].remove(proof)
 
     async def _ask_for_proofs(self, node_ids: Sequence[str]) -> None:
         answers = await self._queries.ask_all(NODE_PROOFS, dict.fromkeys(node_ids))

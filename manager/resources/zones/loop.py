@@ -3,7 +3,7 @@ zone.
 """
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from functools import partial
@@ -42,6 +42,7 @@ _FIRST_RETRY_S, _LONGEST_RETRY_S = 5.0, 60.0
 _RETRY_S_PER_FAILURE = 3.0
 #: How many zones are updated at once. Each job has a child process of some 50 MB.
 _MAX_JOBS = 4
+_UPDATES = "leader.zone-updates"
 
 
 @dataclass
@@ -78,7 +79,7 @@ class ZoneLoop(StoreLoop):
         self._check_at_s = 0.0
 
     async def run(self) -> None:
-        self._owner, self._jobs, self._progress = TaskGroupOwner(self.name), {}, {}
+        self._jobs, self._progress = {}, {}
         self._healthy_since_s, self._broken_since_s = {}, {}
         try:
             await super().run()
@@ -86,6 +87,9 @@ class ZoneLoop(StoreLoop):
             await self._owner.stop()
 
     async def begin(self, view: View) -> None:
+        self._check_at_s = 0.0
+
+    def retry(self, failed: Sequence[FailedObject]) -> None:
         self._check_at_s = 0.0
 
     def handle(self, event: Event) -> None:
@@ -112,20 +116,28 @@ class ZoneLoop(StoreLoop):
         broken = [node.id for node in nodes if hosts.is_broken(node)]
         healthy_for_s = self._ages(self._healthy_since_s, healthy, hosts.ADD_AFTER_S, now_s)
         broken_for_s = self._ages(self._broken_since_s, broken, hosts.DROP_AFTER_S, now_s)
+        # An error here fails the whole loop, as the records of a skipped name would be deleted.
         used = names_by_zone(view)
         for zone in zones:
-            progress, names = self._progress[zone.id], used.get(zone.id, set())
-            unused_for_s = self._ages(progress.unused_since_s, zone.addrs.keys() - names, KEEP_UNUSED_S, now_s)
-            names |= {name for name, age_s in unused_for_s.items() if age_s < KEEP_UNUSED_S}
-            addrs = hosts.chosen_addrs(zone, nodes, healthy_for_s, broken_for_s)
-            wanted = wanted_records(view, zone, names, addrs)
-            inputs = wanted, zone.spec, [version.id for version in view.secrets.versions(zone.spec.secret_id)]
-            if inputs == progress.inputs and now_s < progress.due_s and zone.checked_at is not None:
-                self._check_at_s = min(self._check_at_s, progress.due_s)
-            elif zone.id not in self._jobs and len(self._jobs) < _MAX_JOBS:
-                progress.inputs = inputs
-                job = self._jobs[zone.id] = self._owner.spawn(self._attempt(zone, wanted, progress), zone.id)
-                job.add_done_callback(partial(self._job_ended, zone.id))
+            with self.retries.isolate(FailedObject("zone", zone.id)):
+                addrs = hosts.chosen_addrs(zone, nodes, healthy_for_s, broken_for_s)
+                self._update_if_due(zone, used.get(zone.id, set()), addrs, now_s)
+
+    def _update_if_due(self, zone: Zone, names: set[str], addrs: tuple[str, ...], now_s: float) -> None:
+        """Starts an update of a zone if one is due. ``names`` are the zone's names that services use, and
+        ``addrs`` the addresses that the names should have.
+        """
+        view, progress = self.store.view, self._progress[zone.id]
+        unused_for_s = self._ages(progress.unused_since_s, zone.addrs.keys() - names, KEEP_UNUSED_S, now_s)
+        names |= {name for name, age_s in unused_for_s.items() if age_s < KEEP_UNUSED_S}
+        wanted = wanted_records(view, zone, names, addrs)
+        inputs = wanted, zone.spec, [version.id for version in view.secrets.versions(zone.spec.secret_id)]
+        if inputs == progress.inputs and now_s < progress.due_s and zone.checked_at is not None:
+            self._check_at_s = min(self._check_at_s, progress.due_s)
+        elif zone.id not in self._jobs and len(self._jobs) < _MAX_JOBS:
+            progress.inputs = inputs
+            job = self._jobs[zone.id] = self._owner.spawn(self._attempt(zone, wanted, progress), zone.id)
+            job.add_done_callback(partial(self._job_ended, zone.id))
 
     def _ages(
         self, since_s: dict[str, float], keys: Iterable[str], limit_s: float, now_s: float
@@ -158,12 +170,13 @@ class ZoneLoop(StoreLoop):
                 wait_s = progress.backoff.next_s()
                 await self._change(zone, lambda current, now: replace(current, checked_at=now, error=error))
             progress.due_s = self.clock.monotonic() + wait_s
+            FAILURES.succeeded(_UPDATES, FailedObject("zone", zone.id))
         except (NotFound, NotLeader, OutcomeUnknown, Unavailable):
             progress.inputs = None
             await self.clock.sleep(_FIRST_RETRY_S)
         except Exception as exc:  # noqa: BLE001 - only this zone waits
             # Repeating at once would use up the provider's rate limits.
-            FAILURES.report("leader.zones", exc, FailedObject("zone", zone.id))
+            FAILURES.report(_UPDATES, exc, FailedObject("zone", zone.id))
             progress.inputs = None
             await self.clock.sleep(_LONGEST_RETRY_S)
 

@@ -15,8 +15,10 @@ from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.secrets_configs import FileKey, file_keys
 from pyswarm.common.types import Config, Network, NetworkTransport, Secret, Task, TaskState
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.manager.access.registries import awaits_image, with_login
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.consensus.state.isolation import Isolate, no_isolation
 from pyswarm.manager.consensus.state.references import file_content
 from pyswarm.manager.tasks.dispatcher.changes import AssignmentChange
 from pyswarm.manager.tasks.dispatcher.proxy_assignments import ProxyAssignments
@@ -72,19 +74,22 @@ class AssignmentSet:
     dirty_tasks: set[str] = field(default_factory=set)
     #: Whether everything has to be compared, as at the start and after events were missed.
     dirty_all: bool = True
+    #: Whether the first, complete set was sent.
+    has_sent: bool = False
     proxy: ProxyAssignments = field(init=False)
 
     def __post_init__(self) -> None:
         self.proxy = ProxyAssignments(self.node_id)
 
     def next_changes(
-        self, view: View, shown: Callable[[Task], Task] = lambda task: task
+        self, view: View, shown: Callable[[Task], Task] = lambda task: task, isolate: Isolate = no_isolation
     ) -> list[AssignmentChange]:
         """Returns the tasks and other objects to add, update or remove on the node's agent now, and records these
         changes as sent.
 
         Networks, secrets and configs are added before the tasks that need them, and removed after those tasks.
         ``shown`` maps a stored task to the task that the agent is to see now, for example to delay its stop.
+        ``isolate`` encloses the work for each task. After an error, the agent keeps the task as it was sent last.
         """
         if self.dirty_all:
             to_check: Iterable[str] = {task.id for task in view.tasks.by_node(self.node_id)} | set(self.tasks)
@@ -92,32 +97,38 @@ class AssignmentSet:
             to_check = self.dirty_tasks
         task_updates, task_removals = [], []
         for task_id in sorted(to_check):
-            task, sent = view.tasks.get(task_id), self.tasks.get(task_id)
-            self._note_files(task_id, task)
-            task = with_login(view.cluster, shown(task)) if task is not None else None
-            if task is None or task.node_id != self.node_id:
-                if sent is not None:
-                    del self.tasks[task_id]
+            stored = view.tasks.get(task_id)
+            if stored is None or stored.node_id != self.node_id:
+                self.files_of.pop(task_id, None)
+                if self.tasks.pop(task_id, None) is not None:
                     task_removals.append(AssignmentChange("task", task_id, None))
-            elif task.status.state.rank < TaskState.ASSIGNED.rank:
-                continue
-            elif sent is None or relevant(sent) != relevant(task) or _has_newer_login(sent, task):
-                self.tasks[task_id] = task
-                task_updates.append(AssignmentChange("task", task_id, task))
+            elif stored.status.state.rank >= TaskState.ASSIGNED.rank:
+                # The agent removes a task that the complete set lacks. So if the work below raises, the complete
+                # set has the task as it is stored.
+                update = None if self.has_sent else stored
+                with isolate(FailedObject("task", task_id)):
+                    update = self._update_of(view, stored, shown)
+                if update is not None:
+                    self.tasks[task_id] = update
+                    task_updates.append(AssignmentChange("task", task_id, update))
         network_updates, network_removals = self._network_changes(view)
         file_updates, file_removals = self._file_changes(view)
         proxy_changes = self.proxy.next_changes(view, compare_all=self.dirty_all)
-        self.dirty_all = False
+        self.dirty_all, self.has_sent = False, True
         self.dirty_tasks = set()
         updates = [*network_updates, *file_updates, *task_updates]
         return [*updates, *task_removals, *file_removals, *network_removals, *proxy_changes]
 
-    def _note_files(self, task_id: str, task: Task | None) -> None:
-        needed = needed_files(task) if task is not None and task.node_id == self.node_id else None
-        if needed:
-            self.files_of[task_id] = needed
+    def _update_of(self, view: View, stored: Task, shown: Callable[[Task], Task]) -> Task | None:
+        """Returns one of the node's tasks as it has to be sent, or None if the agent has it already. Also notes
+        which secrets and configs the task needs.
+        """
+        if needed := needed_files(stored):
+            self.files_of[stored.id] = needed
         else:
-            self.files_of.pop(task_id, None)
+            self.files_of.pop(stored.id, None)
+        task, sent = with_login(view.cluster, shown(stored)), self.tasks.get(stored.id)
+        return task if sent is None or relevant(sent) != relevant(task) or _has_newer_login(sent, task) else None
 
     def _file_changes(self, view: View) -> tuple[list[AssignmentChange], list[AssignmentChange]]:
         """Returns the secrets and configs to send to the agent and those to remove from it, and records both as

@@ -19,7 +19,9 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 from pyswarm.common.compatibility import features
 from pyswarm.common.errors import NodeRemoved, PermissionDenied, PyswarmError
 from pyswarm.common.ids import new_id
+from pyswarm.common.runtime.asyncio_tasks import until_first_ends
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.failures import FAILURES, Isolation
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.tcp_probe import tcp_probe
 from pyswarm.common.security.origin import Origin
@@ -29,13 +31,16 @@ from pyswarm.common.types import (
     ClusterSpec,
     NodeDescription,
     NodeState,
+    Volume,
     timestamp,
 )
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.manager.access.audit import AuditedRequest
 from pyswarm.manager.ca.rotation import roots_for
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership, not_leader
-from pyswarm.manager.consensus.state import Store, Transaction
+from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.consensus.state.requester import acting_for
+from pyswarm.manager.consensus.state.retries import ObjectRetries
 from pyswarm.manager.nodes.nat import translated_addr, unencrypted_warning, with_public_addr
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.allocator.attachments import AttachmentRequest, attachment
@@ -66,6 +71,8 @@ from pyswarm.proto.errors import SessionInvalid
 from pyswarm.proto.v1 import dispatcher_pb2 as pb
 
 log = get_logger("dispatcher")
+
+_ASSIGNMENTS = "leader.assignments"
 
 #: A function that returns for a node ID: etcd's endpoints, the assignment for the node's own etcd member (empty if
 #: it runs none), and why the node cannot run one.
@@ -319,19 +326,27 @@ class Dispatcher:
         """
         session = self._require_session(node_id, session_id)
         feed = session.open_feed(self._clock)
+        retries = ObjectRetries(_ASSIGNMENTS, self._store, self._clock)
         try:
             while not feed.closed:
-                for message in self._next_messages(feed):
+                for message in self._next_messages(feed, retries):
                     yield message
                     if feed.closed:
                         break
-                await feed.trigger.wait()
+                if (delay_s := retries.next_in_s()) is None:
+                    await feed.trigger.wait()
+                else:
+                    await until_first_ends(feed.trigger.wait(), self._clock.sleep(delay_s))
+        except Exception as exc:
+            # The agent keeps all that it has, and opens another session.
+            FAILURES.report(_ASSIGNMENTS, exc, FailedObject("node", node_id))
+            raise
         finally:
             session.close_feed(feed)
         if session.error is not None:
             raise session.error
 
-    def _next_messages(self, feed: Feed) -> Iterator[pb.AssignmentsMessage]:
+    def _next_messages(self, feed: Feed, retries: ObjectRetries) -> Iterator[pb.AssignmentsMessage]:
         """Yields the messages with the changes of tasks and other objects that are due on ``feed``, the stream to
         one agent. There are several messages if the changes are too large for one.
 
@@ -339,7 +354,9 @@ class Dispatcher:
         changed.
         """
         first = feed.sequence == 0
-        changes = feed.sent.next_changes(self._store.view, self._withdrawals.shown)
+        with retries.round() as due:
+            feed.sent.dirty_tasks.update(task.id for task in due)
+            changes = feed.sent.next_changes(self._store.view, self._withdrawals.shown, retries.isolate)
         if not changes and not first:
             return
         for change in changes:
@@ -540,7 +557,7 @@ class Dispatcher:
                 trash_s=cluster.spec.pyswarm.volume_trash_s,
                 recorded=sorted(v.spec.name for v in view.volumes.by_node(node.id) if may_lack_label(v)),
                 claimed=sorted(
-                    v.spec.name for v in view.volumes.by_node(node.id) if has_keepers and is_claimed(view, v)
+                    v.spec.name for v in view.volumes.by_node(node.id) if has_keepers and _may_be_claimed(view, v)
                 ),
             ),
         )
@@ -554,3 +571,10 @@ class Dispatcher:
                 counts[node.status.state] += 1
         for state, number in counts.items():
             self._nodes_gauge.labels(state.value).set(number)
+
+
+def _may_be_claimed(view: View, volume: Volume) -> bool:
+    """Returns what ``is_claimed`` says. If that raises, the node keeps its session, and protects the volume."""
+    with Isolation("leader.sessions", FailedObject("volume", volume.id)):
+        return is_claimed(view, volume)
+    return True

@@ -4,11 +4,14 @@ then works out what to send.
 
 from collections.abc import Callable, Iterator, Mapping
 
+from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.types import Cluster, Config, Mount, Network, Node, Secret, Service, Task, TaskState, Volume
 from pyswarm.common.types.domain_certificate import DomainCertificate
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.zone import Zone
 from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.consensus.state import Event, Store, View, Watch
+from pyswarm.manager.consensus.state.entry import kind_of
 from pyswarm.manager.consensus.state.references import protected_by
 from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.tasks.dispatcher.assignments import needed_files, relevant
@@ -44,13 +47,21 @@ class Router:
         await self._store.follow(self._follow)
 
     async def _follow(self, watch: Watch) -> None:
+        self._wake_all()
+        async for batch in watch:
+            for event in batch:
+                try:
+                    self._route(event)
+                except Exception as exc:  # noqa: BLE001 - it would end the sessions of all nodes
+                    FAILURES.report("leader.routing", exc, FailedObject(kind_of(event.obj), event.obj.id))
+                    self._wake_all()
+
+    def _wake_all(self) -> None:
+        """Has every stream compare all that it has sent with the store."""
         for session in self._sessions.values():
             session.message_ready.set()
             if session.feed is not None:
                 session.feed.anything_changed()
-        async for batch in watch:
-            for event in batch:
-                self._route(event)
 
     def task_changed(self, node_id: str, task_id: str) -> None:
         """Wakes the stream that sends a node its tasks, so that the stream checks whether this task has to be sent

@@ -13,9 +13,12 @@ from msgspec.structs import replace
 from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PyswarmError
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Task, TaskState, TaskStatus
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.manager.consensus.state import MAX_CHANGES, Store, Transaction
+from pyswarm.manager.consensus.state.retries import PASSING_ERRORS
 from pyswarm.manager.resources.volume_records import note_created, release_rejected
 from pyswarm.manager.resources.volume_records.declared_mounts import record_declared
 from pyswarm.manager.resources.volume_records.image_volumes import record_written
@@ -28,6 +31,7 @@ Refused = dict[str, PyswarmError]
 
 log = get_logger("dispatcher")
 
+_PART = "leader.statuses"
 _HAS_CONTAINER = (TaskState.READY, TaskState.STARTING, TaskState.RUNNING, TaskState.COMPLETE, TaskState.FAILED)
 
 
@@ -142,7 +146,7 @@ class StatusWriter:
 
     async def _write(self, items: list[tuple[str, StatusReport]], refused: Refused) -> None:
         """Writes task status reports, given as pairs of task ID and report, in one transaction. If the transaction
-        is refused, for example because it is too large, each half is written in the same way.
+        fails, for example because it is too large, each half is written in the same way.
 
         The error of a report that is refused even alone is added to ``refused``, by task ID.
         """
@@ -171,16 +175,31 @@ class StatusWriter:
 
         try:
             await self._store.update(build, reason="task status")
-        except (FailedPrecondition, InvalidArgument) as exc:
-            # Tasks with large specs cause this, because each change carries the whole task, and a log record has a
-            # size limit.
+        except PASSING_ERRORS:
+            raise
+        except Exception as exc:  # noqa: BLE001 - only the report that causes it is refused
             if len(items) == 1:
-                refused[items[0][0]] = exc
-                log.warning("cannot store a task status", task=items[0][0], reason=str(exc))
+                refused[items[0][0]] = _refusal(items[0][0], exc)
                 return
             middle = len(items) // 2
             await self._write(items[:middle], refused)
             await self._write(items[middle:], refused)
+        else:
+            for task_id, _ in items:
+                FAILURES.succeeded(_PART, FailedObject("task", task_id))
+
+
+def _refusal(task_id: str, error: Exception) -> PyswarmError:
+    """Logs or reports why a task's status cannot be stored, and returns the error for its agent. The agent sets a
+    refused report aside, and sends it again later.
+    """
+    if isinstance(error, FailedPrecondition | InvalidArgument):
+        # Tasks with large specs cause this, because each change carries the whole task, and a log record has a
+        # size limit.
+        log.warning("cannot store a task status", task=task_id, reason=str(error))
+        return error
+    FAILURES.report(_PART, error, FailedObject("task", task_id))
+    return FailedPrecondition("internal error of the manager")
 
 
 def _settle(committed: "asyncio.Future[Refused]", outcome: Refused | PyswarmError) -> None:

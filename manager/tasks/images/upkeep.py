@@ -4,7 +4,7 @@ It keeps a second copy of images, sends a service's image to the nodes with stan
 nodes remove images that newer images have replaced, and notices images that no node has or that a node cannot run.
 """
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from datetime import datetime
 from itertools import islice
 
@@ -27,10 +27,12 @@ from pyswarm.common.types import (
     timestamp,
 )
 from pyswarm.common.types.deployment import Deployment
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.image import COMING, ImageInventory, WantedImage
 from pyswarm.common.types.node import NodeImage
 from pyswarm.manager.access.registries import login_for
 from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction, View
+from pyswarm.manager.consensus.state.isolation import Isolate, no_isolation
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.groups import Groups
 from pyswarm.manager.tasks.deployments.history import protected_specs, recorded_specs
@@ -130,7 +132,10 @@ class ImageUpkeep:
             await self._store.update(change, reason="builds of services")
 
     async def copy(
-        self, inventories: Mapping[str, ImageInventory], service_names: Collection[str] | None = None
+        self,
+        inventories: Mapping[str, ImageInventory],
+        service_names: Collection[str] | None = None,
+        isolate: Isolate = no_isolation,
     ) -> CopyPlan:
         """Tells nodes to fetch the copies of the named services' images that are missing for a failover, and
         returns the plan. ``inventories`` are the nodes' lists of images, by node ID.
@@ -139,7 +144,7 @@ class ImageUpkeep:
         """
         view = self._store.view
         nodes = {node.id: node for node in view.nodes.values()}
-        demands = [d for d in _demands(view) if service_names is None or d.spec.name in service_names]
+        demands = [d for d in _demands(view, isolate) if service_names is None or d.spec.name in service_names]
         if service_names is None:
             demands += _for_rollbacks(view, demands)
         of_known_nodes = {node_id: inventory for node_id, inventory in inventories.items() if node_id in nodes}
@@ -202,6 +207,9 @@ class ImageLoop(StoreLoop):
     async def begin(self, view: View) -> None:
         self._due_s, self.missing, self.unsaved = self._soon_s(), frozenset(), frozenset()
 
+    def retry(self, failed: Sequence[FailedObject]) -> None:
+        self._due_s = 0.0
+
     def handle(self, event: Event) -> None:
         if _image_fields(event.old) != _image_fields(event.new):
             self._due_s = min(self._due_s, self._soon_s())
@@ -214,16 +222,30 @@ class ImageLoop(StoreLoop):
             inventories = await self._upkeep.inventories()
             nodes = {node.id: node for node in self.store.view.nodes.values()}
             self.missing = missing_keys(keys, self.missing, nodes, inventories) if inventories else frozenset()
-            await self._upkeep.mark_builds()
-            self.unsaved = await self._upkeep.save(inventories, timestamp(self.clock.now()), self.unsaved)
-            plan = await self._upkeep.copy(inventories)
-            await self._upkeep.remove_superseded(inventories)
-            if inventories:
-                await self._survey.refresh(doubtful, inventories)
-            is_copying = any(arrival.state == COMING for arrival in (*plan.arrivals, *plan.background))
+            is_copying = await self._act_on(inventories)
+            with self.retries.isolate(FailedObject("step", "architectures")):
+                if inventories:
+                    await self._survey.refresh(doubtful, inventories)
             interval_s = min(INTERVAL_S + INTERVAL_PER_NODE_S * len(nodes), MAX_INTERVAL_S)
             self._due_s = self._soon_s() if is_copying else self.clock.monotonic() + interval_s
         self.wake_in(self._due_s - self.clock.monotonic())
+
+    async def _act_on(self, inventories: Mapping[str, ImageInventory]) -> bool:
+        """Has the nodes save, copy and remove images. Returns whether any copy is under way.
+
+        Saving and removing each fail as a whole, because the nodes would delete the images of a skipped service.
+        """
+        isolate, is_copying = self.retries.isolate, False
+        with isolate(FailedObject("step", "builds")):
+            await self._upkeep.mark_builds()
+        with isolate(FailedObject("step", "saving")):
+            self.unsaved = await self._upkeep.save(inventories, timestamp(self.clock.now()), self.unsaved)
+        with isolate(FailedObject("step", "copying")):
+            plan = await self._upkeep.copy(inventories, isolate=isolate)
+            is_copying = any(arrival.state == COMING for arrival in (*plan.arrivals, *plan.background))
+        with isolate(FailedObject("step", "removal")):
+            await self._upkeep.remove_superseded(inventories)
+        return is_copying
 
     def _soon_s(self) -> float:
         return self.clock.monotonic() + DELAY_S + DELAY_PER_NODE_S * len(self.store.view.nodes)
@@ -257,7 +279,7 @@ def _local_keys(view: View) -> set[str]:
     return {spec.pyswarm.image_key for spec in specs if is_local(spec)}
 
 
-def _demands(view: View) -> Iterator[Demand]:
+def _demands(view: View, isolate: Isolate = no_isolation) -> Iterator[Demand]:
     """Yields a ``Demand`` (an image, with the nodes of its service's tasks and standby volumes) for each service
     whose image the swarm copies to further nodes.
 
@@ -270,16 +292,19 @@ def _demands(view: View) -> Iterator[Demand]:
             for service_id in groups.of_volume(volume).services:
                 standbys.setdefault(service_id, set()).add(node_id)
     for service in view.services.values():
-        spec = service.spec
-        if is_local(spec):
-            image = WantedImage(name=with_tag(spec.image), key=spec.pyswarm.image_key)
-        elif service.id in standbys or needs_reserve(spec):
-            own = RegistryAuth(value=service.pull_auth.value)
-            image = WantedImage(name=spec.image, auth=own if own.value else login_for(view.cluster, spec.image))
-        else:
-            continue
-        task_nodes = {task.node_id for task in view.tasks.by_service(service.id) if task.is_wanted}
-        yield Demand(image, spec, task_nodes, standbys.get(service.id, ()))
+        with isolate(FailedObject("service", service.id)):
+            spec = service.spec
+            if is_local(spec):
+                image = WantedImage(name=with_tag(spec.image), key=spec.pyswarm.image_key)
+            elif service.id in standbys or needs_reserve(spec):
+                own = RegistryAuth(value=service.pull_auth.value)
+                image = WantedImage(
+                    name=spec.image, auth=own if own.value else login_for(view.cluster, spec.image)
+                )
+            else:
+                continue
+            task_nodes = {task.node_id for task in view.tasks.by_service(service.id) if task.is_wanted}
+            yield Demand(image, spec, task_nodes, standbys.get(service.id, ()))
 
 
 def _for_rollbacks(view: View, demands: Collection[Demand]) -> list[Demand]:

@@ -5,6 +5,7 @@ example its service's spec, has changed since the step was planned.
 """
 
 from collections.abc import Iterable, Sequence
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -20,8 +21,11 @@ from pyswarm.common.types import (
     TaskState,
     TaskStatus,
 )
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.service import ServiceRecovery
 from pyswarm.manager.consensus.state import MAX_CHANGES, Store, Transaction, View
+from pyswarm.manager.consensus.state.isolation import owner_of
+from pyswarm.manager.consensus.state.retries import ObjectRetries
 from pyswarm.manager.consensus.state.taskhistory import HELD, MADE, RELEASED, STOPPED, given_up, with_history_event
 from pyswarm.manager.resources.fileversions.following import followed
 from pyswarm.manager.resources.fileversions.present import with_newest
@@ -51,19 +55,28 @@ from pyswarm.manager.tasks.orchestrator.rollback import note_version, roll_back
 from pyswarm.manager.tasks.orchestrator.start_terms import may_start_slowly, must_listen
 
 
-async def commit_steps(store: Store, steps: Sequence[Step], reason: str) -> Sequence[Step]:
+async def commit_steps(
+    store: Store, steps: Sequence[Step], reason: str, retries: ObjectRetries | None = None
+) -> Sequence[Step]:
     """Writes steps (groups of planned changes to tasks and services) to the store in batches, and returns the
     steps that were skipped because their service or tasks have changed since planning.
+
+    With ``retries``, a step that raises keeps out only the steps of its own service.
     """
+    update_each = store.update_each if retries is None else partial(retries.update_each, _object_of)
     void: list[Step] = []
     for batch in _batches(steps):
-        void += await store.update_each(batch, carry_out, reason=reason, instead=_split_step)
+        void += await update_each(batch, carry_out, reason=reason, instead=_split_step)
     return void
 
 
 def tasks_of(step: Step) -> list[Task]:
     """Returns the existing tasks that a step changes or deletes, as the planner saw them."""
     return [a.task for a in step.actions if isinstance(a, TaskAction)]
+
+
+def _object_of(step: Step) -> FailedObject:
+    return FailedObject("service", step.service.id) if step.service is not None else owner_of(tasks_of(step)[0])
 
 
 def _batches(steps: Iterable[Step]) -> Iterable[list[Step]]:

@@ -7,11 +7,14 @@ the loop ignores the versions that such a client has sent until the client has b
 ``DEPLOYMENT_TIMEOUT_S``.
 """
 
+from collections.abc import Sequence
+from functools import partial
 from typing import NamedTuple
 
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Config, Secret, Service, ServiceSpec
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.consensus.state.references import users_of
 from pyswarm.manager.resources.fileversions.following import followed
@@ -67,14 +70,16 @@ class VersionFollower(StoreLoop):
         self._deployed_s: dict[str, float] = {}
 
     async def begin(self, view: View) -> None:
-        self._to_check = {s.id: None for s in view.services.values() if followed(s.spec.task_template)}
+        self._to_check = {service.id: None for service in view.services.values()}
         self._deployed_s = {}
+
+    def retry(self, failed: Sequence[FailedObject]) -> None:
+        self._to_check.update((obj.id, None) for obj in failed)
 
     def handle(self, event: Event) -> None:
         old, new = event.old, event.new
         if isinstance(new, Service):
-            if followed(new.spec.task_template):
-                self._to_check[new.id] = None
+            self._to_check[new.id] = None
             stack = new.spec.labels.get(STACK_LABEL)
             if stack and (not isinstance(old, Service) or old.spec != new.spec):
                 self._deployed_s[stack] = self.clock.monotonic()
@@ -89,7 +94,10 @@ class VersionFollower(StoreLoop):
         waiting: dict[str, None] = {}
         for service_id in self._to_check:
             service = view.services.get(service_id)
-            found = due_for(view, service) if service is not None else None
+            found = None
+            with self.retries.isolate(FailedObject("service", service_id)):
+                if service is not None and followed(service.spec.task_template):
+                    found = due_for(view, service)
             if found is None:
                 continue
             waits_s = (self._wait_s(stack, created_s) for stack, created_s in found.deployed.items())
@@ -104,7 +112,9 @@ class VersionFollower(StoreLoop):
         if not waiting:
             over_s = self.clock.monotonic() - DEPLOYMENT_TIMEOUT_S
             self._deployed_s = {stack: at_s for stack, at_s in self._deployed_s.items() if at_s > over_s}
-        await self.store.update_each(due, _apply_new_versions, reason="versions")
+        await self.retries.update_each(
+            partial(FailedObject, "service"), due, _apply_new_versions, reason="versions"
+        )
 
     def _wait_s(self, stack: str, created_s: float) -> float:
         """Returns how many more seconds to wait for the client that deploys a stack, before services are updated

@@ -16,8 +16,10 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.services.rollback_notes import ROLLED_BACK
 from pyswarm.common.services.stop_reasons import GROUP_ELSEWHERE, SIDECAR_UNFIT
 from pyswarm.common.types import Node, NodeState, Service, Task, TaskState, timestamp
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.manager.access.users.isolation import find_dependency
 from pyswarm.manager.consensus.state import MAX_CHANGES, Event, Store, StoreLoop, View
+from pyswarm.manager.consensus.state.isolation import owner_of
 from pyswarm.manager.resources.volume_records.sidecars import owner_name, same_stack
 from pyswarm.manager.tasks.orchestrator.actions import VOLUME_ADOPTED, Plan, RollBack, Step
 from pyswarm.manager.tasks.orchestrator.commit import commit_steps, tasks_of
@@ -94,15 +96,34 @@ class Orchestrator(StoreLoop):
         self._updates = {}
         self._global = {service.id for service in services if service.spec.mode.is_global}
         self._timers = PlanTimers()
-        self._dependents = Dependents(services)
+        self._dependents = Dependents()
         self._owners = {}
-        now = timestamp(self.clock.now())
-        self._recovered = {service.id for service in services if is_new_recovery(None, service, now)}
+        self._recovered = set()
+        for service in services:
+            self._observe_service(service.id, None, service)
         self._dirty.update(dict.fromkeys(t.service_id for t in tasks if t.service_id))
         self._overbooked = {}
         for node in nodes:
             self._update_overbooked(node.id, node)
             await self.slices.pause()
+
+    def retry(self, failed: Sequence[FailedObject]) -> None:
+        view = self.store.view
+        for kind, object_id in failed:
+            if kind == "service":
+                self._plan_afresh(object_id)
+            elif kind == "node":
+                self._node_changed(object_id, None, view.nodes.get(object_id))
+        # A failed service may have missed its place in the index of dependents, or the recovery of a dependency.
+        failed_ids = {obj.id for obj in failed}
+        for service in view.services.values():
+            if service.id in failed_ids or service.recovery is not None:
+                self._observe_service(service.id, None, service)
+
+    def _plan_afresh(self, service_id: str) -> None:
+        """Queues a whole service, and forgets what its earlier plans have found."""
+        self._updates.pop(service_id, None)
+        self._mark(service_id)
 
     def handle(self, event: Event) -> None:
         old, new = event.old, event.new
@@ -111,9 +132,13 @@ class Orchestrator(StoreLoop):
                 event.obj, old if isinstance(old, Service) else None, new if isinstance(new, Service) else None
             )
         elif isinstance(event.obj, Task):
-            self._task_changed(
-                event.obj, old if isinstance(old, Task) else None, new if isinstance(new, Task) else None
-            )
+            try:
+                self._task_changed(
+                    event.obj, old if isinstance(old, Task) else None, new if isinstance(new, Task) else None
+                )
+            except Exception as exc:  # noqa: BLE001 - unlike ``isolate``, this costs nothing for each event
+                self.retries.fail(owner_of(event.obj), exc)
+                self._plan_afresh(event.obj.service_id)
         elif isinstance(event.obj, Node):
             self._node_changed(
                 event.obj.id, old if isinstance(old, Node) else None, new if isinstance(new, Node) else None
@@ -125,12 +150,18 @@ class Orchestrator(StoreLoop):
         else:
             self._global.discard(service.id)
         self._mark(service.id)
-        if new is not None and is_new_recovery(old, new, timestamp(self.clock.now())):
-            self._recovered.add(service.id)
-        self._dependents.change(old, new)
+        self._observe_service(service.id, old, new)
         self._mark_dependents(service.spec.name)
-        for service_id in self._dependents.sharing_with(service):
-            self._mark(service_id)
+        with self.retries.isolate(FailedObject("service", service.id)):
+            for service_id in self._dependents.sharing_with(service):
+                self._mark(service_id)
+
+    def _observe_service(self, service_id: str, old: Service | None, new: Service | None) -> None:
+        """Notes which services a service waits for, and whether it has just been recovered."""
+        with self.retries.isolate(FailedObject("service", service_id)):
+            self._dependents.change(old, new)
+            if new is not None and is_new_recovery(old, new, timestamp(self.clock.now())):
+                self._recovered.add(service_id)
 
     def _task_changed(self, task: Task, old: Task | None, new: Task | None) -> None:
         if old is None or new is None or _dependency_fields(old) != _dependency_fields(new):
@@ -162,7 +193,9 @@ class Orchestrator(StoreLoop):
 
     def _update_overbooked(self, node_id: str, node: Node | None) -> None:
         """Recomputes which of the node's tasks no longer fit its resources."""
-        evicted = overbooked(node, self.store.view.tasks.by_node(node_id)) if node is not None else None
+        evicted = None
+        with self.retries.isolate(FailedObject("node", node_id)):
+            evicted = overbooked(node, self.store.view.tasks.by_node(node_id)) if node is not None else None
         if evicted:
             self._overbooked[node_id] = evicted
         else:
@@ -203,34 +236,45 @@ class Orchestrator(StoreLoop):
     async def _gate_failing_dependents(self) -> None:
         """Brings back the services without data that have failed for lack of a service that is now recovered."""
         view, recovered_ids = self.store.view, frozenset(self._recovered)
-        found = [each.id for each in view.services.values() if is_failing_dependent(view, each, recovered_ids)]
+        found, object_of = [], partial(FailedObject, "service")
+        for service in view.services.values():
+            with self.retries.isolate(object_of(service.id)):
+                if is_failing_dependent(view, service, recovered_ids):
+                    found.append(service.id)
         gate = partial(gate_dependent, recovered_ids=recovered_ids)
         for start in range(0, len(found), MAX_CHANGES):
-            await self.store.update_each(found[start : start + MAX_CHANGES], gate, reason="recovered dependency")
+            await self.retries.update_each(
+                object_of, found[start : start + MAX_CHANGES], gate, reason="recovered dependency"
+            )
         self._recovered -= recovered_ids
 
     async def _plan_some(self) -> list[Step]:
         """Plans the queued services until none is left or the planned changes fill a transaction, and returns
-        these changes as steps to commit. It also sets the timers that the plans ask for.
+        these changes as steps to commit.
         """
         steps: list[Step] = []
         while self._dirty and len(steps) < MAX_CHANGES:
             service_id = next(iter(self._dirty))
             slots = self._dirty.pop(service_id)
-            # A plan asks to be woken at a wall-clock time. It is converted to monotonic time, so that setting the
-            # clock back does not make the wait longer.
-            ahead_s = self.clock.monotonic() - self.clock.now()
-            plan = self._plan_slots(service_id, slots) if slots is not None else None
-            if plan is None:
-                slots, plan = None, await self._plan(service_id)
-            if plan.calm:
-                self._calm.add(service_id)
-            else:
-                self._calm.discard(service_id)
-            self._timers.set(service_id, slots, None if plan.wake_at_s is None else ahead_s + plan.wake_at_s)
-            steps.extend(plan.steps)
+            with self.retries.isolate(FailedObject("service", service_id)):
+                steps += await self._next_steps(service_id, slots)
             await self.slices.pause()
         return steps
+
+    async def _next_steps(self, service_id: str, slots: Slots) -> Sequence[Step]:
+        """Plans the queued slots of a service, sets the timers that the plan asks for, and returns its steps."""
+        # A plan asks to be woken at a wall-clock time. It is converted to monotonic time, so that setting the
+        # clock back does not make the wait longer.
+        ahead_s = self.clock.monotonic() - self.clock.now()
+        plan = self._plan_slots(service_id, slots) if slots is not None else None
+        if plan is None:
+            slots, plan = None, await self._plan(service_id)
+        if plan.calm:
+            self._calm.add(service_id)
+        else:
+            self._calm.discard(service_id)
+        self._timers.set(service_id, slots, None if plan.wake_at_s is None else ahead_s + plan.wake_at_s)
+        return plan.steps
 
     async def _plan(self, service_id: str) -> Plan:
         """Returns the changes that bring all tasks of a service closer to its spec, or that stop them if the
@@ -396,12 +440,16 @@ class Orchestrator(StoreLoop):
     async def _commit(self, steps: list[Step]) -> None:
         # The change that made a step outdated may not trigger a plan by itself, so the skipped step's slots or
         # service are marked again.
-        for step in await commit_steps(self.store, steps, "orchestrator"):
+        for step in await commit_steps(self.store, steps, "orchestrator", self.retries):
             tasks = tasks_of(step)
             for task in tasks:
                 self._mark(task.service_id, task.slot_key)
             if step.service is not None and not tasks:
                 self._mark(step.service.id)
+        for service_id in {step.service.id for step in steps if step.service is not None}:
+            if self.retries.has_failed(FailedObject("service", service_id)):
+                # The progress of its update counts on steps that were not stored.
+                self._updates.pop(service_id, None)
 
     def _task_change_matters(self, old: Task | None, new: Task | None) -> bool:
         """Returns whether a change of a task requires its slot to be planned again.

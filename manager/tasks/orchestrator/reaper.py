@@ -3,9 +3,11 @@
 """
 
 import heapq
+from collections.abc import Sequence
 
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Cluster, ClusterSpec, Node, Service, Task
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.manager.consensus.state import MAX_CHANGES, Event, Store, StoreLoop, View
 from pyswarm.manager.consensus.state.tables import SlotKey
 from pyswarm.manager.tasks.orchestrator.actions import Step
@@ -34,6 +36,13 @@ class TaskReaper(StoreLoop):
         self._mark(tasks)
         for node in nodes:
             self._note_down(None, node)
+
+    def retry(self, failed: Sequence[FailedObject]) -> None:
+        for kind, object_id in failed:
+            if kind == "service":
+                self._mark(self.store.view.tasks.by_service(object_id))
+            else:
+                self._dirty["", object_id] = None
 
     def handle(self, event: Event) -> None:
         obj, old, new = event.obj, event.old, event.new
@@ -70,7 +79,7 @@ class TaskReaper(StoreLoop):
 
     async def _reap(self) -> None:
         while self._dirty:
-            for step in await commit_steps(self.store, await self._plan_some(), "task reaper"):
+            for step in await commit_steps(self.store, await self._plan_some(), "task reaper", self.retries):
                 self._mark(tasks_of(step))
 
     async def _plan_some(self) -> list[Step]:
@@ -84,7 +93,9 @@ class TaskReaper(StoreLoop):
             task_nodes = {task.node_id: view.nodes.get(task.node_id) for task in tasks}
             nodes = {node_id: node for node_id, node in task_nodes.items() if node is not None}
             service, limit = view.services.get(service_id), _limit(view.cluster)
-            steps.extend(plan_reap(tasks, service, nodes, limit, self.clock.now()))
+            owner = FailedObject("service", service_id) if service_id else FailedObject("task", str(key[1]))
+            with self.retries.isolate(owner):
+                steps.extend(plan_reap(tasks, service, nodes, limit, self.clock.now()))
             await self.slices.pause()
         return steps
 

@@ -31,6 +31,7 @@ from pyswarm.common.docker.secrets_configs import FileKey
 from pyswarm.common.types import Network, Node, Task, TaskSpec, TaskState
 from pyswarm.common.types.cluster import Policy
 from pyswarm.common.types.node import GenericResource
+from pyswarm.manager.consensus.state.isolation import Isolate, no_isolation, owner_of
 from pyswarm.manager.consensus.state.taskhistory import TAKES_ROOM
 from pyswarm.manager.resources.volume_records.groups import Group, Slot
 from pyswarm.manager.resources.volume_records.index import VolumeIndex, why_closed
@@ -48,6 +49,9 @@ from pyswarm.manager.tasks.scheduler.spread import levels_of
 
 _HAS_DATA = "the data of its volumes is on this node"
 _HAS_PORTS = "clients expect its ports on this node"
+
+#: The batches of equal tasks, by what the tasks have in common apart from their spec.
+_Kinds = dict[tuple[object, ...], list[list[Task]]]
 
 
 class SchedulerSnapshot:
@@ -195,35 +199,46 @@ def is_waiting(task: Task) -> bool:
 
 
 def plan_placements(
-    waiting: Iterable[Task], snapshot: SchedulerSnapshot, now_s: float
+    waiting: Iterable[Task], snapshot: SchedulerSnapshot, now_s: float, isolate: Isolate = no_isolation
 ) -> Iterator[TaskPlacement | None]:
     """Yields the scheduler's decision for each waiting task, and counts each placed task in the snapshot at once.
+    ``isolate`` encloses the work for the tasks of each service.
 
     Also yields None, for example for a task whose stored error stays the same. So only one task's work lies
     between two results, and the caller can give way to the event loop however many tasks cannot be placed.
     """
-    kinds: dict[tuple[object, ...], list[list[Task]]] = {}
-    for task in waiting:
-        if task.node_id and not task.spec.pyswarm.network_service:
-            yield _confirm(task, snapshot)
-            continue
-        # A task without a service is a batch by itself.
-        owner = task.service_id or task.id
-        # The swarm's log driver may have changed between two tasks of one spec.
-        logs = task.log_driver.name if task.log_driver is not None else ""
-        lists = kinds.setdefault(
-            (owner, task.spec_version, task.ports, task.mesh_network_id, logs, snapshot.volumes.to_create(task)),
-            [],
-        )
-        alike = next((tasks for tasks in lists if _is_alike(tasks[0].spec, task.spec)), None)
-        if alike is None:
-            lists.append([task])
-        else:
-            alike.append(task)
-        yield None
-    batches = itertools.chain.from_iterable(kinds.values())
-    for tasks in sorted(batches, key=lambda tasks: _batch_order(tasks[0], snapshot)):
-        yield from _place_alike(tasks, snapshot, now_s)
+    kinds: _Kinds = {}
+    for owner, of_owner in itertools.groupby(waiting, owner_of):
+        with isolate(owner):
+            for task in of_owner:
+                if task.node_id and not task.spec.pyswarm.network_service:
+                    yield _confirm(task, snapshot)
+                else:
+                    _add_to_batch(task, kinds, snapshot)
+                    yield None
+    batches = []
+    for tasks in itertools.chain.from_iterable(kinds.values()):
+        with isolate(owner_of(tasks[0])):
+            batches.append((_batch_order(tasks[0], snapshot), tasks))
+    for _, tasks in sorted(batches, key=lambda batch: batch[0]):
+        with isolate(owner_of(tasks[0])):
+            yield from _place_alike(tasks, snapshot, now_s)
+
+
+def _add_to_batch(task: Task, kinds: _Kinds, snapshot: SchedulerSnapshot) -> None:
+    """Adds a task to the batch of the tasks that have the same requirements, or begins a new batch."""
+    # A task without a service is a batch by itself.
+    owner = task.service_id or task.id
+    # The swarm's log driver may have changed between two tasks of one spec.
+    logs = task.log_driver.name if task.log_driver is not None else ""
+    lists = kinds.setdefault(
+        (owner, task.spec_version, task.ports, task.mesh_network_id, logs, snapshot.volumes.to_create(task)), []
+    )
+    alike = next((tasks for tasks in lists if _is_alike(tasks[0].spec, task.spec)), None)
+    if alike is None:
+        lists.append([task])
+    else:
+        alike.append(task)
 
 
 def _batch_order(task: Task, snapshot: SchedulerSnapshot) -> tuple[bool, bool, tuple[Slot, ...], bool]:
@@ -488,11 +503,16 @@ def _assign(
     detail = f"it had {of_service}{count_tasks(load.tasks)} in all"
     claimed = load.claim(requirements.generic) if requirements.generic else ()
     snapshot.place(task, load.id, claimed)
-    followers = tuple(
-        other
-        for other in list(snapshot.groups.elsewhere(task, load.id, snapshot.cluster))
-        if NodeFilters(snapshot.requirements_of(other), snapshot.policy).failed(load) is None
-    )
+    try:
+        followers = tuple(
+            other
+            for other in list(snapshot.groups.elsewhere(task, load.id, snapshot.cluster))
+            if NodeFilters(snapshot.requirements_of(other), snapshot.policy).failed(load) is None
+        )
+    except Exception:
+        # The scheduler goes on with the other services, for which this task must take no room.
+        snapshot.unplace(task, load.id)
+        raise
     return TaskPlacement(task, load.id, "", why, detail, claimed, load.node, followers=followers)
 
 

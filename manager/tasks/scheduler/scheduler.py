@@ -1,8 +1,10 @@
 """The loop that assigns tasks to nodes. ``plan.py`` has the rules of placement."""
 
+import math
 from collections.abc import Iterator, Sequence
 from enum import Enum, auto
 from functools import cache
+from itertools import groupby
 
 from msgspec.structs import replace
 
@@ -13,9 +15,11 @@ from pyswarm.common.services.stop_reasons import GROUP_ELSEWHERE, SIDECAR_UNFIT
 from pyswarm.common.types import Cluster, Config, Network, Node, Secret, Service, Task, TaskState, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.cluster import Policy
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.task import TaskEvent
 from pyswarm.manager.consensus.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
+from pyswarm.manager.consensus.state.isolation import owner_of
 from pyswarm.manager.consensus.state.loop import Slices
 from pyswarm.manager.consensus.state.taskhistory import MAX_EVENTS, PLACED, STOPPED, with_history_event
 from pyswarm.manager.resources.volume_records import VolumeIndex, keep
@@ -95,6 +99,9 @@ class Scheduler(StoreLoop):
                 self._waiting[task.id] = task
             await self.slices.pause()
         self._plan_soon()
+
+    def retry(self, failed: Sequence[FailedObject]) -> None:
+        self._first_s = -math.inf
 
     def handle(self, event: Event) -> None:
         old, new = event.old, event.new
@@ -177,12 +184,13 @@ class Scheduler(StoreLoop):
             self.wake_in(left_s)
             return
         self._first_s = None
+        # An error in these three fails the whole loop. Without them, a task could start apart from its data.
         self._snapshot.groups = _groups_in(self.store.view)
         self._snapshot.outdated = outdated_paths(self.store.view)
         self._snapshot.owners = Owners(self.store.view.services, self.store.view.tasks)
         waiting, batch = self._split_blocked()
         self._awaited_owners = {task.spec.pyswarm.network_service for task in waiting} - {""}
-        for placement in plan_placements(waiting, self._snapshot, self.clock.now()):
+        for placement in plan_placements(waiting, self._snapshot, self.clock.now(), self.retries.isolate):
             if placement is not None:
                 batch.append(placement)
             if len(batch) >= MAX_CHANGES:
@@ -206,7 +214,10 @@ class Scheduler(StoreLoop):
             nodes = self._snapshot.nodes_for(task) if stopped and not task.node_id else None
             return why_held(stopped, task, min(nodes or [task.node_id]))
 
-        reasons = [(task, reason(task)) for task in self._waiting.values()]
+        reasons = []
+        for owner, tasks in groupby(self._waiting.values(), owner_of):
+            with self.retries.isolate(owner):
+                reasons += [(task, reason(task)) for task in tasks]
         held = [TaskPlacement(task, err=why) for task, why in reasons if why and why != task.status.err]
         return [task for task, why in reasons if not why], held
 
@@ -224,9 +235,15 @@ class Scheduler(StoreLoop):
             outcome = outcomes[placement.task.id] = _carry_out(tx, placement, gate_for(tx))
             return outcome is _Outcome.STORED
 
-        unstored = await self.store.update_each(
-            batch, carry_out, reason="scheduler", instead=self._replace_too_large
+        unstored = await self.retries.update_each(
+            lambda placement: owner_of(placement.task),
+            batch,
+            carry_out,
+            reason="scheduler",
+            instead=self._replace_too_large,
         )
+        if self.retries.is_failing:
+            self._take_back_failed(batch)
         is_current = True
         for placement in (p for p in unstored if p.node_id):
             self._snapshot.unplace(placement.task, placement.node_id)
@@ -235,6 +252,14 @@ class Scheduler(StoreLoop):
                 self._plan_soon()
                 is_current = False
         return is_current
+
+    def _take_back_failed(self, batch: Sequence[TaskPlacement]) -> None:
+        """Takes back, in the scheduler's model of the nodes, the assignments that an error has kept out."""
+        for placement in batch:
+            if placement.node_id and self.retries.has_failed(owner_of(placement.task)):
+                stored = self.store.view.tasks.get(placement.task.id)
+                if stored is None or not stored.is_placed:
+                    self._snapshot.unplace(placement.task, placement.node_id)
 
     def _replace_too_large(self, placement: TaskPlacement) -> Sequence[TaskPlacement]:
         """Takes back a task's assignment to a node that is too large for one transaction, and returns the error to

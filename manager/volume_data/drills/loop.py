@@ -1,6 +1,7 @@
 """The leader's loop that starts scheduled drills, and forgets the results of projects that were removed."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from functools import partial
 
 from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition, LimitReached, NotFound
@@ -9,6 +10,7 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import timestamp
 from pyswarm.common.types.drill import DrillRequest, DrillResult, ProjectDrills
 from pyswarm.common.types.drill_order import DrillReport
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.usage import Usage
 from pyswarm.manager.consensus.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.volume_data.drills import operation, results
@@ -33,6 +35,9 @@ class DrillLoop(StoreLoop):
     async def begin(self, view: View) -> None:
         self._check_at_s = self.clock.monotonic() + CHECK_INTERVAL_S
 
+    def retry(self, failed: Sequence[FailedObject]) -> None:
+        self._check_at_s = 0.0
+
     def handle(self, event: Event) -> None:
         """Ignores changes, because no drill is urgent."""
 
@@ -45,18 +50,21 @@ class DrillLoop(StoreLoop):
         self.wake_in(self._check_at_s - self.clock.monotonic())
 
     async def _begin_if_due(self) -> None:
-        if results.due_project(self.store.view, timestamp(self.clock.now())) and self.store.can_store(
-            features.DRILLS
-        ):
-            try:
-                await self.store.update(self._begin, reason="scheduled drill")
-            except LimitReached as exc:
-                log.warning("a scheduled drill has to wait", reason=str(exc))
+        """Starts the drill that is due. If that raises, the next project takes the turn."""
+        if not self.store.can_store(features.DRILLS):
+            return
+        while project := results.due_project(self.store.view, timestamp(self.clock.now()), self.retries.isolate):
+            with self.retries.isolate(FailedObject("project", project)):
+                try:
+                    await self.store.update(partial(self._begin, project), reason="scheduled drill")
+                except LimitReached as exc:
+                    log.warning("a scheduled drill has to wait", reason=str(exc))
+                return
 
-    def _begin(self, tx: Transaction) -> None:
-        """Starts the drill that is due, or stores why it cannot run."""
-        project = results.due_project(tx.view, tx.now)
-        if not project or operation.obstacle(tx.view, is_scheduled=True) is not None:
+    def _begin(self, project: str, tx: Transaction) -> None:
+        """Starts a project's drill if it is still due, or stores why it cannot run."""
+        is_due = project == results.due_project(tx.view, tx.now, self.retries.isolate)
+        if not is_due or operation.obstacle(tx.view, is_scheduled=True) is not None:
             return
         try:
             drill = plan_drill(tx.view, project, DrillRequest(), self._usage(), withheld={})

@@ -25,7 +25,9 @@ from pyswarm.common.text import one_line
 from pyswarm.common.types import EPOCH, ServiceSpec
 from pyswarm.common.types.drill import DrillPlan, DrillResult, ProjectDrills
 from pyswarm.common.types.drill_order import DrillCause, DrillCopyState, DrillLevel, DrillReport
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.consensus.state.isolation import Isolate, no_isolation
 from pyswarm.manager.volume_data.drills.past import present_services
 from pyswarm.manager.volume_data.drills.planner import PlannedDrill
 from pyswarm.manager.volume_data.operations.steps import DRILL
@@ -149,18 +151,23 @@ def _labelled_s(specs: list[ServiceSpec]) -> list[int]:
     return found
 
 
-def due_project(view: View, now: datetime) -> str:
+def due_project(view: View, now: datetime, isolate: Isolate = no_isolation) -> str:
     """Returns the project whose scheduled drill is the longest overdue, or an empty text if none is due. A
     project's first drill waits for its first backup, but at most for one interval or a day.
     """
     due = []
     for project, interval_s in intervals_s(view).items():
-        if not interval_s or (due_at := _due_at(view, project, timedelta(seconds=interval_s))) > now:
-            continue
-        volumes, wait = data.volumes_of(view, project), min(timedelta(seconds=interval_s), _FIRST_BACKUP_WAIT)
-        has_waited = any(volume.created_at + wait <= now for volume in volumes)
-        if project in view.drills or has_waited or choice.latest_backups(view, volumes):
-            due.append((due_at, project))
+        with isolate(FailedObject("project", project)) as has_failed:
+            if (
+                has_failed
+                or not interval_s
+                or (due_at := _due_at(view, project, timedelta(seconds=interval_s))) > now
+            ):
+                continue
+            volumes, wait = data.volumes_of(view, project), min(timedelta(seconds=interval_s), _FIRST_BACKUP_WAIT)
+            has_waited = any(volume.created_at + wait <= now for volume in volumes)
+            if project in view.drills or has_waited or choice.latest_backups(view, volumes):
+                due.append((due_at, project))
     return min(due)[1] if due else ""
 
 

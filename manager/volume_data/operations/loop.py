@@ -114,7 +114,7 @@ class OperationLoop(StoreLoop):
             await super().run()
         finally:
             await self._tasks.stop()
-            self._tasks, self._driven, self._progress = TaskGroupOwner("operations"), {}, {}
+            self._driven, self._progress = {}, {}
 
     async def begin(self, view: View) -> None:
         self._is_due = True

@@ -3,6 +3,8 @@ a host that returns after a failover is set aside, and how a swarm that was rest
 failovers.
 """
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
@@ -10,10 +12,12 @@ from msgspec.structs import replace
 
 from pyswarm.common.compatibility import features
 from pyswarm.common.errors import PyswarmError
+from pyswarm.common.runtime.failures import Isolation
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.recent import remember
 from pyswarm.common.text import one_line
 from pyswarm.common.types import Volume, timestamp
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.replication import Replica, ReplicaOrder, Replication
 from pyswarm.common.types.volume import OutdatedCopy
 from pyswarm.manager.consensus.state import Store
@@ -49,6 +53,7 @@ _JOBS: dict[ReplicaAction, actions.JobKind[ReplicaOrder, Any]] = {
     ReplicaAction.UNDO_PROMOTION: actions.UNDO_PROMOTION,
 }
 _KEY = "replicas"
+_PART = "standby.copies"
 _MAX_NAME_CHARS = 255
 _MAX_REMOVED = 10_000
 
@@ -72,12 +77,24 @@ class ReplicaInventory:
         """
         remember(self._removed, uid, None, _MAX_REMOVED)
 
-    async def check(self, node_id: str) -> None:
+    async def check(self, node_id: str) -> bool:
         """Asks the node for its copies of volumes, and carries out what is decided for each. An error in carrying
-        out the decision for one copy is raised only after the other copies were tried.
+        out the decision for one copy is raised only after the other copies were tried. Returns False if such an
+        error was unexpected, and has been reported instead.
         """
         newer: set[str] = set()
         errors: list[PyswarmError] = []
+        attempts: list[Isolation] = []
+
+        @contextmanager
+        def apart(volume_ref: str) -> Iterator[None]:
+            attempts.append(Isolation(_PART, FailedObject("volume", volume_ref), passing=(PyswarmError,)))
+            try:
+                with attempts[-1]:
+                    yield
+            except PyswarmError as exc:
+                errors.append(exc)
+
         for replica in await self._replicas(node_id, _KEY):
             if succeeded_by(self._store.view, replica.uid, replica.name) is not None:
                 await self._store.update(partial(continue_as, replica.uid, replica.name), reason="successor")
@@ -90,7 +107,8 @@ class ReplicaInventory:
             if volume is not None and replica.is_live and replica.epoch > volume.replication.epoch:
                 newer.add(volume.id)
             target_id, was_removed = self._rounds.targets.get(replica.uid, ""), replica.uid in self._removed
-            try:
+            # An error above fails the whole check. Without this copy in ``newer``, tasks would start on old data.
+            with apart(replica.uid):
                 for step in steps_for(
                     self._store.view,
                     node_id,
@@ -102,21 +120,18 @@ class ReplicaInventory:
                     is_original_missing=needs_original and not has_original,
                 ):
                     await self._carry_out(step, node_id, replica, volume)
-            except PyswarmError as exc:
-                errors.append(exc)
         outdated = [
             (volume, copy) for volume, copy in outdated_copies(self._store.view) if copy.node_id == node_id
         ]
         for volume, copy in outdated:
-            try:
+            with apart(volume.id):
                 await self._set_aside(volume, copy)
-            except PyswarmError as exc:
-                errors.append(exc)
         for volume in list(self._store.view.volumes.values()):
             if volume.replication.newer_node_id == node_id and volume.id not in newer:
                 await update_state(self._store, volume, lambda v: replace(v.replication, newer_node_id=""))
         if errors:
             raise errors[0]
+        return all(attempt.failure is None for attempt in attempts)
 
     async def _set_aside(self, volume: Volume, copy: OutdatedCopy) -> None:
         """Has a node rename the outdated copy of a volume that a failover has left there, and then deletes the

@@ -3,6 +3,7 @@ copies of volumes that nodes have.
 """
 
 import asyncio
+from collections.abc import Sequence
 from functools import partial
 
 from msgspec.structs import replace
@@ -70,11 +71,14 @@ class StandbyLoop(StoreLoop):
             await super().run()
         finally:
             await self._tasks.stop()
-            self._tasks, self._replicating, self._checking = TaskGroupOwner("standby"), {}, {}
+            self._replicating, self._checking = {}, {}
 
     async def begin(self, view: View) -> None:
         self._due_s = 0.0
         self._unchecked = {node.id for node in view.nodes.values()}
+
+    def retry(self, failed: Sequence[FailedObject]) -> None:
+        self._due_s = 0.0
 
     def handle(self, event: Event) -> None:
         old, new = event.old, event.new
@@ -115,7 +119,8 @@ class StandbyLoop(StoreLoop):
         identified = [volume for volume in self.store.view.volumes.values() if volume.uid]
         await self._run_rounds([volume for volume in identified if volume.settings.has_asynchronous_standby])
         for volume in filter(_is_replicated, identified):
-            await self._keep_state(volume)
+            with self.retries.isolate(FailedObject("volume", volume.id)):
+                await self._keep_state(volume)
         if identified or self._has_seen_volumes or any(outdated_copies(self.store.view)):
             self._has_seen_volumes = True
             self._check_nodes()
@@ -167,7 +172,8 @@ class StandbyLoop(StoreLoop):
         self._checking = {node_id: task for node_id, task in self._checking.items() if not task.done()}
         self._unchecked |= self._with_outdated_copies() - self._checking.keys()
         for node_id in sorted(self._unchecked - self._checking.keys()):
-            self._checking[node_id] = self._tasks.spawn(self._check(node_id), "inventory")
+            check = partial(self._check, node_id)
+            self._checking[node_id] = self._tasks.keep(check, "inventory", FailedObject("node", node_id))
 
     async def _check(self, node_id: str) -> None:
         retry, complaint = Backoff(RETRY_FIRST_S, RETRY_MAX_S), ""
@@ -176,14 +182,18 @@ class StandbyLoop(StoreLoop):
             if (node := self.store.view.nodes.get(node_id)) is None or not _can_be_asked(node):
                 return
             try:
-                await self._inventory.check(node_id)
+                if await self._inventory.check(node_id):
+                    continue
             except (NotLeader, OutcomeUnknown):
                 return
             except PyswarmError as exc:
                 if str(exc) != complaint:
                     log.warning("cannot put a node's copies of volumes in order", reason=(complaint := str(exc)))
+            except Exception:
                 self._unchecked.add(node_id)
-                await self.clock.sleep(retry.next_s())
+                raise
+            self._unchecked.add(node_id)
+            await self.clock.sleep(retry.next_s())
 
 
 def _is_replicated(volume: Volume) -> bool:

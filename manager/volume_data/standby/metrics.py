@@ -4,14 +4,14 @@ from collections.abc import Iterable
 
 from prometheus_client import CollectorRegistry, Counter
 from prometheus_client.core import GaugeMetricFamily
-from prometheus_client.registry import Collector
 
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.metrics import IsolatedCollector
 from pyswarm.common.types.sync_status import SyncStatus
 from pyswarm.manager.consensus.state import Store
 
 
-class StandbyMetrics(Collector):
+class StandbyMetrics(IsolatedCollector):
     """The Prometheus metrics of standbys. Every manager reports their ages and states, and the leader also counts
     the transfers to asynchronous standbys and their bytes.
     """
@@ -27,7 +27,7 @@ class StandbyMetrics(Collector):
         )
         collectors.register(self)
 
-    def collect(self) -> Iterable[GaugeMetricFamily]:
+    def compute(self) -> Iterable[GaugeMetricFamily]:
         """Yields three gauges: the age of each asynchronous standby of a volume, the state of each synchronous
         standby, and the bytes that it lacks. Prometheus may call it on another thread, so it works on a copy of
         the list of volumes.

@@ -10,12 +10,12 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from pyswarm.common.errors import NotLeader, OutcomeUnknown, PyswarmError, Unavailable
+from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, wait_at_most
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.text import one_line
 from pyswarm.common.types import Cluster, Node, Service, Volume, timestamp
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.synchronous import FenceRequest, FenceVerdict, SyncOrder, SyncReport
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership, not_leader
@@ -32,8 +32,6 @@ from pyswarm.manager.volume_data.synchronous.hosts import StandbyHostChoice, cho
 from pyswarm.manager.volume_data.synchronous.orders import is_deleted, orders_by_node
 from pyswarm.manager.volume_data.synchronous.reports import NodeReports
 from pyswarm.proto.queries import ORDER_COPIES
-
-log = get_logger("standby")
 
 CHECK_INTERVAL_S = 3.0
 #: How often orders are sent again, as an agent does not keep them when it restarts, and how soon after a retryable
@@ -78,7 +76,7 @@ class SynchronousLoop(StoreLoop):
         finally:
             self._is_running = False
             await self._tasks.stop()
-            self._tasks, self._orders, self._resend = TaskGroupOwner(self.name), {}, {}
+            self._orders, self._resend = {}, {}
             self.reports.clear()
 
     # --- what agents call ---
@@ -127,6 +125,9 @@ class SynchronousLoop(StoreLoop):
     async def begin(self, view: View) -> None:
         self._due_s = 0.0
 
+    def retry(self, failed: Sequence[FailedObject]) -> None:
+        self._due_s = 0.0
+
     def handle(self, event: Event) -> None:
         obj, old = event.obj, event.old
         if isinstance(obj, Volume):
@@ -158,47 +159,50 @@ class SynchronousLoop(StoreLoop):
             self.wake_in(self._due_s - self.clock.monotonic())
 
     async def _reconcile(self) -> None:
+        """Takes the next step for each group of volumes. After an error for one volume, its whole group keeps its
+        stored roles, as the volumes of a group have to fail over together.
+
+        An error in the rediscovery or in the orders fails the whole loop, because a node could be told to delete
+        or release a copy that was skipped.
+        """
         await self._update(self._rediscover)
         for volume in list(filter(_is_concerned, self.store.view.volumes.values())):
-            await self._update_volume(
-                volume, lambda tx, stored: records.adopt(tx, stored, self.reports, self._raft.term)
-            )
+            with self.retries.isolate(_as_failed(volume)):
+                await self._update_volume(
+                    volume, lambda tx, stored: records.adopt(tx, stored, self.reports, self._raft.term)
+                )
         promised, chosen = self._promised(), list[tuple[list[Volume], StandbyHostChoice]]()
+        uids: set[str] = set()
         for group, volumes in list(_groups(self.store.view)):
-            choice = self._choose(group, volumes, promised)
-            await self._advance(volumes, choice)
-            chosen.append((volumes, choice))
+            uids.update(volume.uid for volume in volumes)
+            if any(self.retries.has_failed(_as_failed(volume)) for volume in volumes):
+                continue
+            with self.retries.isolate(_as_failed(volumes[0])):
+                choice = self._choose(group, volumes, promised)
+                await self._advance(volumes, choice)
+                chosen.append((volumes, choice))
         # The orders go out before the statuses are stored, which must not delay the failover of any group.
         self._send(orders_by_node(self.store.view, self.reports))
         groups = Groups(list(self.store.view.services.values()), list(self.store.view.volumes.values()))
         for volumes, choice in chosen:
             for volume in volumes:
-                if (stored := _present(self.store.view, volume)) is not None:
-                    await self._restart_tasks(stored)
-                await self._keep_status(volume, groups, choice)
-        await self._update(self._forget_removed)
-        uids = {volume.uid for volumes, _ in chosen for volume in volumes}
+                with self.retries.isolate(_as_failed(volume)):
+                    if (stored := _present(self.store.view, volume)) is not None:
+                        await self._restart_tasks(stored)
+                    await self._keep_status(volume, groups, choice)
+        with self.retries.isolate(FailedObject("step", "removed standbys")):
+            await self._update(self._forget_removed)
         self._restarted = {uid: generation for uid, generation in self._restarted.items() if uid in uids}
 
-    async def _update(self, build: Callable[[Transaction], None]) -> bool:
-        """Stores a change, and returns whether it was stored. A refused change is only logged, as it must not hold
-        up other volumes. Errors of leadership and availability are raised.
-        """
-        try:
-            await self.store.update(build, reason="synchronous standby")
-        except (NotLeader, OutcomeUnknown, Unavailable):
-            raise
-        except PyswarmError as exc:
-            log.warning("cannot store a change of a synchronous standby", reason=str(exc))
-            return False
-        return True
+    async def _update(self, build: Callable[[Transaction], None]) -> None:
+        await self.store.update(build, reason="synchronous standby")
 
-    async def _update_volume(self, volume: Volume, change: Callable[[Transaction, Volume], None]) -> bool:
+    async def _update_volume(self, volume: Volume, change: Callable[[Transaction, Volume], None]) -> None:
         def build(tx: Transaction) -> None:
             if (stored := _present(tx.view, volume)) is not None:
                 change(tx, stored)
 
-        return await self._update(build)
+        await self._update(build)
 
     def _rediscover(self, tx: Transaction) -> None:
         volumes = {volume.uid: volume for volume in tx.view.volumes.values()}
@@ -247,8 +251,8 @@ class SynchronousLoop(StoreLoop):
         generation = report.copy.roles.generation if report is not None else 0
         running = records.waits_for_tasks(volume, report) and self._restarted.get(volume.uid) != generation
         if tasks := records.tasks_to_restart(self.store.view, volume, running=running):
-            is_stored = await self._update(lambda tx: records.restart(tx, tasks))
-            if is_stored and running:
+            await self._update(lambda tx: records.restart(tx, tasks))
+            if running:
                 self._restarted[volume.uid] = generation
 
     async def _keep_status(self, volume: Volume, groups: Groups, choice: StandbyHostChoice) -> None:
@@ -291,6 +295,10 @@ class SynchronousLoop(StoreLoop):
                     wait_s = RETRY_S
             await wait_at_most(resend, self.clock, wait_s)
         del self._resend[node_id]
+
+
+def _as_failed(volume: Volume) -> FailedObject:
+    return FailedObject("volume", volume.id)
 
 
 def _is_concerned(volume: Volume) -> bool:

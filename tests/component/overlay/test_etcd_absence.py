@@ -14,7 +14,6 @@ from pyswarm.common.types import Network
 from pyswarm.manager.cluster.overlaymap.sync import FULL_SYNC_S, OverlaySync, OverlaySyncMetrics
 from pyswarm.overlay.etcd.model import OverlayState
 from pyswarm.overlay.etcd.watcher import EtcdWatcher
-from pyswarm.overlay.etcd.writer import EtcdWriter
 
 TEN_MINUTES_S = 600.0
 #: Both try again at least this often.
@@ -33,9 +32,10 @@ class World:
         self.watcher = EtcdWatcher(
             self.etcd.client(), self.states.append, clock=self.clock, collectors=self.metrics
         )
-        writer = EtcdWriter(self.etcd.client())
         fence = lambda: (1, self.store.view.index)  # noqa: E731
-        self.sync = OverlaySync(self.store, writer, fence, self.clock, OverlaySyncMetrics(CollectorRegistry()))
+        self.sync = OverlaySync(
+            self.store, self.etcd.client(), fence, self.clock, OverlaySyncMetrics(CollectorRegistry())
+        )
 
     async def make(self, number: int) -> None:
         made = network(f"n{number}", f"net{number}", f"10.{number}.0.0/24", 4096 + number, f"10.{number}.0.1")

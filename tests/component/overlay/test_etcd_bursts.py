@@ -17,7 +17,6 @@ from pyswarm.manager.cluster.overlaymap.bursts import MIN_READY_TASKS, MIN_UNREA
 from pyswarm.manager.cluster.overlaymap.sync import MAX_BURST_WAIT_S, OverlaySync, OverlaySyncMetrics
 from pyswarm.overlay.etcd.model import OverlayState
 from pyswarm.overlay.etcd.watcher import EtcdWatcher
-from pyswarm.overlay.etcd.writer import EtcdWriter
 
 AT_ONCE_S = 0.05
 RUNNING = TaskStatus(state=TaskState.RUNNING)
@@ -76,9 +75,7 @@ async def burst() -> AsyncIterator[Burst]:
     )
     watcher = EtcdWatcher(etcd.client(), made.take, clock=made.clock, collectors=CollectorRegistry())
     metrics = OverlaySyncMetrics(CollectorRegistry())
-    sync = OverlaySync(
-        made.store, EtcdWriter(etcd.client()), lambda: (1, made.store.view.index), made.clock, metrics
-    )
+    sync = OverlaySync(made.store, etcd.client(), lambda: (1, made.store.view.index), made.clock, metrics)
     watcher.start()
     syncing = asyncio.create_task(sync.run())
     await made.clock.advance(1)

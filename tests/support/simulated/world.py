@@ -212,6 +212,7 @@ class World:
             read_logs=no_logs,
             is_reachable=bool,
             progress_of=operations.progress,
+            node_id=node_id,
         )
         self._servicer = ControlServicer(
             store,

@@ -200,6 +200,9 @@ class BackupCatalog(StoreLoop):
     async def _keep_current(self, place: Place, target: _WatchedStore) -> None:
         """Scans one backup store whenever that is due, and writes the record files that describe its backups,
         until cancelled. Errors are retried with exponential backoff.
+
+        After an unexpected error the store does not count as tried, so ``wait_until_read`` keeps waiting for it. A
+        failover would otherwise take an older backup because of a bug.
         """
         retry_s = FIRST_RETRY_S
         while True:
@@ -242,7 +245,7 @@ class BackupCatalog(StoreLoop):
         try:
             async with nullcontext() if place.store or target.inventory.backups() else self._searches:
                 await target.inventory.scan()
-        except PyswarmError:
+        except BaseException:
             target.scan_at_s = 0.0
             raise
         target.was_read = bool(target.scan_at_s)  # It is 0 if another scan was requested meanwhile.

@@ -22,8 +22,10 @@ from pyswarm.common.nodes.reboots import is_retiring
 from pyswarm.common.types import Node, NodeRole
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.backup_store import Repository
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.operation import OperationState
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.consensus.state.isolation import Isolate, no_isolation
 from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.volume_data.backups import large, records
 from pyswarm.manager.volume_data.backups.keeping import room
@@ -60,7 +62,9 @@ def lock_of(volume_id: str, node_id: str = "") -> str:
     return f"copy/{volume_id}/{node_id}"
 
 
-def due_batch(view: View, now: datetime, needs: Sequence[room.NeededRoom]) -> Batch | None:
+def due_batch(
+    view: View, now: datetime, needs: Sequence[room.NeededRoom], isolate: Isolate = no_isolation
+) -> Batch | None:
     """Returns the backups to copy to a second host now, or None.
 
     The swarm runs one such copy operation at a time, and one large copy beside it. It lets the drains of nodes and
@@ -78,15 +82,16 @@ def due_batch(view: View, now: datetime, needs: Sequence[room.NeededRoom]) -> Ba
         return room.reserved_bytes(view, needs, node_id, copy_bytes, now)
 
     for uid, backups in records.by_volume(on_one_host(view, now)).items():
-        if uid in used or has_just_failed(attempts.get(lock_of(uid)), now, RETRY_AFTER):
-            continue
-        has_second_copies = any(backup.copy_of for backup in _of_volume(view, uid))
-        for sources in records.by_repository(backups).values():
-            may_wait = has_second_copies and sources[0].repository.node_id not in leaving
-            due_at = min(_copy_due_at(backup, may_wait=may_wait) for backup in sources)
-            batch = _batch(view, sources, reserved_bytes) if due_at <= now else None
-            if batch is not None and batch.is_large not in busy_lanes:
-                return batch
+        with isolate(FailedObject("backups", uid)) as has_failed:
+            if has_failed or uid in used or has_just_failed(attempts.get(lock_of(uid)), now, RETRY_AFTER):
+                continue
+            has_second_copies = any(backup.copy_of for backup in _of_volume(view, uid))
+            for sources in records.by_repository(backups).values():
+                may_wait = has_second_copies and sources[0].repository.node_id not in leaving
+                due_at = min(_copy_due_at(backup, may_wait=may_wait) for backup in sources)
+                batch = _batch(view, sources, reserved_bytes) if due_at <= now else None
+                if batch is not None and batch.is_large not in busy_lanes:
+                    return batch
     return None
 
 

@@ -9,8 +9,9 @@ Each check takes these steps:
 4. If a batch of backups is due, its copy to a second host is started (``redundancy.py``).
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from datetime import datetime
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -20,6 +21,7 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import timestamp
 from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.operation import Operation
 from pyswarm.manager.consensus.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.volume_data.backups import records
@@ -52,6 +54,9 @@ class CopyLoop(StoreLoop):
     async def begin(self, view: View) -> None:
         self._check_at_s = 0.0
 
+    def retry(self, failed: Sequence[FailedObject]) -> None:
+        self._check_at_s = 0.0
+
     def handle(self, event: Event) -> None:
         if isinstance(event.new, Backup) or (isinstance(event.new, Operation) and event.new.state.ended):
             self._check_at_s = 0.0
@@ -71,33 +76,41 @@ class CopyLoop(StoreLoop):
         store = self.store
         if not store.can_store(features.BACKUP_COPIES):
             return
-        if any(_with_latest_unchanged_at(store.view)):
-            await store.update(_refresh, reason="unchanged volume")
-        if any(redundancy.surplus_copies(store.view)):
+        # These steps fail as a whole, because which copy may be deleted depends on all the others.
+        with self.retries.isolate(FailedObject("step", "removal of copies")):
+            if any(_with_latest_unchanged_at(store.view)):
+                await store.update(_refresh, reason="unchanged volume")
+            if any(redundancy.surplus_copies(store.view)):
+                await self._stores_read("")
+                await store.update(_drop_surplus, reason="surplus copies of backups")
+            if in_the_way := self._copies_in_the_way(store.view, timestamp(self.clock.now())):
+                await self._stores_read("")
+                log.warning(
+                    "second copies of backups are deleted, as a backup needs their room", count=len(in_the_way)
+                )
+                await store.update(self._make_room, reason="room for a backup")
+        while (batch := self._due_batch(store.view, timestamp(self.clock.now()))) is not None:
             await self._stores_read("")
-            await store.update(_drop_surplus, reason="surplus copies of backups")
-        if in_the_way := self._copies_in_the_way(store.view, timestamp(self.clock.now())):
-            await self._stores_read("")
-            log.warning(
-                "second copies of backups are deleted, as a backup needs their room", count=len(in_the_way)
-            )
-            await store.update(self._make_room, reason="room for a backup")
-        if self._due_batch(store.view, timestamp(self.clock.now())) is not None:
-            await self._stores_read("")
-            await store.update(self._begin_copy, reason="copy of backups")
+            uid = batch.target.volume_id
+            with self.retries.isolate(FailedObject("backups", uid)):
+                await store.update(partial(self._begin_copy, uid), reason="copy of backups")
+                return
+
+    def _needs(self, view: View, now: datetime) -> list[room.NeededRoom]:
+        return needs_of_room(view, now, self._surveys.found, self.retries.isolate)
 
     def _copies_in_the_way(self, view: View, now: datetime) -> list[Backup]:
-        return room.copies_to_drop(view, needs_of_room(view, now, self._surveys.found), now)
+        return room.copies_to_drop(view, self._needs(view, now), now)
 
     def _make_room(self, tx: Transaction) -> None:
         for backup in self._copies_in_the_way(tx.view, tx.now)[:MAX_CHANGES]:
             tx.update(records.dropped(backup))
 
     def _due_batch(self, view: View, now: datetime) -> redundancy.Batch | None:
-        return redundancy.due_batch(view, now, needs_of_room(view, now, self._surveys.found))
+        return redundancy.due_batch(view, now, self._needs(view, now), self.retries.isolate)
 
-    def _begin_copy(self, tx: Transaction) -> None:
-        if (batch := self._due_batch(tx.view, tx.now)) is not None:
+    def _begin_copy(self, uid: str, tx: Transaction) -> None:
+        if (batch := self._due_batch(tx.view, tx.now)) is not None and batch.target.volume_id == uid:
             copy.begin(tx, batch)
 
 

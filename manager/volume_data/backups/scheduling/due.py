@@ -33,10 +33,12 @@ from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.types import Volume
 from pyswarm.common.types.backup import Backup, Survey
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.common.types.volume import Obstacle
 from pyswarm.common.volumes.settings import has_snapshots
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.consensus.state.isolation import Isolate, no_isolation
 from pyswarm.manager.resources.volume_records.dataset import DataCondition, Dataset, is_gone
 from pyswarm.manager.volume_data.backups import defaults, large, records, sets
 from pyswarm.manager.volume_data.backups.keeping import room
@@ -147,31 +149,37 @@ def plan_backups(
     slow: Set[str] = frozenset(),
     *,
     makes_sets: bool = True,
+    isolate: Isolate = no_isolation,
 ) -> BackupPlan:
     """Returns which volumes to survey (have their node measure their size and fingerprint) and to back up now, and
     which results of surveys to store.
 
     ``surveyed`` has the latest surveys by volume ID, and ``slow`` has the IDs of the volumes whose survey is
-    running and takes long. Without ``makes_sets``, each volume is backed up alone.
+    running and takes long. Without ``makes_sets``, each volume is backed up alone. ``isolate`` encloses
+    the work for each volume. A volume that has failed is left out, and the rest of its set goes on.
     """
     locked = _locked_ids(view)
     turns = []
-    for together in _divided_into_sets(view, _with_surveys(view, now, surveyed), makes_sets=makes_sets):
+    for together in _divided_into_sets(view, _with_surveys(view, now, surveyed, isolate), makes_sets=makes_sets):
         if locked.isdisjoint(member.volume.id for member in together):
-            turns.append(_without_slow(_next_turn(view, together, now), slow))
+            with isolate(FailedObject("volume", together[0].volume.id)):
+                turns.append(_without_slow(_next_turn(view, together, now), slow))
     plan = BackupPlan(next_at=min((turn[0].due_at for turn in turns if turn[0].due_at > now), default=None))
     busy, busy_with_small = _busy_nodes(view)
     for turn in sorted(turns, key=_rank):
-        first, start = turn[0], _next_start(view, turn, now, plan)
-        is_busy = first.volume.node_id in (busy if first.needs_large_backup else busy_with_small)
-        is_busy |= first.needs_large_backup and large.is_being_copied(view, first.volume)
-        is_busy |= any(large.is_host_restarting(view, member.volume, member.latest, now) for member in turn)
-        if start is not None and first.due_at <= now and not is_busy:
-            plan.starts.setdefault(first.volume.node_id, start)
+        with isolate(FailedObject("volume", turn[0].volume.id)):
+            first, start = turn[0], _next_start(view, turn, now, plan)
+            is_busy = first.volume.node_id in (busy if first.needs_large_backup else busy_with_small)
+            is_busy |= first.needs_large_backup and large.is_being_copied(view, first.volume)
+            is_busy |= any(large.is_host_restarting(view, member.volume, member.latest, now) for member in turn)
+            if start is not None and first.due_at <= now and not is_busy:
+                plan.starts.setdefault(first.volume.node_id, start)
     return plan
 
 
-def needs_of_room(view: View, now: datetime, surveyed: Mapping[str, Surveyed]) -> list[room.NeededRoom]:
+def needs_of_room(
+    view: View, now: datetime, surveyed: Mapping[str, Surveyed], isolate: Isolate = no_isolation
+) -> list[room.NeededRoom]:
     """Returns the coming backups for which disk space has to be kept or made: those of volumes that have no usable
     scheduled backup yet, and those for which the swarm's default schedule has found no space.
 
@@ -180,7 +188,7 @@ def needs_of_room(view: View, now: datetime, surveyed: Mapping[str, Surveyed]) -
     """
     locked = _locked_ids(view)
     needs = []
-    for scheduled in _with_surveys(view, now, surveyed):
+    for scheduled in _with_surveys(view, now, surveyed, isolate):
         volume = scheduled.volume
         if scheduled.surveyed is None or volume.id in locked or large.is_large(view, scheduled.size_bytes):
             continue
@@ -189,12 +197,14 @@ def needs_of_room(view: View, now: datetime, surveyed: Mapping[str, Surveyed]) -
     return needs
 
 
-def _with_surveys(view: View, now: datetime, surveyed: Mapping[str, Surveyed]) -> list[_Scheduled]:
+def _with_surveys(
+    view: View, now: datetime, surveyed: Mapping[str, Surveyed], isolate: Isolate
+) -> list[_Scheduled]:
     """Returns the volumes that are to get scheduled backups, each with its recent measurement from ``surveyed``,
     if any, and its size by that measurement or else by its latest backup.
     """
     volumes = []
-    for scheduled in _scheduled(view, now):
+    for scheduled in _scheduled(view, now, isolate):
         found = surveyed.get(scheduled.volume.id)
         if found is not None and _is_recent(found, scheduled, now):
             scheduled = scheduled._replace(surveyed=found, size_bytes=found.survey.size_bytes)
@@ -440,7 +450,7 @@ def _is_unchanged(view: View, backup: Backup, survey: Survey) -> bool:
     return is_up and bool(survey.fingerprint) and survey.fingerprint == backup.fingerprint
 
 
-def _scheduled(view: View, now: datetime) -> Iterator[_Scheduled]:
+def _scheduled(view: View, now: datetime, isolate: Isolate) -> Iterator[_Scheduled]:
     """Yields each volume that is to get scheduled backups, with the time at which its next backup is due."""
     backups = records.by_volume(records.existing(view, view.backups.values()))
     attempts = latest_operations(view, records.BACKUP)
@@ -448,30 +458,33 @@ def _scheduled(view: View, now: datetime) -> Iterator[_Scheduled]:
     backed_up_uids = {backup.repository.volume_id for backup in view.backups.values() if backup.is_scheduled}
     # A volume does not exist until its first task has its image and is created.
     for volume in view.volumes.values():
-        if Dataset(volume).condition(view) is not DataCondition.INTACT:
-            continue
-        own_backups, attempt = backups.get(volume.uid, ()), own_attempt(volume, attempts)
-        is_default = defaults.applies(view, volume, own_backups)
-        node_format = read_by(view.nodes.find(volume.node_id).description)
-        can_survey = node_format >= features.DEFAULT_BACKUPS
-        if is_default and not can_survey:
-            continue
-        if every := timedelta(seconds=defaults.interval_s(view, volume, own_backups)):
-            latest = _latest_in_place(view, volume, [backup for backup in own_backups if backup.is_scheduled], now)
-            due_at = _due_at(view, volume, latest, every, has_had_backup=volume.uid in backed_up_uids)
-        elif _needs_another_backup(view, volume, own_backups):
-            latest, due_at, every = None, volume.created_at, timedelta(seconds=defaults.DAY_S)
-        else:
-            continue
-        # Files that look new at every backup must not be read without a break.
-        if volume.pending_large is not None and not volume.pending_large.has_many_changes:
-            due_at = volume.created_at
-        # After a failure the store may be full, and no task is paused to find that out again.
-        previous = (
-            None if _has_failed(attempt) else max(own_backups, key=lambda backup: backup.made_at, default=None)
-        )
-        can_join = node_format >= features.BACKUP_SETS and sets.can_join(view, volume, own_backups)
-        yield _Scheduled(due_at, volume, every, is_default, latest, previous, can_join, attempt, can_survey)
+        with isolate(FailedObject("volume", volume.id)) as has_failed:
+            if has_failed or Dataset(volume).condition(view) is not DataCondition.INTACT:
+                continue
+            own_backups, attempt = backups.get(volume.uid, ()), own_attempt(volume, attempts)
+            is_default = defaults.applies(view, volume, own_backups)
+            node_format = read_by(view.nodes.find(volume.node_id).description)
+            can_survey = node_format >= features.DEFAULT_BACKUPS
+            if is_default and not can_survey:
+                continue
+            if every := timedelta(seconds=defaults.interval_s(view, volume, own_backups)):
+                latest = _latest_in_place(
+                    view, volume, [backup for backup in own_backups if backup.is_scheduled], now
+                )
+                due_at = _due_at(view, volume, latest, every, has_had_backup=volume.uid in backed_up_uids)
+            elif _needs_another_backup(view, volume, own_backups):
+                latest, due_at, every = None, volume.created_at, timedelta(seconds=defaults.DAY_S)
+            else:
+                continue
+            # Files that look new at every backup must not be read without a break.
+            if volume.pending_large is not None and not volume.pending_large.has_many_changes:
+                due_at = volume.created_at
+            # After a failure the store may be full, and no task is paused to find that out again.
+            previous = (
+                None if _has_failed(attempt) else max(own_backups, key=lambda backup: backup.made_at, default=None)
+            )
+            can_join = node_format >= features.BACKUP_SETS and sets.can_join(view, volume, own_backups)
+            yield _Scheduled(due_at, volume, every, is_default, latest, previous, can_join, attempt, can_survey)
 
 
 def _due_at(

@@ -1,6 +1,7 @@
 """The leader's loop that starts scheduled backups and applies their retention."""
 
 import math
+from collections.abc import Sequence
 from datetime import datetime
 from functools import partial
 
@@ -12,6 +13,8 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import EPOCH, Cluster, Node, Volume, timestamp
 from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.backup_store import Repository
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.volume import RestoreState
 from pyswarm.manager.consensus.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
@@ -64,6 +67,9 @@ class BackupLoop(StoreLoop):
         self._check_at_s, self._has_changed = 0.0, True
         self._followed_at = timestamp(self.clock.now())
 
+    def retry(self, failed: Sequence[FailedObject]) -> None:
+        self._check_at_s, self._has_changed = 0.0, True
+
     def handle(self, event: Event) -> None:
         if isinstance(event.old, Volume) and event.new is None:
             self._removed_uids.add(event.old.uid)
@@ -92,36 +98,82 @@ class BackupLoop(StoreLoop):
     async def _check(self) -> None:
         store, now = self.store, timestamp(self.clock.now())
         has_changed, self._has_changed = self._has_changed, False
-        if schedule.failed_restores(store.view):
-            await store.update(_end_failed_restores, reason="failed restore")
+        with self.retries.isolate(FailedObject("step", "failed restores")):
+            if schedule.failed_restores(store.view):
+                await store.update(_end_failed_restores, reason="failed restore")
+        with self.retries.isolate(FailedObject("step", "large backups")):
+            if any(stopped_operations(store.view)):
+                await store.update(_stop_large, reason="large backup stopped")
+        # An error here fails the whole loop. The backups of a skipped volume would count as those of a removed
+        # volume, and expire.
         if has_changed:
             for uid, name in set(backed_up_successors(store.view)):
                 await store.update(partial(continue_as, uid, name), reason="successor")
+        with self.retries.isolate(FailedObject("step", "removal of backups")):
+            await self._remove_backups(now, has_changed=has_changed)
+        with self.retries.isolate(FailedObject("step", "pruning")):
+            await self._begin_prunings(now)
+        await self._begin_backups(now)
+
+    async def _remove_backups(self, now: datetime, *, has_changed: bool) -> None:
+        """Removes the backups that have expired, or that have to make room on a full disk.
+
+        Each step protects backups from the steps after it, so an error ends them all. Only the keep rules are
+        applied to each volume apart, because a volume that is skipped there keeps all its backups.
+        """
+        store = self.store
         has_changed |= await self._follow_gaps(now)
-        if (has_changed and retention.expired_backups(store.view)) or retention.past_deployments(store.view, now):
-            await store.update(_expire, reason="backup retention")
-        if any(stopped_operations(store.view)):
-            await store.update(_stop_large, reason="large backup stopped")
+        has_expired = has_changed and retention.expired_backups(store.view, self.retries.isolate)
+        if has_expired or retention.past_deployments(store.view, now):
+            await store.update(self._expire, reason="backup retention")
         if evicted := evicted_backups(store.view, now):
             log.warning("old backups are deleted, as their hosts' disks are full", count=len(evicted))
             await store.update(evict, reason="backup eviction")
         await self._follow_removals()
+
+    def _expire(self, tx: Transaction) -> None:
+        expired = [
+            *retention.expired_backups(tx.view, self.retries.isolate),
+            *retention.past_deployments(tx.view, tx.now),
+        ]
+        for backup in records.removed(tx.view, expired)[:MAX_CHANGES]:
+            tx.update(backup)
+
+    async def _begin_prunings(self, now: datetime) -> None:
+        """Starts the prunings that are due. That comes before backups, or a volume that is backed up without a
+        break would never be pruned.
+        """
+        store = self.store
         if store.can_store(features.BACKUP_COPIES):
             for _ in list(first_backups.unnoted(store.view, now)):
                 await store.update(first_backups.note_next, reason="first backup")
-        # Before backups, or a volume that is backed up without a break would never be pruned.
-        for _ in schedule.due_prunings(store.view, now, first_backups.waiting_ids(store.view, now)):
-            await store.update(partial(_begin_pruning, self._node_id), reason="backup pruning")
+        for backups in schedule.due_prunings(store.view, now, first_backups.waiting_ids(store.view, now)):
+            repository = backups[0].repository
+            with self.retries.isolate(FailedObject("backups", repository.volume_id)):
+                await store.update(partial(_begin_pruning, self._node_id, repository), reason="backup pruning")
+
+    async def _begin_backups(self, now: datetime) -> None:
+        store = self.store
         self._surveys.forget_removed(store.view)
         plan = self._plan(store.view, now)
         for volumes in plan.surveys.values():
             self._surveys.order(volumes)
         if plan.updates:
-            await store.update(self._store_surveys, reason="volumes surveyed")
-        for _ in plan.starts:
+            with self.retries.isolate(FailedObject("step", "results of surveys")):
+                await store.update(self._store_surveys, reason="volumes surveyed")
+        starts = list(plan.starts.values())
+        while starts:
+            start = starts.pop(0)
+            volume = start.members[0].volume if isinstance(start, SetStart) else start.volume
             await ensure_recovery_key(store)
-            for volume_id in await store.update(self._begin_backup, reason="scheduled backup"):
-                self._surveys.found.pop(volume_id, None)
+            with self.retries.isolate(FailedObject("volume", volume.id)):
+                for volume_id in await store.update(
+                    partial(self._begin_backup, volume.node_id), reason="scheduled backup"
+                ):
+                    self._surveys.found.pop(volume_id, None)
+            if self.retries.has_failed(FailedObject("volume", volume.id)):
+                # The next volume of its node takes its turn.
+                starts = list(self._plan(store.view, now).starts.values())
         if plan.next_at is not None:
             due_s = self.clock.monotonic() + plan.next_at.timestamp() - self.clock.now()
             self._check_at_s = min(self._check_at_s, due_s)
@@ -167,17 +219,19 @@ class BackupLoop(StoreLoop):
 
     def _plan(self, view: View, now: datetime) -> BackupPlan:
         makes_sets = self.store.can_store(features.BACKUP_SETS)
-        return plan_backups(view, now, self._surveys.found, self._surveys.slow, makes_sets=makes_sets)
+        return plan_backups(
+            view, now, self._surveys.found, self._surveys.slow, makes_sets=makes_sets, isolate=self.retries.isolate
+        )
 
     def _store_surveys(self, tx: Transaction) -> None:
         for updated in self._plan(tx.view, tx.now).updates[:MAX_CHANGES]:
             tx.update(updated)
 
-    def _begin_backup(self, tx: Transaction) -> tuple[str, ...]:
-        """Starts one backup that is due, and returns the IDs of its volumes. Returns no IDs if nothing is due any
-        more.
+    def _begin_backup(self, node_id: str, tx: Transaction) -> tuple[str, ...]:
+        """Starts the backup that is due on a node, and returns the IDs of its volumes. Returns no IDs if nothing
+        is due any more.
         """
-        start = next(iter(self._plan(tx.view, tx.now).starts.values()), None)
+        start = self._plan(tx.view, tx.now).starts.get(node_id)
         if start is None:
             return ()
         if isinstance(start, SetStart):
@@ -224,13 +278,7 @@ def _stop_large(tx: Transaction) -> None:
         tx.update(op)
 
 
-def _expire(tx: Transaction) -> None:
-    expired = [*retention.expired_backups(tx.view), *retention.past_deployments(tx.view, tx.now)]
-    for backup in records.removed(tx.view, expired)[:MAX_CHANGES]:
-        tx.update(backup)
-
-
-def _begin_pruning(leader_id: str, tx: Transaction) -> None:
-    if due := schedule.due_prunings(tx.view, tx.now, first_backups.waiting_ids(tx.view, tx.now)):
-        backups = due[0]
-        prune.begin(tx, backups, records.nearest_manager(tx.view, backups[0].repository, leader_id))
+def _begin_pruning(leader_id: str, repository: Repository, tx: Transaction) -> None:
+    for backups in schedule.due_prunings(tx.view, tx.now, first_backups.waiting_ids(tx.view, tx.now)):
+        if backups[0].repository == repository:
+            prune.begin(tx, backups, records.nearest_manager(tx.view, repository, leader_id))

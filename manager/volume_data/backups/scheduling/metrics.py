@@ -4,9 +4,11 @@ from collections.abc import Iterable
 
 from prometheus_client import CollectorRegistry
 from prometheus_client.core import GaugeMetricFamily
-from prometheus_client.registry import Collector
 
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.failures import Isolation
+from pyswarm.common.runtime.metrics import IsolatedCollector
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.operation import OperationState
 from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
@@ -15,7 +17,7 @@ from pyswarm.manager.volume_data.backups.scheduling.due import own_attempt
 from pyswarm.manager.volume_data.backups.scheduling.protection import of_present_data
 
 
-class BackupMetrics(Collector):
+class BackupMetrics(IsolatedCollector):
     """The Prometheus collector for the backups of all volumes that have a good backup or a schedule. Prometheus
     may call it on another thread, so it iterates over copies of the swarm's lists of objects.
     """
@@ -25,7 +27,7 @@ class BackupMetrics(Collector):
         self._clock = clock
         collectors.register(self)
 
-    def collect(self) -> Iterable[GaugeMetricFamily]:
+    def compute(self) -> Iterable[GaugeMetricFamily]:
         """Returns the present backup metrics, when Prometheus scrapes them."""
         return backup_metrics(self._store.view, self._clock.now())
 
@@ -49,15 +51,16 @@ def backup_metrics(view: View, now_s: float) -> Iterable[GaugeMetricFamily]:
         volume_id: op for op in sorted(ended, key=lambda op: op.created_at) for volume_id in op.spec.volumes
     }
     for volume in tuple(view.volumes.values()):
-        own = backups.get(volume.uid, ())
-        every_s = defaults.interval_s(view, volume, own)
-        if not own and not every_s:
-            continue
-        names = (hostname_of(view, volume), volume.spec.name)
-        latest = max((backup.fresh_at for backup in of_present_data(volume, own)), default=volume.created_at)
-        age.add_metric(names, max(now_s - latest.timestamp(), 0))
-        attempt = own_attempt(volume, attempts)
-        failed.add_metric(names, attempt is not None and attempt.state is OperationState.FAILED)
-        if every_s:
-            interval.add_metric(names, every_s)
+        with Isolation("metrics.backups", FailedObject("volume", volume.id)):
+            own = backups.get(volume.uid, ())
+            every_s = defaults.interval_s(view, volume, own)
+            if not own and not every_s:
+                continue
+            names = (hostname_of(view, volume), volume.spec.name)
+            latest = max((backup.fresh_at for backup in of_present_data(volume, own)), default=volume.created_at)
+            age.add_metric(names, max(now_s - latest.timestamp(), 0))
+            attempt = own_attempt(volume, attempts)
+            failed.add_metric(names, attempt is not None and attempt.state is OperationState.FAILED)
+            if every_s:
+                interval.add_metric(names, every_s)
     return age, interval, failed

@@ -16,9 +16,11 @@ from pyswarm.common.errors import NotLeader, PyswarmError
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, wait_at_most
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Volume, timestamp
 from pyswarm.common.types.backup import Survey
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.volume_data.backups.scheduling.due import Surveyed
 from pyswarm.manager.volume_data.operations.jobs import JobRunner
@@ -27,6 +29,7 @@ from pyswarm.proto import jobs as actions
 
 log = get_logger("backups")
 
+_PART = "leader.surveys"
 RETRY_S = 30.0
 SLOW_AFTER_S = 5.0
 #: How many surveys a node runs at once, not counting the slow surveys.
@@ -105,7 +108,6 @@ class Surveys:
     async def stop(self) -> None:
         """Cancels all running measurements of volumes, and forgets all results."""
         await self._tasks.stop()
-        self._tasks = TaskGroupOwner("surveys")
         self._slots_by_node, self._awaited, self.found, self.slow = {}, {}, {}, set()
 
     async def _survey(self, volume: Volume) -> None:
@@ -149,5 +151,9 @@ class Surveys:
         except PyswarmError as exc:
             log.warning("a volume cannot be surveyed", volume=name, node=volume.node_id, reason=str(exc))
             await self._clock.sleep(RETRY_S)
+        except Exception as exc:  # noqa: BLE001 - without the pause, the survey would be ordered again at once
+            FAILURES.report(_PART, exc, FailedObject("volume", volume.id))
+            await self._clock.sleep(RETRY_S)
         else:
+            FAILURES.succeeded(_PART, FailedObject("volume", volume.id))
             self.found[volume.id] = Surveyed(began_at, survey, timestamp(self._clock.now()) - began_at)

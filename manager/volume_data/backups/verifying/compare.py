@@ -20,9 +20,11 @@ from pyswarm.common.text import escaped, one_line
 from pyswarm.common.types import Volume
 from pyswarm.common.types.backup import MAX_DIFFERING_PATHS, Backup, CompareOrder, CompareResult, Mismatch
 from pyswarm.common.types.backup_store import RepositoryAccess
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.operation import Operation, OperationSpec
 from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import MAX_CHANGES, Transaction, View
+from pyswarm.manager.consensus.state.isolation import Isolate, no_isolation
 from pyswarm.manager.resources.volume_records.dataset import DataCondition, Dataset
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.verifying import damage
@@ -53,7 +55,7 @@ def lock_of(volume: Volume) -> str:
     return f"compare/{volume.node_id}/{volume.uid}"
 
 
-def due_comparison(view: View, now: datetime) -> DueComparison | None:
+def due_comparison(view: View, now: datetime, isolate: Isolate = no_isolation) -> DueComparison | None:
     """Returns the comparison to start now, which is the longest overdue, or None."""
     attempts, running = damage.attempts(view), steps.unfinished(view)
     if damage.is_resting(attempts, now):
@@ -65,9 +67,10 @@ def due_comparison(view: View, now: datetime) -> DueComparison | None:
         backups = by_uid.get(volume.uid)
         if not backups or volume.uid in used_uids or volume.id in locked:
             continue
-        due_at = postponed(_due_at(volume, backups[0], now), attempts.get(lock_of(volume)), damage.RETRY_AFTER)
-        if due_at <= now and can_compare(view, volume, backups[-1]):
-            due.append(DueComparison(volume, backups[-1], due_at))
+        with isolate(FailedObject("backups", volume.uid)) as has_failed:
+            due_at = postponed(_due_at(volume, backups[0], now), attempts.get(lock_of(volume)), damage.RETRY_AFTER)
+            if not has_failed and due_at <= now and can_compare(view, volume, backups[-1]):
+                due.append(DueComparison(volume, backups[-1], due_at))
     return min(due, key=lambda comparison: comparison.due_at, default=None)
 
 
@@ -101,9 +104,9 @@ def can_compare(view: View, volume: Volume, backup: Backup) -> bool:
     )
 
 
-def begin_due(tx: Transaction) -> None:
+def begin_due(tx: Transaction, isolate: Isolate = no_isolation) -> None:
     """Starts the comparison that is due, if there is one."""
-    if (due := due_comparison(tx.view, tx.now)) is None:
+    if (due := due_comparison(tx.view, tx.now, isolate)) is None:
         return
     volume, backup, _ = due
     spec = OperationSpec(

@@ -21,8 +21,10 @@ from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.types.backup import Backup, BackupState
 from pyswarm.common.types.backup_store import Repository
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.manager.consensus.state import MAX_CHANGES, Transaction, View
+from pyswarm.manager.consensus.state.isolation import Isolate, no_isolation
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.operations.retries import has_just_failed, postponed
 from pyswarm.manager.volume_data.operations.steps import data_of, unfinished
@@ -110,7 +112,9 @@ def doubted_by(view: View, op: Operation) -> Backup | None:
     return data.backup or (good[-1] if good else None)
 
 
-def due_check(view: View, now: datetime, doubted_ids: Container[str] = ()) -> BackupCheck | None:
+def due_check(
+    view: View, now: datetime, doubted_ids: Container[str] = (), isolate: Isolate = no_isolation
+) -> BackupCheck | None:
     """Returns the background verification to start now. Returns None if none is due, if one is running, or if a
     manager's release cannot store its result.
 
@@ -120,7 +124,7 @@ def due_check(view: View, now: datetime, doubted_ids: Container[str] = ()) -> Ba
     latest = attempts(view)
     if not is_supported(view) or any(not op.state.ended for op in latest.values()):
         return None
-    idle = _idle_repositories(view, latest, now)
+    idle = _idle_repositories(view, latest, now, isolate)
     suspects = []
     for backups in idle:
         suspects += [
@@ -132,26 +136,34 @@ def due_check(view: View, now: datetime, doubted_ids: Container[str] = ()) -> Ba
         return None
     due = []
     for backups in idle:
-        attempt = latest.get(check_lock(backups[0].repository))
-        for due_at, check in _routine_checks(backups):
-            if due_at <= now:
-                due.append((postponed(due_at, attempt, RETRY_AFTER), check))
+        with isolate(FailedObject("backups", backups[0].repository.volume_id)):
+            attempt = latest.get(check_lock(backups[0].repository))
+            for due_at, check in _routine_checks(backups):
+                if due_at <= now:
+                    due.append((postponed(due_at, attempt, RETRY_AFTER), check))
     if not due:
         return None
     due_at, longest_overdue = min(due, key=lambda entry: entry[0])
     return longest_overdue._replace(due_at=due_at)
 
 
-def _idle_repositories(view: View, latest: Mapping[str, Operation], now: datetime) -> list[list[Backup]]:
+def _idle_repositories(
+    view: View, latest: Mapping[str, Operation], now: datetime, isolate: Isolate
+) -> list[list[Backup]]:
     """Returns the backups of each repository that may be verified now: it is reachable, no operation uses its
     volume's backups, and its ``latest`` verification has not just failed."""
     # A check would slow down the backup or restore for which a task may be waiting.
     used_uids = records.uids_of(unfinished(view))
     idle = []
     for repository, backups in records.by_repository(records.listed(view)).items():
-        is_available = records.is_reachable(view, repository) and repository.volume_id not in used_uids
-        if is_available and not has_just_failed(latest.get(check_lock(repository)), now, RETRY_AFTER):
-            idle.append(backups)
+        with isolate(FailedObject("backups", repository.volume_id)) as has_failed:
+            is_available = records.is_reachable(view, repository) and repository.volume_id not in used_uids
+            if (
+                not has_failed
+                and is_available
+                and not has_just_failed(latest.get(check_lock(repository)), now, RETRY_AFTER)
+            ):
+                idle.append(backups)
     return idle
 
 

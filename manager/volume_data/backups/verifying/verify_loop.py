@@ -1,11 +1,15 @@
 """The leader's loop that verifies backups in the background."""
 
+from collections.abc import Sequence
+from functools import partial
+
 from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition, LimitReached
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import timestamp
 from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.operation import Operation
 from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.volume_data.backups.verifying import compare, damage, verify
@@ -31,6 +35,9 @@ class VerificationLoop(StoreLoop):
     async def begin(self, view: View) -> None:
         self._check_at_s = 0.0
 
+    def retry(self, failed: Sequence[FailedObject]) -> None:
+        self._check_at_s = 0.0
+
     def handle(self, event: Event) -> None:
         obj = event.obj
         if isinstance(obj, Backup) or (isinstance(obj, Operation) and obj.state.ended):
@@ -46,26 +53,36 @@ class VerificationLoop(StoreLoop):
             try:
                 while damage.unmarked(self.store.view):
                     await self.store.update(damage.mark_suspects, reason="damaged backups")
-                check = damage.due_check(self.store.view, timestamp(self.clock.now()), self._doubted_ids)
-                if self._is_comparison_next(check):
-                    await self.store.update(compare.begin_due, reason="comparison")
-                elif check is not None:
-                    self._doubted_ids.discard(await self.store.update(self._begin_check, reason="verification"))
+                await self._begin_next()
             except (FailedPrecondition, LimitReached) as exc:
                 log.warning("the verification of backups has to wait", reason=str(exc))
         self.wake_in(self._check_at_s - self.clock.monotonic())
 
-    def _is_comparison_next(self, check: damage.BackupCheck | None) -> bool:
-        if not self.store.can_store(features.COMPARED_BACKUPS):
-            return False
-        comparison = compare.due_comparison(self.store.view, timestamp(self.clock.now()))
-        return comparison is not None and compare.goes_before(comparison, check)
+    async def _begin_next(self) -> None:
+        """Starts the verification or comparison that is due. If that raises, the next volume takes the turn."""
+        while True:
+            view, now, comparison = self.store.view, timestamp(self.clock.now()), None
+            check = damage.due_check(view, now, self._doubted_ids, self.retries.isolate)
+            if self.store.can_store(features.COMPARED_BACKUPS):
+                comparison = compare.due_comparison(view, now, self.retries.isolate)
+            if comparison is not None and compare.goes_before(comparison, check):
+                with self.retries.isolate(FailedObject("backups", comparison.volume.uid)):
+                    await self.store.update(
+                        partial(compare.begin_due, isolate=self.retries.isolate), reason="comparison"
+                    )
+                    return
+            elif check is not None:
+                with self.retries.isolate(FailedObject("backups", check.backup.repository.volume_id)):
+                    self._doubted_ids.discard(await self.store.update(self._begin_check, reason="verification"))
+                    return
+            else:
+                return
 
     def _begin_check(self, tx: Transaction) -> str:
         """Starts the verification that is due, and returns the ID of its backup. Returns an empty text if none is
         due any more.
         """
-        if (check := damage.due_check(tx.view, tx.now, self._doubted_ids)) is None:
+        if (check := damage.due_check(tx.view, tx.now, self._doubted_ids, self.retries.isolate)) is None:
             return ""
         verify.begin_in_background(tx, check, self._node_id)
         return check.backup.id

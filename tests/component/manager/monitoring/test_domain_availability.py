@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 from msgspec.structs import replace
-from support.status_world import NOW, node, running, service, view_of
+from support.status_world import NOW, checked_status, node, running, service, view_of
 from support.virtual_clock import VirtualClock
 
 from pyswarm.common.docker.labels import DOMAIN_ERRORS_LABEL
@@ -22,7 +22,7 @@ from pyswarm.common.types.usage import STEP_S, RequestCounts, Sample, Used
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status import domain_observer
 from pyswarm.manager.monitoring.status.domain_observer import DomainObserver
-from pyswarm.manager.monitoring.status.report import StatusFacts, swarm_status
+from pyswarm.manager.monitoring.status.report import StatusFacts
 from pyswarm.manager.monitoring.status.services import examine
 from pyswarm.manager.monitoring.usage.ledger import Ledger
 from pyswarm.manager.resources.domains.availability import still_valid
@@ -103,7 +103,7 @@ class Site:
     def problems(self) -> tuple[Problem, ...]:
         view, now = self.view(), timestamp(self.clock.now())
         facts = StatusFacts(now, [examine(view, self.service, now)], availability=self.observer.availability)
-        return swarm_status(view, facts).problems
+        return checked_status(view, facts).problems
 
     def listed_states(self) -> list[str]:
         statuses = DomainStatuses(self.view(), timestamp(self.clock.now()), self.observer.availability)

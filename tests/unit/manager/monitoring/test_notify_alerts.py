@@ -249,3 +249,21 @@ def test_no_url_is_in_a_reply_or_a_log() -> None:
 def test_a_silence_from_a_clock_that_was_ahead_does_not_last() -> None:
     stored = Notifications(silent_until=timestamp(30 * MAX_SILENCE_S))
     assert [stored.is_silent(timestamp(days * MAX_SILENCE_S)) for days in (0, 29, 30)] == [False, True, False]
+
+
+@pytest.mark.parametrize(
+    ("problem", "failed_id"),
+    [
+        (DISK, "swarm/check/nodes"),
+        (FAILING, "service/s/unexamined"),
+        (replace(DOWN, id="swarm/inactive", kind="swarm"), "service/s/unexamined"),
+    ],
+)
+def test_a_problem_whose_check_fails_is_not_resolved(problem: Problem, failed_id: str) -> None:
+    kind = "service" if failed_id.startswith("service/") else "swarm"
+    failed = replace(FAILING, id=failed_id, kind=kind, title="unknown")
+    other = replace(DISK, id="domain/example.org", kind="domain", title="other")
+    leader = Leader()
+    leader.sees(300, problem, other)
+    assert sorted(leader.sees(300, failed)) == ["problem: unknown", "resolved: other"]
+    assert sorted(leader.sees(300)) == sorted([f"resolved: {problem.title}", "resolved: unknown"])

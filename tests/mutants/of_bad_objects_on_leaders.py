@@ -1,0 +1,173 @@
+"""Safeguards that keep an error in the leader's work for one object from harming other objects, or data."""
+
+from safeguard import Mutant, safeguard
+
+_TASKS = "component/manager/tasks/test_bad_objects.py"
+_MAP = "component/manager/cluster/test_map_of_bad_objects.py"
+_STREAMS = "component/manager/tasks/dispatcher/test_bad_tasks.py"
+_VOLUMES = "component/manager/volume_data/test_bad_volumes.py"
+_CHECKS = "component/manager/monitoring/test_failed_checks.py"
+_ALERTS = "unit/manager/monitoring/test_notify_alerts.py"
+
+MUTANTS: tuple[Mutant, ...] = (
+    safeguard(
+        "bad-step-keeps-others-out",
+        "a step that raises keeps only its own service's steps out of a transaction",
+        "ObjectRetries.update_each",
+        "if len(objects) == 1:",
+        "if objects:",
+        _TASKS,
+    ),
+    safeguard(
+        "half-of-a-bad-plan-is-stored",
+        "nothing more is stored for an object that has failed in this round",
+        "ObjectRetries.update_each",
+        "if self._failed_in_round:",
+        "if False:",
+        _TASKS,
+    ),
+    safeguard(
+        "bad-object-is-not-retried",
+        "an object that has failed is tried again without a change",
+        "StoreLoop._run_round",
+        "self.wake_in(delay_s)",
+        "pass",
+        _TASKS,
+    ),
+    safeguard(
+        "changed-bad-object-waits",
+        "a failing object that changes is tried at once",
+        "StoreLoop._follow",
+        "self.retries.changed(event.obj)",
+        "pass",
+        _TASKS,
+    ),
+    safeguard(
+        "change-is-stored-twice",
+        "a change is not repeated after an error that leaves its outcome unknown",
+        "ProposalQueue._send",
+        "not isinstance(exc, PyswarmError)",
+        "False",
+        _TASKS,
+    ),
+    safeguard(
+        "refused-placement-takes-room",
+        "a placement that an error has kept out takes no room",
+        "Scheduler._commit",
+        "self._take_back_failed(batch)",
+        "pass",
+        _TASKS,
+    ),
+    safeguard(
+        "half-placed-task-takes-room",
+        "a task whose placement raises takes no room",
+        "_assign",
+        "snapshot.unplace(task, load.id)",
+        "pass",
+        _TASKS,
+    ),
+    safeguard(
+        "new-leader-deletes-bad-entries",
+        "a new leader keeps the entries in etcd that it cannot compute",
+        "OverlaySync._sync",
+        "await self._start_from_etcd(watch)",
+        "pass",
+        _MAP,
+    ),
+    safeguard(
+        "new-leader-opens-host-port",
+        "a new leader keeps the allow list of a task that it cannot compute",
+        "OverlayMap.start_from",
+        "node.restricted or ()",
+        "()",
+        _MAP,
+    ),
+    safeguard(
+        "emptied-etcd-lacks-entries",
+        "an emptied etcd gets no map that lacks entries",
+        "OverlaySync._start_from_etcd",
+        "not mirror.complete",
+        "False",
+        _MAP,
+    ),
+    safeguard(
+        "ended-task-keeps-its-address",
+        "a task that has ended loses its entries, even if they cannot be computed",
+        "OverlayMap._update_task",
+        " or task.status.state.ended",
+        "",
+        _MAP,
+    ),
+    safeguard(
+        "task-serves-without-protection",
+        "a new task gets no traffic while its service's entry lacks its protection",
+        "OverlayMap._endpoints_of",
+        "task.service_id in self._stale and",
+        "False and",
+        _MAP,
+    ),
+    safeguard(
+        "bad-service-opens-closed-path",
+        "a closed path stays closed until its new service's entry has it",
+        "OverlayMap._update_closed_paths",
+        "if domain in closed",
+        "if False",
+        _MAP,
+    ),
+    safeguard(
+        "bad-task-is-withdrawn",
+        "a task that raises stays in the complete set of its node",
+        "AssignmentSet.next_changes",
+        "None if self.has_sent else stored",
+        "None",
+        _STREAMS,
+    ),
+    safeguard(
+        "half-a-group-fails-over",
+        "a group of synchronous volumes keeps its roles after an error for one of them",
+        "SynchronousLoop._reconcile",
+        "if any(self.retries.has_failed(_as_failed(volume)) for volume in volumes):",
+        "if False:",
+        f"{_VOLUMES}::test_only_the_other_synchronous_volume_fails_over",
+    ),
+    safeguard(
+        "backups-expire-in-unknown-gap",
+        "no backup expires while the gaps in backups cannot be found",
+        "BackupLoop._remove_backups",
+        "has_changed |= await self._follow_gaps(now)",
+        'with self.retries.isolate(FailedObject("step", "gaps")): has_changed |= await self._follow_gaps(now)',
+        f"{_VOLUMES}::test_nothing_expires_while_gaps_cannot_be_found",
+    ),
+    safeguard(
+        "failed-scan-counts-as-done",
+        "a scan of a backup store that has raised is repeated",
+        "BackupCatalog._scan",
+        "except BaseException",
+        "except PyswarmError",
+        f"{_VOLUMES}::test_a_store_is_scanned_again_after_a_bug",
+    ),
+    safeguard(
+        "failed-check-looks-healthy",
+        "a check that raises is an error of the same status",
+        "swarm_status",
+        "found += checks.problems(is_limited=facts.is_limited)",
+        "pass",
+        _CHECKS,
+    ),
+    safeguard(
+        "failed-check-names-other-stacks",
+        "a user who is limited to stacks does not get the error of a check",
+        "Checks.problems",
+        "title if is_limited else",
+        "title if False else",
+        _CHECKS,
+    ),
+    safeguard(
+        "unchecked-problem-is-resolved",
+        "a problem whose check fails is not announced as resolved",
+        "may_be_hidden",
+        " or is_unchecked(alert.id, status.problems)",
+        "",
+        _ALERTS,
+    ),
+)
