@@ -20,6 +20,7 @@ class Loop:
         await asyncio.Event().wait()
 
 
+@pytest.mark.usefixtures("failures")
 async def test_a_leader_begins_its_work_whatever_failed_at_first(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(components, "RESTART_DELAY_S", 0.0)
     failures = [Unavailable("no quorum"), OSError("too many open files"), ValueError("unforeseen")]

@@ -167,7 +167,7 @@ async def test_a_change_that_may_have_arrived_is_not_sent_again(three: TestClust
     """The leader is cut off after it got the change, and replaced."""
     three.raft.reachable.clear()
     before = three.raft.proposed
-    call = three.owner.spawn(three.client(manager=1).create_service(service_spec()), "create")
+    call = asyncio.create_task(three.client(manager=1).create_service(service_spec()))
     await eventually(lambda: three.raft.proposed == before + 1, "the leader has the change")
     three.raft.leader = three.managers[2].seat
     with pytest.raises(OutcomeUnknown, match="may or may not have been stored"):
@@ -200,7 +200,7 @@ async def test_a_client_sends_a_change_to_no_other_manager_when_its_own_dies(thr
     before, (first, second, _) = three.raft.proposed, three.managers
     client = ShorthandClient(first.identity, first.addr, second.addr)
     three.clients.append(client)
-    call = three.owner.spawn(client.create_service(service_spec()), "create")
+    call = asyncio.create_task(client.create_service(service_spec()))
     await eventually(lambda: three.raft.proposed == before + 1, "the leader has the change")
     three.raft.leader = second.seat
     await first.server.stop(grace=None)
@@ -283,7 +283,7 @@ async def test_the_outcome_of_a_node_s_update_is_unknown_when_no_leader_follows(
     node = await three.client().get_node((await three.add_worker()).node_id)
     three.raft.reachable.clear()
     before = three.raft.barriers
-    call = three.owner.spawn(three.client(1).update_node(node.id, node.version.index, node.spec), "update")
+    call = asyncio.create_task(three.client(1).update_node(node.id, node.version.index, node.spec))
     await eventually(lambda: three.raft.barriers > before, "the leader has the change")
     await three.managers[0].server.stop(grace=None)
     three.raft.leader = None
