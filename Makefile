@@ -16,7 +16,7 @@ E2E_FILES = $(shell grep -rL --include='test_*.py' mark.main_job tests/e2e)
 # The other files that run in `test-e2e`. They are chosen by name, so that neither target collects those of the other.
 SLOW_FILES = $(sort $(shell grep -rlFw --include='test_*.py' mark.slow tests))
 COMPONENTS := cli gateway manager agent overlay daemon proto common
-.PHONY: help demo demo-down box test test-e2e test-long test-long-status test-quick test-explore test-project test-systemd test-ssh test-vagrant test-arm test-failover test-names test-upgrade test-upkeep fuzz sim mutants chaos soak check bench bench-compose bench-growth bench-https bench-monitoring bench-move-in bench-network bench-scheduler bench-services bench-store bench-volumes proto docs site screenshot setup venv constraints format
+.PHONY: help demo demo-down box test test-e2e test-long test-long-status test-quick test-explore coverage test-project test-systemd test-ssh test-vagrant test-arm test-failover test-names test-upgrade test-upkeep fuzz sim mutants chaos soak check bench bench-compose bench-growth bench-https bench-monitoring bench-move-in bench-network bench-scheduler bench-services bench-store bench-volumes proto docs site screenshot setup venv constraints format
 
 ##@ Getting started
 
@@ -86,6 +86,10 @@ test-e2e: ## Test the most important use of every other feature on real hosts, a
 
 test-explore: venv ## Run the property tests with new random examples
 	@$(PY) -m pytest tests/unit tests/component -m hypothesis --hypothesis-profile explore -n auto --dist loadgroup
+
+TESTS ?= tests/unit tests/component
+coverage: venv ## Report which lines of the source the unit and component tests run
+	@$(PY) -m pytest $(TESTS) -m "not long" -n $(WORKERS) --dist loadgroup --cov --cov-report=term --cov-report=html
 
 ##@ Long tests (options: docs/contributing/long-tests.md)
 
