@@ -38,7 +38,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "changed-bad-object-waits",
         "a failing object that changes is tried at once",
         "StoreLoop._follow",
-        "self.retries.changed(event.obj)",
+        "self.retries.changed(events)",
         "pass",
         _TASKS,
     ),

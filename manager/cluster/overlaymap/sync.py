@@ -120,8 +120,7 @@ class OverlaySync:
 
     def _apply(self, events: Sequence[Event]) -> None:
         """Updates the map for changes of the store, and for the failing objects that are due."""
-        for event in events:
-            self._retries.changed(event.obj)
+        self._retries.changed(events)
         with self._retries.round() as due:
             self._note(self._map.follow(events, due))
 

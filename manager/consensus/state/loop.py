@@ -115,8 +115,9 @@ class StoreLoop(ABC):
             await self.begin(self.store.view)
             await self._run_round()
             async for batch in watch:
-                for event in (*batch, *watch.drain()):
-                    self.retries.changed(event.obj)
+                events = (*batch, *watch.drain())
+                self.retries.changed(events)
+                for event in events:
                     self.handle(event)
                     await self.slices.pause()
                 await self._run_round()

@@ -9,7 +9,7 @@ object again.
 See docs/design/supervision.md.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from types import TracebackType
 from typing import TypeVar
@@ -18,7 +18,8 @@ from pyswarm.common.errors import NotLeader, OutcomeUnknown, Unavailable
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.failures import FAILURES, LONGEST_PAUSE_S
 from pyswarm.common.types.failures import FailedObject
-from pyswarm.manager.consensus.state.entry import Stored, kind_of
+from pyswarm.manager.consensus.state.entry import kind_of
+from pyswarm.manager.consensus.state.event import Event
 from pyswarm.manager.consensus.state.store import Store
 from pyswarm.manager.consensus.state.transaction import ChangeTooLarge, Transaction
 
@@ -65,10 +66,13 @@ class ObjectRetries:
         """Whether any object waits for another attempt."""
         return bool(self._due_s)
 
-    def changed(self, obj: Stored) -> None:
-        """Makes a failing object due at once, because it has changed in the store."""
-        if self._due_s and (key := FailedObject(kind_of(obj), obj.id)) in self._due_s:
-            self._due_s[key] = self._clock.monotonic()
+    def changed(self, events: Iterable[Event]) -> None:
+        """Makes the failing objects that these changes of the store concern due at once."""
+        if not self._due_s:
+            return
+        for event in events:
+            if (key := FailedObject(kind_of(event.obj), event.obj.id)) in self._due_s:
+                self._due_s[key] = self._clock.monotonic()
 
     def next_in_s(self) -> float | None:
         """Returns the seconds until the next object is due, or None if no object fails."""
