@@ -15,12 +15,15 @@ from pathlib import Path
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.backoff import Backoff
 from pyswarm.common.runtime.child_process import ChildProcess
+from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.parent_pipe import EXIT_DISK_ERROR, EXIT_FATAL, EXIT_IDLE, EXIT_NOT_NOW, REPLACE_SIGNAL
 from pyswarm.common.runtime.process_end import KILLED, read_reason
 
 log = get_logger("children")
 
+#: The events of the log lines about a child that has ended unasked.
+ENDED_EVENT, FATAL_EVENT = "child ended; restarting it", "child cannot run; not restarting it"
 _RESTART_FIRST_S, _RESTART_LONGEST_S = 0.1, 5.0
 #: The delays after errors of the disk, which a restart at once would only meet again.
 _DISK_FIRST_S, _DISK_LONGEST_S = 5.0, 60.0
@@ -30,6 +33,15 @@ _CRASH_LOOP_DELAY_S = 4 * _RESTART_FIRST_S
 _HEALTHY_AFTER_S = 10.0
 #: How long a process may take to end.
 _STOP_TIMEOUT_S = 10.0
+
+
+def process_part(child: str) -> str:
+    """Returns the name of the part that fails while the process ``child`` does not get to run."""
+    return f"{child}.process"
+
+
+def _is_crash(code: int | None) -> bool:
+    return code not in (None, 0, EXIT_NOT_NOW)
 
 
 def _describe_exit(code: int) -> str:
@@ -150,7 +162,7 @@ class Child:
                 return
             if code == EXIT_FATAL:
                 reason = self._last_failure()
-                log.error("child cannot run; not restarting it", child=self.name, reason=reason)
+                log.error(FATAL_EVENT, child=self.name, reason=reason)
                 self._on_fatal(f"the {self.name} cannot run: {reason}")
                 self._on_failed(reason)
                 return
@@ -164,20 +176,27 @@ class Child:
                 continue
             if loop.time() - started > _HEALTHY_AFTER_S:
                 backoff.reset()
+                if _is_crash(code):  # The process has worked since its last failure, so this is a new failure.
+                    FAILURES.succeeded(process_part(self.name))
             if loop.time() - started > _DISK_LONGEST_S:
                 disk_backoff.reset()
             delay_s = (disk_backoff if code == EXIT_DISK_ERROR else backoff).next_s()
-            if code is None:
-                log.warning("child not started", child=self.name, reason=self._not_started, delay_s=delay_s)
-            else:
-                log.warning("child ended; restarting it", child=self.name, exit_code=code, delay_s=delay_s)
-            if code and code != EXIT_NOT_NOW:
-                reason, traceback = self._left_reason()
-                self._on_crashed(reason or _describe_exit(code), traceback)
-            self._on_failed(self.trouble)
+            self._report_end(code, delay_s)
             if delay_s >= _CRASH_LOOP_DELAY_S:
                 self._on_crash_loop(self.trouble)
             await asyncio.sleep(delay_s)
+
+    def _report_end(self, code: int | None, delay_s: float) -> None:
+        """Logs and reports that the process has ended unasked, or could not be started if ``code`` is None."""
+        if code is None:
+            log.warning("child not started", child=self.name, reason=self._not_started, delay_s=delay_s)
+        else:
+            reason, traceback = self._left_reason()
+            reason = reason or _describe_exit(code)
+            log.warning(ENDED_EVENT, child=self.name, exit_code=code, reason=reason, delay_s=delay_s)
+            if _is_crash(code):
+                self._on_crashed(reason, traceback)
+        self._on_failed(self.trouble)
 
     @property
     def trouble(self) -> str:
@@ -190,6 +209,11 @@ class Child:
             return self._not_started
         ended = self._process is not None and not self._process.runs
         return self._last_failure() if ended else ""
+
+    @property
+    def waits_for_disk(self) -> bool:
+        """Whether the process has ended with an error of its disk, and has not been started again yet."""
+        return not self._stopping and self._process is not None and self._process.exit_code == EXIT_DISK_ERROR
 
     def _last_failure(self) -> str:
         """Returns the reason for its failure that the child process wrote to a file before it ended, or else a

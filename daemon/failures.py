@@ -4,7 +4,8 @@
   failure for one service or task is reported at once, so that ``service why`` can show it.
 - A process *keeps crashing* if it has ended unasked three times in ten minutes. A daemon that was asked to stop
   has not crashed, however it ends.
-- The crashes are kept in the run directory, so a reboot forgets them, and a power cut is no crash.
+- The crashes are kept in the run directory, so a reboot forgets them, and a power cut is no crash. They are
+  also forgotten when their file is removed.
 
 See docs/design/supervision.md.
 """
@@ -35,6 +36,8 @@ from pyswarm.common.types.failures import CRASH_WINDOW_S, MAX_FAILURES, Failure,
 
 log = get_logger("daemon")
 
+#: The event of the log line with which a daemon reports the crash of its predecessor.
+CRASHED_EVENT = "the previous daemon has crashed"
 #: So many crashes within ``CRASH_WINDOW_S`` are reported.
 MIN_CRASHES = 3
 _MAX_KEPT_CRASHES = 20
@@ -50,6 +53,11 @@ class Crash(msgspec.Struct, frozen=True):
     at_s: float
     reason: str
     traceback: str = ""
+
+
+def crash_file(run_dir: Path) -> Path:
+    """Returns the file with the last crashes of the host's processes."""
+    return failures_dir(run_dir) / "crashes.json"
 
 
 def repeated_crashes(crashes: Sequence[Crash], now_s: float) -> Iterator[Failure]:
@@ -68,12 +76,12 @@ class HostFailures:
     def __init__(self, run_dir: Path, clock: Clock) -> None:
         self._run_dir = run_dir
         self._clock = clock
-        self._crash_file = failures_dir(run_dir) / "crashes.json"
+        self._crash_file = crash_file(run_dir)
         #: This file exists from the daemon's start until it is asked to stop.
         self._reason_file = reason_file(run_dir, "daemon")
         self._crashes: list[Crash] = []
-        with suppress(OSError, msgspec.DecodeError):
-            self._crashes = msgspec.json.decode(self._crash_file.read_bytes(), type=list[Crash])
+        self._has_unsaved_crashes = False
+        self._load_crashes()
         self._of_children: dict[str, list[FailingPart]] = {}
         self._stopped_manager: Failure | None = None
 
@@ -84,7 +92,7 @@ class HostFailures:
         """
         if strict_path.exists(self._reason_file):
             reason, traceback = read_reason(self._reason_file)
-            log.error("the previous daemon has crashed", reason=reason or KILLED)
+            log.error(CRASHED_EVENT, reason=reason or KILLED)
             self.crashed("daemon", reason or KILLED, traceback)
         with reason_kept_in(self._reason_file):
             yield
@@ -97,11 +105,22 @@ class HostFailures:
     def crashed(self, process: str, reason: str, traceback: str) -> None:
         """Records that ``process`` has crashed."""
         crash = Crash(process, self._clock.now(), one_line(reason, MAX_ERROR_CHARS), traceback)
+        self._load_crashes()
         self._crashes = [*self._crashes, crash][-_MAX_KEPT_CRASHES:]
         try:
             write_json(self._crash_file, self._crashes)
         except OSError as exc:
+            self._has_unsaved_crashes = True
             log.warning("cannot save the list of crashes", reason=exc.strerror)
+        else:
+            self._has_unsaved_crashes = False
+
+    def _load_crashes(self) -> None:
+        """Takes the crashes from their file, unless the file is outdated or cannot be read."""
+        if not self._has_unsaved_crashes:
+            with suppress(OSError, msgspec.DecodeError):
+                saved = self._crash_file.read_bytes() if strict_path.exists(self._crash_file) else b"[]"
+                self._crashes = msgspec.json.decode(saved, type=list[Crash])
 
     def set_manager_stopped(self, reason: str) -> None:
         """Records why this host's manager cannot run and is not started again. An empty ``reason`` clears that."""
@@ -112,6 +131,8 @@ class HostFailures:
     async def follow_children(self) -> None:
         """Reads the failures that the daemon's children share, until it is cancelled."""
         while True:
+            if self._crashes:
+                self._load_crashes()
             self._of_children = {child: read_failing_parts(self._run_dir, child) for child in _CHILDREN}
             await self._clock.sleep(SHARE_INTERVAL_S)
 

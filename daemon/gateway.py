@@ -17,7 +17,7 @@ from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.process_end import reason_file
 from pyswarm.common.system.listener import BACKLOG, bind_socket
 from pyswarm.daemon.addresses import endpoint_of
-from pyswarm.daemon.children import Child
+from pyswarm.daemon.children import Child, process_part
 from pyswarm.daemon.options import DaemonOptions
 from pyswarm.daemon.state import Folders
 
@@ -28,7 +28,7 @@ MANAGER_IDLE_S = 600.0
 
 
 def _note_failure(reason: str) -> None:
-    FAILURES.note("gateway.process", Unavailable(reason))
+    FAILURES.note(process_part("gateway"), Unavailable(reason))
 
 
 class Gateway:

@@ -56,6 +56,11 @@ class ChildProcess:
         """Whether the process has not ended yet."""
         return self._process.returncode is None
 
+    @property
+    def exit_code(self) -> int | None:
+        """The exit code, or None while the process runs."""
+        return self._process.returncode
+
     async def wait(self) -> int:
         """Waits until the process has ended, and returns its exit code."""
         code = await self._process.wait()

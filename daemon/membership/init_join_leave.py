@@ -215,7 +215,7 @@ class NodeService:
         )
         if membership is None:
             return host_info
-        if error:
+        if error or (trouble and current.manager_waits_for_disk):
             state = "error"
         elif current.is_locked:
             state = "locked"

@@ -26,7 +26,7 @@ from pyswarm.common.system import strict_path
 from pyswarm.common.system.durable import remove_tree_durably
 from pyswarm.daemon.certificates.recovery import CertificateRecovery
 from pyswarm.daemon.certificates.renewal import CertificateRenewal
-from pyswarm.daemon.children import Child
+from pyswarm.daemon.children import Child, process_part
 from pyswarm.daemon.failures import HostFailures
 from pyswarm.daemon.hostsettings import HostSettings
 from pyswarm.daemon.managerlock import ManagerLock
@@ -112,6 +112,11 @@ class RunningMembership:
     def runs(self) -> bool:
         """Whether the node's components, such as the agent and the manager, have been started."""
         return self._renewal is not None
+
+    @property
+    def manager_waits_for_disk(self) -> bool:
+        """Whether the manager pauses after an error of its disk, which lasts longer than a command waits."""
+        return self._manager is not None and self._manager.waits_for_disk
 
     @property
     def trouble(self) -> str:
@@ -465,7 +470,7 @@ class RunningMembership:
             self._join_error = f"cannot become a manager yet: {reason}"
             self._report_role_error()
         elif not self.error:
-            FAILURES.note("manager.process", Unavailable(reason))
+            FAILURES.note(process_part("manager"), Unavailable(reason))
 
     async def _clear_join_error(self) -> None:
         """Waits until this node's manager has joined the Raft group, and then clears the error that says why it

@@ -10,8 +10,10 @@ from pathlib import Path
 import pytest
 from support.managers import eventually
 
+from pyswarm.common.runtime.failures import FailureRecord
 from pyswarm.common.runtime.process_end import KILLED
-from pyswarm.daemon.children import Child
+from pyswarm.daemon import children
+from pyswarm.daemon.children import Child, process_part
 
 PROGRAM = """\
 import os, pathlib, signal, sys
@@ -119,3 +121,16 @@ async def test_only_an_end_that_nobody_has_asked_for_is_a_crash(host: Host) -> N
     await host.next_pid()
     await host.child.stop()
     assert host.crashes == [KILLED]
+
+
+async def test_the_crash_of_a_child_that_has_worked_does_not_continue_its_earlier_failure(
+    host: Host, failures: FailureRecord, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    failures.note(process_part("child"), OSError("an earlier crash"))
+    os.kill(await host.next_pid(), signal.SIGKILL)
+    pid = await host.next_pid()
+    assert failures.failing()
+    monkeypatch.setattr(children, "_HEALTHY_AFTER_S", 0.0)
+    os.kill(pid, signal.SIGKILL)
+    await host.next_pid()
+    assert not failures.failing()

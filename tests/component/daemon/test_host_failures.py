@@ -15,7 +15,7 @@ from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.runtime.failures import FORGOTTEN_AFTER_S, FailureRecord
 from pyswarm.common.runtime.shared_failures import read_failing_parts, share_failures
 from pyswarm.common.types.failures import CRASH_WINDOW_S, MAX_FAILURES, FailedObject, FailureKind
-from pyswarm.daemon.failures import FailureMetrics, HostFailures
+from pyswarm.daemon.failures import FailureMetrics, HostFailures, crash_file
 
 
 @pytest.fixture(autouse=True)
@@ -53,6 +53,18 @@ async def test_a_daemon_that_has_crashed_three_times_is_reported_for_ten_minutes
     assert "KeyError: 'a bug'" in (tmp_path / "failures" / "crashes.json").read_text()
     await clock.advance(CRASH_WINDOW_S)
     assert host.current() == ()
+
+
+def test_crashes_are_forgotten_with_their_file_unless_they_could_not_be_saved(tmp_path: Path) -> None:
+    host = HostFailures(tmp_path, VirtualClock())
+    for _ in range(3):
+        crash_file(tmp_path).unlink(missing_ok=True)
+        host.crashed("manager", "a bug", "")
+    assert host.current() == ()
+    host = HostFailures(tmp_path / "no such directory", VirtualClock())
+    for _ in range(3):
+        host.crashed("manager", "a bug", "")
+    assert [failure.crashes for failure in host.current()] == [3]
 
 
 def test_a_requested_restart_is_no_crash(tmp_path: Path) -> None:
