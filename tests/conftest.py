@@ -28,6 +28,7 @@ sys.path[:0] = [str(Path(__file__).parent), str(Path(__file__).parent.parent / "
 
 from support import daemon_warnings, stock_client, tiers  # noqa: E402
 from support.enough import FixtureTeardown  # noqa: E402
+from support.incidents import IncidentWatch  # noqa: E402
 from support.names import NOTES  # noqa: E402
 
 if TYPE_CHECKING:
@@ -41,6 +42,8 @@ SHARED = {
     "mesh_hosts": "hosts",
     "parity_host": "parity",
 }
+#: The files that take minutes although they have few tests. They start first, so that no run ends with them.
+EARLY_FILES = ("test_injected_faults.py",)
 
 # Engines, their helpers and etcd are written in Go. Dozens of them share the processors here, so threads that look
 # for work and frequent garbage collection only cost time: a ninth of what starting a container takes.
@@ -88,6 +91,14 @@ def _no_part_fails(request: pytest.FixtureRequest) -> Iterator[None]:
     yield
     if "failures" not in request.fixturenames and (tracebacks := FAILURES.tracebacks()):
         pytest.fail(f"the part {tracebacks[0].part} has failed:\n{tracebacks[0].text}", pytrace=False)
+
+
+@pytest.fixture(autouse=True)
+def _no_lab_has_incidents() -> Iterator[None]:
+    """A test fails after an exit or a failed part in a lab, unless the test has declared that."""
+    yield
+    if incidents := IncidentWatch.take_from_all_labs():
+        pytest.fail("\n".join(["incidents that no test has declared:", *incidents]), pytrace=False)
 
 
 @pytest.fixture
@@ -140,7 +151,12 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if not hasattr(config, "workerinput"):
         return
     tests_in = Counter(item.path for item in items)
-    items.sort(key=lambda item: (tiers.TIERS.index(tiers.tier_of(item.nodeid)), -tests_in[item.path], item.path))
+
+    def rank(item: pytest.Item) -> tuple[int, bool, int, Path]:
+        tier = tiers.TIERS.index(tiers.tier_of(item.nodeid))
+        return tier, item.path.name not in EARLY_FILES, -tests_in[item.path], item.path
+
+    items.sort(key=rank)
     used: dict[Path, set[str]] = {}
     for path, group in groupby(items, key=lambda item: item.path):
         tests = list(group)

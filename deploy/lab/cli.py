@@ -37,8 +37,8 @@ usage: lab [--name PREFIX] VERB
   nat HOST KIND           put it behind a masquerading router, which takes over its address; it gets 192.168.1.2.
                           KIND is filtering (drops unsolicited packets), open (accepts them itself) or random
                           (chooses random ports)
-  kill HOST daemon|manager|engine|etcd [-SIGNAL]   -KILL by default; waits for the end after KILL and TERM
-  start HOST daemon|engine                         and wait until it answers
+  kill HOST daemon|manager|gateway|engine|etcd [-SIGNAL]   -KILL by default; waits for the end after KILL and TERM
+  start HOST daemon|engine                                 and wait until it answers
   upgrade HOST VERSION    stop its engine and containerd, and start those of a version that --engine takes
   off HOST...             cut their power at one moment; 'up' starts them again, with what was on their disks
   status                  what runs where
@@ -213,8 +213,8 @@ def _nat(lab: Lab, arguments: list[str]) -> int:
 
 def _kill(lab: Lab, arguments: list[str]) -> int:
     what = arguments[1] if len(arguments) > 1 else ""
-    if len(arguments) not in (2, 3) or what not in ("daemon", "manager", "engine", "etcd"):
-        raise LabError("kill HOST daemon|manager|engine|etcd [-SIGNAL]")
+    if len(arguments) not in (2, 3) or what not in ("daemon", "engine", *daemon.CHILDREN):
+        raise LabError("kill HOST daemon|manager|gateway|engine|etcd [-SIGNAL]")
     host = state.find_host(lab, arguments[0])
     number = _signal(arguments[2]) if len(arguments) == 3 else signal.SIGKILL
     _signal_program(host, what, number)

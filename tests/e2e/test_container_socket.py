@@ -1,8 +1,6 @@
 """Containers that mount Docker's socket manage the swarm by it, whatever restarts on their host."""
 
 import http.client
-import os
-import signal
 
 import pytest
 from lab import api
@@ -26,7 +24,7 @@ def test_a_container_with_dockers_socket_manages_the_swarm(cluster: Cluster) -> 
         return len(found)
 
     assert nodes() == 4
-    os.kill(cluster.processes("h2")["gateway"], signal.SIGKILL)
+    cluster.lab.kill("h2", "gateway")
     assert nodes() == 4, "who asks while it restarts is answered after that"
     cluster.lab.kill("h2", "daemon")
     cluster.lab.start("h2", "daemon")

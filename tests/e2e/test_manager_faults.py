@@ -10,7 +10,8 @@ import pytest
 from support.cluster import Cluster
 from support.deadline import Deadline
 from support.env import wait_until
-from support.lab import Lab
+from support.lab import Lab, LabFailure
+from support.raft_damage import damage_log
 
 from pyswarm.common.nodes.ballast import remove_ballast
 
@@ -52,15 +53,8 @@ def store(cluster: Cluster, host: str, name: str) -> subprocess.CompletedProcess
     return cluster.lab.sh(host, "pyswarm", "config", "create", name, "/etc/hostname", check=False)
 
 
-def flip(path: Path, offset: int) -> None:
-    """Damages one byte."""
-    content = bytearray(path.read_bytes())
-    content[offset] ^= 0xFF
-    path.write_bytes(content)
-
-
-def damage_journal(_lab: Lab, folder: Path) -> None:
-    flip(next(iter(sorted(folder.glob("journal-*.log")))), 80)
+def damage_journal(lab: Lab, _folder: Path) -> None:
+    damage_log(lab, "h3")
 
 
 def read_only(lab: Lab, folder: Path) -> None:
@@ -133,17 +127,21 @@ def test_a_manager_with_damaged_data_stops_with_an_error_and_the_others_go_on(
 ) -> None:
     lab, folder = three.lab, raft_folder(three, "h3")
     three.ask = "h2"
-    lab.verb("kill", "h3", "daemon", "-KILL", check=False)  # the previous case left the daemon stopped
-    with kept(folder):
+    with contextlib.suppress(LabFailure):  # the previous case left the daemon stopped
+        lab.kill("h3", "daemon")
+    with kept(folder), lab.causing_incidents("h3"):
         spoil(lab, folder)
         lab.start("h3", "daemon")
         wait_until(lambda: all(text in error_of(three, "h3") for text in said), 20, f"it says {said}")
         assert (Path(lab.socket("h3")).parent / "gateway.pid").exists()
-        assert not (Path(lab.socket("h3")).parent / "manager.pid").exists()
-        refused = lab.sh("h3", "pyswarm", "node", "ls", check=False)
-        assert refused.returncode == 1
-        assert said[0] in refused.stderr
-        assert "\n" not in refused.stderr.strip()
+
+        # On a read-only disk, the manager is started again after each pause.
+        def refusal() -> str:
+            refused = lab.sh("h3", "pyswarm", "node", "ls", check=False)
+            assert refused.returncode == 1
+            return refused.stderr if said[0] in refused.stderr and "manager" not in three.processes("h3") else ""
+
+        assert "\n" not in wait_until(refusal, 60, "a command prints the error").strip()
         log = (lab.datadir / "h3" / "pyswarmd.log").read_text().rpartition('"daemon started"')[2]
         assert log.count("child cannot run") <= 1, "it is not started again and again"
         assert "Traceback" not in log
@@ -171,18 +169,19 @@ def test_a_manager_with_damaged_data_is_repaired_by_the_remedy_in_its_error(
 ) -> None:
     lab = three.lab
     three.ask = "h2"
-    lab.verb("kill", "h3", "daemon", "-KILL", check=False)
+    lab.kill("h3", "daemon")
     spoil(lab, raft_folder(three, "h3"))
-    lab.start("h3", "daemon")
-    wait_until(lambda: said in error_of(three, "h3"), 40, f"it says {said}")
-    if spoil is damage_journal:
-        # A rescue that cannot begin does not affect a working swarm.
-        refused = lab.sh("h3", "pyswarm", "swarm", "init", "--force-new-cluster", check=False)
-        assert refused.returncode == 1
-        assert said in refused.stderr
-        wait_until(lambda: three.node_state("h3") == "ready", 20, "h3 is a node of the swarm as before")
-        assert not (lab.datadir / "h3" / "pyswarm" / "manager" / "force-new-cluster").exists()
-    lab.sh("h2", "pyswarm", "node", "demote", "h3")
+    with lab.causing_incidents("h3"):
+        lab.start("h3", "daemon")
+        wait_until(lambda: said in error_of(three, "h3"), 40, f"it says {said}")
+        if spoil is damage_journal:
+            # A rescue that cannot begin does not affect a working swarm.
+            refused = lab.sh("h3", "pyswarm", "swarm", "init", "--force-new-cluster", check=False)
+            assert refused.returncode == 1
+            assert said in refused.stderr
+            wait_until(lambda: three.node_state("h3") == "ready", 20, "h3 is a node of the swarm as before")
+            assert not (lab.datadir / "h3" / "pyswarm" / "manager" / "force-new-cluster").exists()
+        lab.sh("h2", "pyswarm", "node", "demote", "h3")
     lab.sh("h2", "pyswarm", "node", "promote", "h3")
     wait_until(lambda: is_manager(three, "h3"), 40, "h3 is a manager again")
     assert error_of(three, "h3") == ""

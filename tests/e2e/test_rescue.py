@@ -205,13 +205,14 @@ def test_managers_that_come_back_with_old_data_do_not_form_the_old_swarm(four: C
     lab = four.lab
     wait_until(lambda: four.node_state("h3") == "down", 20, "h3 is given up")
     lab.sh("h1", "docker", "node", "rm", "h3")
-    for host in ("h2", "h3"):
-        lab.start(host, "daemon")
-    # They are a majority of the old swarm. In the new one, h2 is a worker.
-    wait_until(lambda: four.node_state("h2") == "ready", 30, "h2 is ready")
-    wait_until(lambda: not controls(four, "h2"), 20, "h2 is a worker")
-    # h3 is not in the new swarm, and its error says what to do.
-    wait_until(lambda: "left behind" in error_of(four, "h3"), 20, "h3 says that it was left behind")
+    with lab.causing_incidents("h2", "h3"):  # A manager that was left behind stops.
+        for host in ("h2", "h3"):
+            lab.start(host, "daemon")
+        # They are a majority of the old swarm. In the new one, h2 is a worker.
+        wait_until(lambda: four.node_state("h2") == "ready", 30, "h2 is ready")
+        wait_until(lambda: not controls(four, "h2"), 20, "h2 is a worker")
+        # h3 is not in the new swarm, and its error says what to do.
+        wait_until(lambda: "left behind" in error_of(four, "h3"), 20, "h3 says that it was left behind")
     assert "run 'pyswarm swarm leave --force' on this node, then join again" in error_of(four, "h3")
     assert "left behind" in said(four, "h3", "docker", "node", "ls")
     for host in ("h2", "h3"):

@@ -6,6 +6,9 @@ Tests ask for a host's addresses and run commands on it thousands of times, so t
 
 import os
 import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from itertools import product
 from pathlib import Path
 from types import TracebackType
 from typing import Self
@@ -15,12 +18,15 @@ from lab.errors import LabError
 from lab.probe import pings
 from lab.processes import clean_environment, enter
 
+from support.incidents import Incident, IncidentWatch, forget_crashes
 from support.names import own
 
 LAB = Path(__file__).resolve().parents[2] / "deploy" / "lab" / "lab"
 #: The timeouts of the lab tool. They are only meant to end a hang, so they are long enough for any machine.
 UP_LIMIT_S = 300.0
 VERB_LIMIT_S = 180.0
+#: The signals that end a process without its daemon having asked for that.
+_CRASHES = {("daemon", "KILL"), *product(("manager", "gateway"), ("KILL", "TERM"))}
 
 
 class LabFailure(AssertionError):
@@ -41,7 +47,8 @@ def available_engine(version: str) -> str:
 
 
 class Lab:
-    """One lab, by its prefix. As a context manager it takes the lab down on leaving, whatever happened.
+    """One lab, by its prefix. As a context manager it takes the lab down on leaving, whatever happened, and has
+    the lab checked for incidents after each test (``support/incidents.py``).
 
     >>> with Lab("e2e") as lab:
     ...     lab.up(3)
@@ -51,14 +58,19 @@ class Lab:
     def __init__(self, prefix: str) -> None:
         self.prefix = own(prefix)
         self._cut: set[str] = set()
+        self._watch = IncidentWatch(self._names)
 
     def __enter__(self) -> Self:
+        self._watch.begin()
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self.down()
+        try:
+            self._watch.end()
+        finally:
+            self.down()
 
     def verb(
         self, *arguments: str, check: bool = True, timeout_s: float = VERB_LIMIT_S
@@ -76,6 +88,7 @@ class Lab:
     def down(self) -> None:
         """Removes everything of the lab."""
         self.verb("down")
+        self._watch.lab_removed()
 
     def sh(
         self, host: str, *argv: str, check: bool = True, timeout_s: float = VERB_LIMIT_S
@@ -141,11 +154,38 @@ class Lab:
 
     def off(self, *hosts: str) -> None:
         """Cuts the power of hosts at one moment. ``up`` starts them again with what was on their disks."""
+        for host in hosts:
+            self._watch.before_power_cut(self._host(host))
         self.verb("off", *hosts)
 
     def kill(self, host: str, what: str, signal: str = "KILL") -> None:
-        """Signals a host's daemon, manager, engine or etcd. After KILL and TERM, it waits for the end."""
+        """Signals a host's daemon, manager, gateway, engine or etcd. After KILL and TERM, it waits for the end.
+
+        That end is no incident, and the host's earlier crashes are forgotten, so that the status never says that
+        the process keeps crashing.
+        """
+        is_crash = (what, signal) in _CRASHES
+        if is_crash:
+            forget_crashes(self._host(host))
         self.verb("kill", host, what, f"-{signal}")
+        if is_crash:
+            self._watch.expect_kill(self._host(host), what)
+
+    @contextmanager
+    def causing_incidents(self, *hosts: str) -> Iterator[list[Incident]]:
+        """Declares that the block makes processes of these hosts exit, or their parts fail. Yields a list, which
+        has these incidents after the block. The hosts then forget their crashes.
+        """
+        try:
+            with self._watch.declaring([self._host(host) for host in hosts]) as caused:
+                yield caused
+        finally:
+            for host in hosts:
+                forget_crashes(self._host(host))
+
+    def take_incidents(self) -> list[Incident]:
+        """Returns the undeclared incidents since the last call, which then fail no test."""
+        return self._watch.take()
 
     def start(self, host: str, what: str) -> None:
         """Starts a host's daemon or engine, and waits until it answers."""

@@ -7,8 +7,8 @@ from pathlib import Path
 from support.cluster import Cluster, RunningTask
 from support.env import wait_until
 from support.outside import Outside
+from support.visitors import Clients
 from support.volume_commands import pyswarm
-from upkeep.clients import Clients
 
 PORT = 8080
 RECOVERY_TIMEOUT_S = 60.0

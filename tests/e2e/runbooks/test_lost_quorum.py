@@ -25,9 +25,10 @@ def test_the_last_manager_keeps_the_swarm(swarm: CreatedSwarm, page: Runbook) ->
     page.run("pyswarm swarm init")
     pyswarm(swarm, "config", "create", "after", "/etc/hostname")
 
-    lab.up(3)
-    wait_until(lambda: all(map(swarm.has_session, swarm.hosts)), 60, "the former managers have found h1")
-    page.wait("pyswarm node ls")
+    with lab.causing_incidents("h2", "h3"):  # A manager stops if it learns that it was left behind.
+        lab.up(3)
+        wait_until(lambda: all(map(swarm.has_session, swarm.hosts)), 60, "the former managers have found h1")
+        page.wait("pyswarm node ls")
     page.run("pyswarm node promote")
     swarm.wait_etcd()
     assert "Managers 3/3" in page.wait("pyswarm status")

@@ -4,6 +4,7 @@ import pytest
 from support.created_swarm import CreatedSwarm
 from support.env import wait_until
 from support.pki import expired
+from support.raft_damage import damage_log
 from support.runbook import Runbook
 from support.volume_commands import pyswarm
 
@@ -87,12 +88,10 @@ def create_data_volume(swarm: CreatedSwarm) -> None:
 def reset_a_manager(swarm: CreatedSwarm, page: Runbook) -> None:
     lab = swarm.lab
     lab.kill("h2", "daemon")
-    journal = min((lab.datadir / "h2/pyswarm/manager/raft").glob("journal-*.log"))
-    content = bytearray(journal.read_bytes())
-    content[80] ^= 0xFF
-    journal.write_bytes(content)
-    lab.start("h2", "daemon")
-    wait_until(lambda: "is corrupt at offset" in error_of(swarm, "h2"), 60, "h2 reports the damage")
+    damage_log(lab, "h2")
+    with lab.causing_incidents("h2"):
+        lab.start("h2", "daemon")
+        wait_until(lambda: "is corrupt at offset" in error_of(swarm, "h2"), 60, "h2 reports the damage")
     page.run("pyswarm node demote")
     page.run("pyswarm node promote")
     wait_until(lambda: "Managers 3/3" in lab.sh("h2", "pyswarm", "status", check=False).stdout, 60, "h2 manages")

@@ -9,18 +9,16 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from typing import NamedTuple
 
+from pyswarm.overlay.linux.netns import entered
 from support.cluster import Cluster
 from support.requester import TIMEOUT_S
-
-from pyswarm.overlay.linux.netns import entered
-
-_INTERVAL_S = 0.05
 
 
 class Visit(NamedTuple):
     """A request through the published port of ``host``, with either the page that it got or its error."""
 
     began_s: float
+    ended_s: float
     host: str
     page: str = ""
     error: str = ""
@@ -31,7 +29,8 @@ class Clients:
     requests, so the results show exactly when an outage has ended.
     """
 
-    def __init__(self, cluster: Cluster, port: int) -> None:
+    def __init__(self, cluster: Cluster, port: int, interval_s: float = 0.05) -> None:
+        self._interval_s = interval_s
         self._lab, self._hosts, self._port = cluster.lab, cluster.hosts, port
         self._visits: list[Visit] = []
 
@@ -56,9 +55,9 @@ class Clients:
         # The pool's threads inherit this thread's namespace.
         with (
             entered(f"/run/netns/{self._lab.netns('sw')}"),
-            ThreadPoolExecutor(int(TIMEOUT_S / _INTERVAL_S)) as pool,
+            ThreadPoolExecutor(int(TIMEOUT_S / self._interval_s)) as pool,
         ):
-            while not stop.wait(_INTERVAL_S):
+            while not stop.wait(self._interval_s):
                 pool.submit(self._visit, next(hosts))
 
     def _visit(self, host: str) -> None:
@@ -66,6 +65,7 @@ class Clients:
         try:
             with closing(http.client.HTTPConnection(self._lab.ip(host), self._port, TIMEOUT_S)) as connection:
                 connection.request("GET", "/")
-                self._visits.append(Visit(began_s, host, page=connection.getresponse().read().decode().strip()))
+                page = connection.getresponse().read().decode().strip()
+                self._visits.append(Visit(began_s, time.monotonic(), host, page=page))
         except (OSError, http.client.HTTPException) as exc:
-            self._visits.append(Visit(began_s, host, error=repr(exc)))
+            self._visits.append(Visit(began_s, time.monotonic(), host, error=repr(exc)))
