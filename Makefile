@@ -16,7 +16,7 @@ E2E_FILES = $(shell grep -rL --include='test_*.py' mark.main_job tests/e2e)
 # The other files that run in `test-e2e`. They are chosen by name, so that neither target collects those of the other.
 SLOW_FILES = $(sort $(shell grep -rlFw --include='test_*.py' mark.slow tests))
 COMPONENTS := cli gateway manager agent overlay daemon proto common
-.PHONY: help demo demo-down box test test-e2e test-long test-long-status test-quick test-explore coverage test-project test-systemd test-ssh test-vagrant test-arm test-failover test-names test-upgrade test-upkeep fuzz sim mutants chaos soak check bench bench-compose bench-growth bench-https bench-monitoring bench-move-in bench-network bench-scheduler bench-services bench-store bench-volumes proto docs site screenshot setup venv constraints format
+.PHONY: help demo demo-down box test test-e2e test-long test-long-status test-quick test-explore coverage test-project test-systemd test-ssh test-vagrant test-arm test-failover test-names test-upgrade test-upkeep fuzz sim mutants chaos inject soak check bench bench-compose bench-growth bench-https bench-monitoring bench-move-in bench-network bench-scheduler bench-services bench-store bench-volumes proto docs site screenshot setup venv constraints format
 
 ##@ Getting started
 
@@ -147,6 +147,9 @@ mutants: ## Remove one safeguard at a time, and report each removal that its tes
 
 chaos: setup ## Kill and freeze managers, fill their disks and cut them off
 	@$(PY) tests/chaos/run.py $(if $(SECONDS),--seconds $(SECONDS)) $(if $(SEED),--seed $(SEED))
+
+inject: setup ## Make calls fail inside the daemons, managers and gateways, and check that the swarm converges
+	@$(PY) tests/injection/run.py $(if $(SECONDS),--seconds $(SECONDS)) $(SEED)
 
 soak: ## Run a month's use of examples/shop on three managers, and fail if anything keeps growing
 	@deploy/setup.sh debian browser

@@ -21,6 +21,7 @@ PATTERNS = {
     "transports": "e2e/*_data_path* e2e/*_encrypted* e2e/*_routed* e2e/*_nat* e2e/*ruleset* e2e/*_spoofing*",
     "monitoring": "e2e/*_dashboard* e2e/*_events* e2e/*_logs* e2e/*_monitoring* e2e/*_status* e2e/*_usage* "
     "e2e/*_notif*",
+    "supervision": "e2e/*_own_failures*",
     "services": "e2e/*",
     "storage": "integration/*backup* integration/*volume* integration/*replica* integration/*standby*",
     "integration": "integration/*",
@@ -36,6 +37,7 @@ PROGRAMS = {
     "failover": [sys.executable, "tests/failover/run.py"],
     "mutants": [sys.executable, "tests/mutants/run.py"],
     "fuzz": [sys.executable, "tests/fuzz/run.py"],
+    "inject": [sys.executable, "tests/injection/run.py", "--seconds=600", "1", "2", "3"],
     "soak": [sys.executable, "tests/soak/run.py"],
     "upkeep": [sys.executable, "tests/upkeep/run.py"],
     "names": [sys.executable, "tests/discovery/run.py"],

@@ -7,6 +7,11 @@ from contextlib import AbstractContextManager, contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
+from pyswarm.overlay.linux.netns import entered
+from support.cluster import Cluster
+from support.outside import Outside
+from support.volume_commands import pyswarm
+
 
 @contextmanager
 def webhook_at(address: str, netns: AbstractContextManager[Any], receive: Callable[[Any], None]) -> Iterator[str]:
@@ -34,3 +39,13 @@ def webhook_at(address: str, netns: AbstractContextManager[Any], receive: Callab
             yield f"http://{address}:{server.server_port}/hook"
         finally:
             server.shutdown()
+
+
+@contextmanager
+def notifications_of(swarm: Cluster) -> Iterator[list[Any]]:
+    """Has a swarm send its notifications to its lab's switch, and yields the list to which they are added."""
+    received: list[Any] = []
+    switch = entered(f"/run/netns/{swarm.lab.netns('sw')}")
+    with webhook_at(Outside(swarm.lab).addr, switch, received.append) as url:
+        pyswarm(swarm, "notify", "add", "ops", url)
+        yield received

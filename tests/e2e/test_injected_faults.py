@@ -1,0 +1,11 @@
+"""A short round of injected faults. ``make inject`` and ``make test-long PART=inject`` run longer rounds."""
+
+import pytest
+from injection.round import run_round
+
+pytestmark = pytest.mark.e2e
+
+
+@pytest.mark.timeout(1500)
+def test_the_swarm_converges_after_two_minutes_of_faults() -> None:
+    run_round("inj", seed=2, seconds=120)

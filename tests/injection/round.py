@@ -1,0 +1,252 @@
+"""A round of injected faults beside a project in use, and the checks after the faults have ended.
+
+- No daemon has exited. A manager or gateway has exited only for a cause that docs/design/supervision.md lists.
+- Within two minutes the swarm has converged by itself, each feature works again, each loop that ran before the
+  faults runs, and the status has no problem but true warnings about crashes.
+- Nothing is lost that the swarm has confirmed.
+"""
+
+import shutil
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from fnmatch import fnmatch
+from typing import Any
+
+import pytest
+from injection.injector import InjectedSwarm, injected_hosts
+from injection.project import Books
+from injection.protocol import PROCESSES, Exit, FaultKind
+from injection.schedule import schedule
+from support.daemon_warnings import warnings_in
+from support.deadline import Deadline, crowd
+from support.env import require_binary, wait_until
+from support.incidents import Incident
+from support.lab import LabFailure
+from support.repository import ROOT
+from support.volume_commands import pyswarm
+from support.webhook_receiver import notifications_of
+
+from pyswarm.daemon.failures import MIN_CRASHES
+
+CONVERGENCE_TIMEOUT_S = 120.0
+HOSTS = 3
+#: A part that still fails is tried again, and fails again, within this time.
+_QUIET_S = 15.0
+_MOST_WARNINGS = 30
+#: A round of this length meets each kind of fault, except for those whose calls are rare.
+_ALL_KINDS_WITHIN_S = 120.0
+_RARE_KINDS = {FaultKind.DNS}
+
+#: The names of the kept loops that are alive, by host and process.
+Loops = Mapping[tuple[str, str], frozenset[str]]
+
+
+def run_round(prefix: str, seed: int, seconds: float) -> None:
+    """Runs a round in a lab of its own, and prints its figures. The swarm has three managers if the seed is odd,
+    and otherwise one manager and two workers.
+    """
+    require_binary("restic", "btrfs", "rsync")
+    with injected_hosts(prefix, HOSTS, managers=HOSTS if seed % 2 else 1) as swarm, _explained(swarm):
+        swarm.create()
+        swarm.wait_etcd()
+        project = Books(swarm)
+        project.deploy()
+        with project.clients.running(), notifications_of(swarm):
+            project.wait_served()
+            loops, problems = _lasting_loops(swarm), _problems(swarm).keys()
+            with swarm.lab.causing_incidents(*swarm.hosts) as incidents:
+                with project.in_use():
+                    _inject(swarm, seed, seconds)
+                    ended_s, deadline = time.monotonic(), Deadline(CONVERGENCE_TIMEOUT_S)
+                    _say(seed, f"{_fault_figures(swarm)}; {_use_figures(project)}")
+                _wait_for_processes(swarm)
+            exits = [incident for incident in incidents if not incident.part]
+            _say(seed, _incident_figures(incidents))
+            _check_exits(swarm, exits)
+            project.wait_served()
+            _say(seed, f"the project is served {time.monotonic() - ended_s:.0f} s after the faults")
+            _use_features(project)
+            pyswarm(swarm, "notify", "test")
+            _wait_for(lambda: dead_loops(loops, _loops(swarm)), deadline, "dead loops")
+            _wait_for(lambda: _failing_parts(swarm), deadline, "parts that still fail")
+            _wait_for(lambda: _new_problems(swarm, set(problems), exits), deadline, "problems in the status")
+            assert not deadline.is_over, "the swarm has not converged in time"
+            _say(seed, f"converged after {time.monotonic() - ended_s:.0f} s, with a crowd of {crowd():.1f}")
+        project.check_data(most_backups=2 + int(seconds // 120))
+        _check_faults(swarm, seconds)
+        late = swarm.lab.take_incidents()
+        assert not late, "\n".join(["incidents after the faults:", *map(str, late)])
+
+
+def _check_faults(swarm: InjectedSwarm, seconds: float) -> None:
+    """Checks that the injector still reaches the code, which a change of a library could prevent."""
+    if seconds >= _ALL_KINDS_WITHIN_S:
+        faults = swarm.faults()
+        spared = {*PROCESSES, *FaultKind} - _RARE_KINDS - {name for key in faults for name in key}
+        assert not spared, f"no fault was injected for {spared}"
+
+
+def _say(seed: int, text: str) -> None:
+    print(f"seed {seed}: {text}", flush=True)
+
+
+def _inject(swarm: InjectedSwarm, seed: int, seconds: float) -> None:
+    try:
+        for step in schedule(seed, seconds, swarm.hosts, swarm.managers):
+            swarm.follow(step.plans)
+            with _frozen_etcd(swarm, step.frozen_etcd):
+                time.sleep(step.duration_s)
+    finally:
+        swarm.follow({})
+
+
+@contextmanager
+def _frozen_etcd(swarm: InjectedSwarm, host: str) -> Iterator[None]:
+    def send(signal: str) -> None:
+        if host:
+            with suppress(LabFailure):  # The daemon may be restarting etcd.
+                swarm.lab.kill(host, "etcd", signal)
+
+    send("STOP")
+    try:
+        yield
+    finally:
+        send("CONT")
+
+
+def _wait_for_processes(swarm: InjectedSwarm) -> None:
+    """Waits until each process runs and follows the plan without faults."""
+    for host in swarm.hosts:
+        assert "pyswarmd" in swarm.processes(host), f"the daemon of {host} has exited: {swarm.exits(host)[-1:]}"
+    for host in swarm.managers:
+        wait_until(lambda h=host: "manager" in swarm.processes(h), CONVERGENCE_TIMEOUT_S, f"{host} has a manager")
+    _loops(swarm)
+    wait_until(swarm.leader, CONVERGENCE_TIMEOUT_S, "the swarm has a leader")
+
+
+def is_listed_cause(ended: Exit) -> bool:
+    """Returns whether a manager or gateway has ended for a cause that fails closed: its start, or Raft's log."""
+    return ended.process != "daemon" and (not ended.had_started or "RaftStorageError" in ended.errors)
+
+
+def _check_exits(swarm: InjectedSwarm, exits: list[Incident]) -> None:
+    for host in swarm.hosts:
+        known = swarm.exits(host)
+        for ended in known:
+            assert is_listed_cause(ended), f"the {ended.process} of {host} has exited:\n{ended.traceback}"
+        # A process that was killed or has aborted could not tell the injector.
+        seen = [incident for incident in exits if incident.host == host]
+        unexplained = Counter(incident.process for incident in seen) - Counter(ended.process for ended in known)
+        assert not unexplained, "\n".join(["not each of these exits was by an exception:", *map(str, seen)])
+
+
+def _use_features(project: Books) -> None:
+    with ThreadPoolExecutor() as pool:
+        for use in [pool.submit(project.check_new_service), pool.submit(project.back_up_all)]:
+            use.result()
+    project.deploy()
+    project.wait_served()
+
+
+def _loops(swarm: InjectedSwarm) -> Loops:
+    for host in swarm.hosts:
+        swarm.request("GET", "/_ping", host=host)  # This starts a gateway that has ended for lack of use.
+    return {(host, name): report.loops for host in swarm.hosts for name, report in swarm.reports(host).items()}
+
+
+def _lasting_loops(swarm: InjectedSwarm) -> Loops:
+    """Returns the loops that run at two moments, which leaves out kept work that ends."""
+    first, second = _loops(swarm), _loops(swarm)
+    return {key: loops & second[key] for key, loops in first.items()}
+
+
+def dead_loops(before: Loops, after: Loops) -> list[str]:
+    """Returns the loops that no longer run. A loop that ran on all hosts must run on all hosts again. Any other
+    loop, such as the leader's, must run on some host.
+    """
+    dead = []
+    for process in {name for _, name in before}:
+        had = {host: loops for (host, name), loops in before.items() if name == process}
+        has = {host: after.get((host, process), frozenset()) for host in had}
+        everywhere = frozenset.intersection(*had.values())
+        dead += [f"{loop} on {host}" for host in had for loop in everywhere - has[host]]
+        dead += frozenset.union(*had.values()) - everywhere - frozenset.union(*has.values())
+    return dead
+
+
+def _failing_parts(swarm: InjectedSwarm) -> list[str]:
+    return [
+        f"{part} of the {process} on {host}"
+        for host in swarm.hosts
+        for process, report in swarm.reports(host).items()
+        for part, ago_s in report.errors_ago_s.items()
+        if ago_s < _QUIET_S
+    ]
+
+
+def _problems(swarm: InjectedSwarm) -> dict[str, Any]:
+    return {problem["ID"]: problem for problem in swarm.get("/pyswarm/status")["Problems"]}
+
+
+def _new_problems(swarm: InjectedSwarm, earlier: set[str], exits: list[Incident]) -> list[str]:
+    """Returns the problems of the status, except for those from before the faults and true warnings of crashes."""
+    node_ids = {node["Description"]["Hostname"]: node["ID"] for node in swarm.nodes()}
+    crashes = Counter(f"node/{node_ids[incident.host]}/crashes/{incident.process}" for incident in exits)
+    return [
+        f"{problem['Title']} ({problem['Cause']})"
+        for problem_id, problem in _problems(swarm).items()
+        if problem_id not in earlier and crashes[problem_id] < MIN_CRASHES
+        # A failed copy of backups to a second host is tried again only after ten minutes.
+        if not fnmatch(problem_id, "backup/*/copy")
+    ]
+
+
+def _wait_for(faults: Callable[[], list[str]], deadline: Deadline, what: str) -> None:
+    """Waits until ``faults`` returns nothing, and fails with its last result when the deadline is over."""
+    while found := faults():
+        assert not deadline.is_over, "\n".join([f"{what}:", *found])
+        time.sleep(2)
+
+
+def _fault_figures(swarm: InjectedSwarm) -> str:
+    faults = swarm.faults()
+    return f"{faults.total()} faults: " + ", ".join(f"{p} {kind} {n}" for (p, kind), n in sorted(faults.items()))
+
+
+def _use_figures(project: Books) -> str:
+    commands, requests = project.commands, project.requests()
+    activities = sorted({activity for activity, _ in commands})
+    counts = [(name, commands[name, True], commands[name, False]) for name in activities]
+    counts.append(("requests", requests[True], requests[False]))
+    return "succeeded: " + ", ".join(f"{good} of {good + bad} {name}" for name, good, bad in counts)
+
+
+def _incident_figures(incidents: list[Incident]) -> str:
+    parts = {incident.part for incident in incidents} - {""}
+    exits = Counter(f"{incident.process} of {incident.host}" for incident in incidents if not incident.part)
+    return f"{len(parts)} parts have failed; exits: {dict(exits) or 'none'}"
+
+
+@contextmanager
+def _explained(swarm: InjectedSwarm) -> Iterator[None]:
+    """Prints the status, the tasks and the last warnings if the block fails, and keeps all logs in ``.lab``."""
+    try:
+        yield
+    except (Exception, pytest.fail.Exception):
+        lab = swarm.lab
+        script = "timeout 20 pyswarm status; timeout 20 pyswarm stack ps --no-trunc books"
+        warnings = sorted(warnings_in(lab.datadir, 0))[-_MOST_WARNINGS:]
+        print(
+            lab.sh("h1", "sh", "-c", script, check=False).stdout,
+            *(text.partition("\n")[0] for text in warnings),
+            sep="\n",
+        )
+        kept = ROOT / ".lab" / "injection" / lab.prefix
+        for host, files in swarm.files.items():
+            shutil.copytree(files.directory, kept / host, dirs_exist_ok=True)
+            shutil.copy(lab.datadir / host / "pyswarmd.log", kept / host)
+        print(f"the logs of the daemons and of the faults are in {kept}", flush=True)
+        raise
