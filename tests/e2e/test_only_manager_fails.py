@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 from injection.injector import InjectedSwarm, injected_hosts
-from injection.protocol import Bug
+from injection.protocol import InjectedBug
 from support.env import wait_until
 from support.raft_damage import damage_log
 from support.support_archive import files_of, leaks
@@ -14,9 +14,9 @@ from support.volume_commands import pyswarm
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
-FAILING_SYNC = Bug("pyswarm.manager.consensus.raft.disk:Disk.sync", errno=errno.EIO)
-FAILING_PART = Bug("pyswarm.common.runtime.shared_failures:read_failing_parts")
-FAILING_START = Bug("pyswarm.daemon.gateway:Gateway.start")
+FAILING_SYNC = InjectedBug("pyswarm.manager.consensus.raft.disk:Disk.sync", errno=errno.EIO)
+FAILING_PART = InjectedBug("pyswarm.common.runtime.shared_failures:read_failing_parts")
+FAILING_START = InjectedBug("pyswarm.daemon.gateway:Gateway.start")
 
 
 @pytest.fixture(scope="module")

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 from injection.injector import InjectedSwarm, injected_hosts
-from injection.protocol import Bug
+from injection.protocol import InjectedBug
 from prometheus_client.parser import text_string_to_metric_families
 from support.env import wait_until
 from support.raft_damage import damage_log
@@ -19,7 +19,7 @@ from pyswarm.daemon.failures import MIN_CRASHES
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
-BUG = Bug("pyswarm.common.runtime.shared_failures:read_failing_parts")
+BUG = InjectedBug("pyswarm.common.runtime.shared_failures:read_failing_parts")
 #: The host of each kind of failure, the beginning of its title, and a part of its error.
 FAILURES = {
     "part": (

@@ -181,14 +181,13 @@ def test_one_remaining_manager_can_form_a_new_swarm_with_the_remaining_nodes(fou
     on_h1, on_h4 = four.started_at("h1"), four.started_at("h4")
     assert on_h1
     assert on_h4
-    configs = {c["Spec"]["Name"] for c in four.get("/configs?stale=1")}
     for client, option, value in (("pyswarm", "--cert-expiry", "2160h"), ("docker", "--task-history-limit", "5")):
         line = said(four, "h1", client, "swarm", "init", "--force-new-cluster", option, value)
         assert f"{option} cannot be given with --force-new-cluster" in line
     done = lab.sh("h1", "pyswarm", "swarm", "init", "--force-new-cluster")
     assert "is now a manager" in done.stdout
     assert managers(four) == {"h1": "leader"}
-    assert {c["Spec"]["Name"] for c in four.get("/configs")} == configs
+    assert {c["Spec"]["Name"] for c in four.get("/configs")} == {"by-h4", "without-h2"}
     assert works(four, "h1", "rescued")
     wait_until(lambda: four.node_state("h4") == "ready", 15, "the worker is with the new swarm")
     assert {i: at for i, at in four.started_at("h1").items() if i in on_h1} == on_h1

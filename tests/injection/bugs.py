@@ -7,7 +7,7 @@ import sys
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from injection.protocol import Bug
+from injection.protocol import InjectedBug
 
 
 class PlantedBug(Exception):
@@ -18,10 +18,10 @@ class Bugs:
     """The bugs that are planted in this process."""
 
     def __init__(self) -> None:
-        self._bugs: Sequence[Bug] = ()
+        self._bugs: Sequence[InjectedBug] = ()
         self._wrapped: set[str] = set()
 
-    def plant(self, bugs: Sequence[Bug]) -> None:
+    def plant(self, bugs: Sequence[InjectedBug]) -> None:
         """Replaces the bugs. A bug is left out if this process has not imported its module."""
         for function in {bug.function for bug in bugs} - self._wrapped:
             module, _, path = function.partition(":")

@@ -21,7 +21,7 @@ from typing import Any, NoReturn
 
 import uvloop
 from aiohttp.client_proto import ResponseHandler
-from injection.protocol import FaultKind, Plan
+from injection.protocol import FaultKind, FaultPlan
 
 HANG_S, SLOW_ENGINE_S = 25, 5
 _PROGRAMS = ("iptables", "ip6tables", "nft", "ip", "tc", "restic")
@@ -50,7 +50,7 @@ class Dice:
         #: The thread whose calls never fail, because it does the injector's own work.
         self.spared_thread: threading.Thread | None = None
 
-    def follow(self, plan: Plan) -> None:
+    def follow(self, plan: FaultPlan) -> None:
         """Replaces the faults with those of ``plan``."""
         self._random = {kind: random.Random(f"{plan.seed} {self._process} {kind}") for kind in FaultKind}
         self._rates = plan.rates.get(self._process, {})

@@ -11,13 +11,14 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from injection.protocol import Bug, Exit, HostFiles, Plan, Report, replace_file
+from injection.protocol import FaultPlan, HostFiles, InjectedBug, ProcessExit, ProcessReport, replace_file
 from support.cluster import Cluster
 from support.env import require_binary, require_root, wait_until
 from support.lab import Lab
 
 #: The names of the processes, by the names of their pid files.
 _PROCESS_OF = {"pyswarmd": "daemon", "manager": "manager", "gateway": "gateway"}
+_REPORTS = msgspec.json.Decoder(ProcessReport)
 
 
 class InjectedSwarm(Cluster):
@@ -25,47 +26,48 @@ class InjectedSwarm(Cluster):
 
     >>> with injected_hosts("bug", hosts=2, managers=1) as swarm:
     ...     swarm.form()
-    ...     with swarm.planted(Bug("pyswarm.overlay.mesh.plan:plan"), "h2"):
+    ...     with swarm.planted(InjectedBug("pyswarm.overlay.mesh.plan:plan"), "h2"):
     ...         ...
     """
 
     def __init__(self, lab: Lab, hosts: int, managers: int, directory: Path) -> None:
         super().__init__(lab, hosts, managers)
         self.files = {host: HostFiles(directory, host) for host in self.hosts}
-        self._plans: dict[str, Plan] = {}
+        self._plans: dict[str, FaultPlan] = {}
         for files in self.files.values():
             files.directory.mkdir()
         self.follow({})
 
-    def follow(self, plans: Mapping[str, Plan]) -> None:
+    def follow(self, plans: Mapping[str, FaultPlan]) -> None:
         """Gives each host its plan, and ends the faults of the other hosts. The processes follow within 0.2 s."""
         for host in self.hosts:
-            self._set_plan(host, plans.get(host, Plan()))
+            self._set_plan(host, plans.get(host, FaultPlan()))
 
     @contextmanager
-    def planted(self, bug: Bug, *hosts: str) -> Iterator[None]:
+    def planted(self, bug: InjectedBug, *hosts: str) -> Iterator[None]:
         """Plants a bug on these hosts for the duration of the block, beside their other bugs. The test has to
         declare the incidents that the bug causes.
         """
         for host in hosts:
-            self._set_plan(host, Plan(bugs=(*self._plans[host].bugs, bug)))
+            self._set_plan(host, FaultPlan(bugs=(*self._plans[host].bugs, bug)))
             self.reports(host)
         try:
             yield
         finally:
             for host in hosts:
-                self._set_plan(host, Plan(bugs=tuple(other for other in self._plans[host].bugs if other != bug)))
+                others = tuple(other for other in self._plans[host].bugs if other != bug)
+                self._set_plan(host, FaultPlan(bugs=others))
 
-    def reports(self, host: str) -> dict[str, Report]:
+    def reports(self, host: str) -> dict[str, ProcessReport]:
         """Returns a new report of each process that runs on a host. Fails if a process does not answer."""
         self._set_plan(host, self._plans[host])
 
-        def answers() -> dict[str, Report]:
+        def answers() -> dict[str, ProcessReport]:
             pids = {_PROCESS_OF[name]: pid for name, pid in self.processes(host).items() if name in _PROCESS_OF}
             files = {process: self.files[host].report(process) for process in pids}
             if not all(file.exists() for file in files.values()):
                 return {}
-            found = {name: msgspec.json.decode(file.read_bytes(), type=Report) for name, file in files.items()}
+            found = {name: _REPORTS.decode(file.read_bytes()) for name, file in files.items()}
             number = self._plans[host].number
             return (
                 found if all((r.pid, r.plan_number) == (pids[name], number) for name, r in found.items()) else {}
@@ -73,17 +75,17 @@ class InjectedSwarm(Cluster):
 
         return wait_until(answers, 30, f"the event loop of each process on {host} answers", interval_s=0.1)
 
-    def exits(self, host: str) -> list[Exit]:
+    def exits(self, host: str) -> list[ProcessExit]:
         """Returns the ends by an exception of all processes that a host has had."""
-        return msgspec.json.Decoder(Exit).decode_lines(self.files[host].exits.read_bytes())
+        return msgspec.json.Decoder(ProcessExit).decode_lines(self.files[host].exits.read_bytes())
 
     def faults(self) -> Counter[tuple[str, str]]:
         """Returns how many faults were injected on all hosts, by process and kind."""
         lines = [line for files in self.files.values() for line in files.faults.read_text().splitlines()]
         return Counter((process, kind) for _, process, kind, *_ in map(str.split, lines))
 
-    def _set_plan(self, host: str, plan: Plan) -> None:
-        number = self._plans.get(host, Plan()).number + 1
+    def _set_plan(self, host: str, plan: FaultPlan) -> None:
+        number = self._plans.get(host, FaultPlan()).number + 1
         self._plans[host] = msgspec.structs.replace(plan, number=number)
         replace_file(self.files[host].plan, self._plans[host])
 

@@ -28,7 +28,7 @@ sys.path.append(str(Path(__file__).resolve().parents[1]))
 with importing():
     from injection import faults
     from injection.bugs import Bugs
-    from injection.protocol import Exit, FaultKind, HostFiles, Plan, Report, replace_file
+    from injection.protocol import FaultKind, FaultPlan, HostFiles, ProcessExit, ProcessReport, replace_file
 
     from pyswarm.common.runtime.failures import FAILURES
 sys.path.pop()
@@ -90,14 +90,14 @@ class InjectedProcess:
             await original(*args)
             self._has_started = True
 
-    def _read_plan(self) -> Plan:
-        return msgspec.json.decode(self._files.plan.read_bytes(), type=Plan)
+    def _read_plan(self) -> FaultPlan:
+        return msgspec.json.decode(self._files.plan.read_bytes(), type=FaultPlan)
 
-    def _adopt(self, plan: Plan) -> None:
+    def _adopt(self, plan: FaultPlan) -> None:
         self._bugs.plant(plan.bugs)
         self._dice.follow(plan)
 
-    def _follow_plans(self, loop: asyncio.AbstractEventLoop, plan: Plan) -> None:
+    def _follow_plans(self, loop: asyncio.AbstractEventLoop, plan: FaultPlan) -> None:
         reported = None
         while True:
             time.sleep(_POLL_S)
@@ -118,7 +118,7 @@ class InjectedProcess:
 
     def _log_exit(self, error: BaseException) -> None:
         names = tuple(type(cause).__name__ for cause in _causes(error))
-        ended = Exit(self._process, self._has_started, names, "".join(traceback.format_exception(error)))
+        ended = ProcessExit(self._process, self._has_started, names, "".join(traceback.format_exception(error)))
         os.write(self._exit_log, msgspec.json.encode(ended) + b"\n")
 
 
@@ -128,11 +128,11 @@ def _causes(error: BaseException | None) -> Iterator[BaseException]:
         error = error.__cause__
 
 
-async def _report(plan: Plan) -> Report:
+async def _report(plan: FaultPlan) -> ProcessReport:
     tasks = [task.get_name() for task in asyncio.all_tasks() if _name_of(task.get_coro()) == "_keep_running"]
     threads = [t.name for t in threading.enumerate() if _name_of(vars(t).get("_target")) == "keep_running"]
     errors_ago_s = {failing.part: time.monotonic() - failing.last_s for failing in FAILURES.failing()}
-    return Report(os.getpid(), plan.number, frozenset([*tasks, *threads]), errors_ago_s)
+    return ProcessReport(os.getpid(), plan.number, frozenset([*tasks, *threads]), errors_ago_s)
 
 
 def _name_of(function: object) -> str:

@@ -1,7 +1,7 @@
 """The files through which a test and the injected processes of a lab talk to each other.
 
-The test writes a ``Plan`` for each host. Each process follows its host's plan, and answers each new plan with a
-``Report``. The processes also append each fault that they inject, and each ``Exit``, to logs of their host.
+The test writes a plan for each host. Each process follows its host's plan, and answers each new plan with a
+report. The processes also append each fault that they inject, and each exit, to logs of their host.
 """
 
 from enum import StrEnum
@@ -37,7 +37,7 @@ class FaultKind(StrEnum):
     DNS = "dns"
 
 
-class Bug(msgspec.Struct, frozen=True):
+class InjectedBug(msgspec.Struct, frozen=True):
     """Makes ``function``, which is given as ``MODULE:NAME`` or ``MODULE:CLASS.NAME``, raise whenever ``trigger``
     is in the ``repr`` of an argument. It raises an OSError if ``errno`` is set, and otherwise a PlantedBug.
     """
@@ -47,7 +47,7 @@ class Bug(msgspec.Struct, frozen=True):
     errno: int = 0
 
 
-class Plan(msgspec.Struct, frozen=True):
+class FaultPlan(msgspec.Struct, frozen=True):
     """What goes wrong on one host. ``rates`` has the share of calls that fail, by process and kind of fault.
     ``clock_offset_s`` is added to ``time.time`` in all processes. ``number`` grows with each plan.
     """
@@ -55,11 +55,11 @@ class Plan(msgspec.Struct, frozen=True):
     seed: int = 0
     rates: dict[str, dict[FaultKind, float]] = {}
     clock_offset_s: float = 0.0
-    bugs: tuple[Bug, ...] = ()
+    bugs: tuple[InjectedBug, ...] = ()
     number: int = 0
 
 
-class Report(msgspec.Struct, frozen=True):
+class ProcessReport(msgspec.Struct, frozen=True):
     """The state of a process when it took up a plan. ``loops`` are the names of its kept loops that are alive,
     and ``errors_ago_s`` says how long ago each of its failing parts had its last error.
     """
@@ -70,7 +70,7 @@ class Report(msgspec.Struct, frozen=True):
     errors_ago_s: dict[str, float]
 
 
-class Exit(msgspec.Struct, frozen=True):
+class ProcessExit(msgspec.Struct, frozen=True):
     """The end of a process by an exception. ``errors`` are the class names of the exception and of its causes."""
 
     process: str

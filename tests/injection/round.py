@@ -18,12 +18,12 @@ from typing import Any
 import pytest
 from injection.injector import InjectedSwarm, injected_hosts
 from injection.project import Books
-from injection.protocol import PROCESSES, Exit, FaultKind
+from injection.protocol import PROCESSES, FaultKind, ProcessExit
 from injection.schedule import schedule
 from support.daemon_warnings import warnings_in
 from support.deadline import Deadline, crowd
 from support.env import require_binary, wait_until
-from support.incidents import Incident
+from support.incidents import LabIncident
 from support.lab import LabFailure
 from support.repository import ROOT
 from support.volume_commands import pyswarm
@@ -127,12 +127,12 @@ def _wait_for_processes(swarm: InjectedSwarm) -> None:
     wait_until(swarm.leader, CONVERGENCE_TIMEOUT_S, "the swarm has a leader")
 
 
-def is_listed_cause(ended: Exit) -> bool:
+def is_listed_cause(ended: ProcessExit) -> bool:
     """Returns whether a manager or gateway has ended for a cause that fails closed: its start, or Raft's log."""
     return ended.process != "daemon" and (not ended.had_started or "RaftStorageError" in ended.errors)
 
 
-def _check_exits(swarm: InjectedSwarm, exits: list[Incident]) -> None:
+def _check_exits(swarm: InjectedSwarm, exits: list[LabIncident]) -> None:
     for host in swarm.hosts:
         known = swarm.exits(host)
         for ended in known:
@@ -191,7 +191,7 @@ def _problems(swarm: InjectedSwarm) -> dict[str, Any]:
     return {problem["ID"]: problem for problem in swarm.get("/pyswarm/status")["Problems"]}
 
 
-def _new_problems(swarm: InjectedSwarm, earlier: set[str], exits: list[Incident]) -> list[str]:
+def _new_problems(swarm: InjectedSwarm, earlier: set[str], exits: list[LabIncident]) -> list[str]:
     """Returns the problems of the status, except for those from before the faults and true warnings of crashes."""
     node_ids = {node["Description"]["Hostname"]: node["ID"] for node in swarm.nodes()}
     crashes = Counter(f"node/{node_ids[incident.host]}/crashes/{incident.process}" for incident in exits)
@@ -224,7 +224,7 @@ def _use_figures(project: Books) -> str:
     return "succeeded: " + ", ".join(f"{good} of {good + bad} {name}" for name, good, bad in counts)
 
 
-def _incident_figures(incidents: list[Incident]) -> str:
+def _incident_figures(incidents: list[LabIncident]) -> str:
     parts = {incident.part for incident in incidents} - {""}
     exits = Counter(f"{incident.process} of {incident.host}" for incident in incidents if not incident.part)
     return f"{len(parts)} parts have failed; exits: {dict(exits) or 'none'}"

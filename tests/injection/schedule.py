@@ -12,7 +12,7 @@ from itertools import islice, product
 from typing import NamedTuple
 
 import msgspec
-from injection.protocol import PROCESSES, FaultKind, Plan
+from injection.protocol import PROCESSES, FaultKind, FaultPlan
 
 PHASE_S, OUTAGE_S = 10.0, 3.0
 MAX_CLOCK_OFFSET_S = 90.0
@@ -35,15 +35,15 @@ _RATES_OF_CHILDREN = _RATES | {FaultKind.DESCRIPTORS: 0.1, FaultKind.ENGINE: 0.3
 _WRONG_CLOCK_SHARE, _FROZEN_ETCD_SHARE = 0.15, 0.2
 
 
-class Step(NamedTuple):
+class FaultStep(NamedTuple):
     """The plan of each host for ``duration_s``. ``frozen_etcd`` is the host whose etcd is frozen, or empty."""
 
     duration_s: float
-    plans: dict[str, Plan]
+    plans: dict[str, FaultPlan]
     frozen_etcd: str = ""
 
 
-def schedule(seed: int, seconds: float, hosts: Sequence[str], managers: Sequence[str]) -> Iterator[Step]:
+def schedule(seed: int, seconds: float, hosts: Sequence[str], managers: Sequence[str]) -> Iterator[FaultStep]:
     """Yields the steps of a round, which is rounded to whole phases."""
     choice = random.Random(seed)
     turns = {key: _in_turns(choice) for key in product(hosts, PROCESSES)}
@@ -55,11 +55,11 @@ def schedule(seed: int, seconds: float, hosts: Sequence[str], managers: Sequence
             rates = {process: {kind: _rate(process, kind) for kind in kinds[process]} for process in PROCESSES}
             is_clock_wrong = choice.random() < _WRONG_CLOCK_SHARE
             offset_s = choice.uniform(-MAX_CLOCK_OFFSET_S, MAX_CLOCK_OFFSET_S) if is_clock_wrong else 0.0
-            plans[host] = Plan(choice.getrandbits(32), rates, offset_s)
+            plans[host] = FaultPlan(choice.getrandbits(32), rates, offset_s)
         frozen_etcd = choice.choice(managers) if choice.random() < _FROZEN_ETCD_SHARE else ""
-        yield Step(PHASE_S - OUTAGE_S, plans, frozen_etcd)
+        yield FaultStep(PHASE_S - OUTAGE_S, plans, frozen_etcd)
         host = choice.choice(hosts)
-        yield Step(OUTAGE_S, plans | {host: _with_outage(plans[host], next(outages))})
+        yield FaultStep(OUTAGE_S, plans | {host: _with_outage(plans[host], next(outages))})
 
 
 def _rate(process: str, kind: FaultKind) -> float:
@@ -72,6 +72,6 @@ def _in_turns(choice: random.Random) -> Iterator[FaultKind]:
         yield from choice.sample(list(FaultKind), len(FaultKind))
 
 
-def _with_outage(plan: Plan, kind: FaultKind) -> Plan:
+def _with_outage(plan: FaultPlan, kind: FaultKind) -> FaultPlan:
     rates = {process: of_process | {kind: 1.0} for process, of_process in plan.rates.items()}
     return msgspec.structs.replace(plan, rates=rates)

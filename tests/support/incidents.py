@@ -26,7 +26,7 @@ from pyswarm.daemon.failures import CRASHED_EVENT, crash_file
 _CODES_AFTER_A_SIGNAL = (-signal.SIGKILL, 0, -signal.SIGTERM)
 
 
-class Incident(NamedTuple):
+class LabIncident(NamedTuple):
     """The failure of a process's ``part``, or the exit of the process if ``part`` is empty."""
 
     host: str
@@ -41,18 +41,18 @@ class Incident(NamedTuple):
         return f"{self.host}: {what}: {self.text}"
 
 
-def incident_in(host: str, said: dict[str, Any]) -> Incident | None:
+def incident_in(host: str, said: dict[str, Any]) -> LabIncident | None:
     """Returns the incident that a line of a daemon's log reports, if it reports an incident."""
     event = said["event"]
     if event == LOG_EVENT:
-        return Incident(host, said["component"], said.get("exception") or said["reason"], said["part"])
+        return LabIncident(host, said["component"], said.get("exception") or said["reason"], said["part"])
     if event == CRASHED_EVENT:
-        return Incident(host, "daemon", said["reason"], is_signalled=said["reason"] == KILLED)
+        return LabIncident(host, "daemon", said["reason"], is_signalled=said["reason"] == KILLED)
     if event == FATAL_EVENT:
-        return Incident(host, said["child"], said["reason"])
+        return LabIncident(host, said["child"], said["reason"])
     if event == ENDED_EVENT and (code := said["exit_code"]) != EXIT_NOT_NOW:
         text = f"exit code {code}: {said.get('reason', '')}"
-        return Incident(host, said["child"], text, is_signalled=code in _CODES_AFTER_A_SIGNAL)
+        return LabIncident(host, said["child"], text, is_signalled=code in _CODES_AFTER_A_SIGNAL)
     return None
 
 
@@ -69,9 +69,9 @@ class IncidentWatch:
         self._expected_kills = Counter[tuple[str, str]]()
         #: The hosts whose daemon was found dead. Their next daemon reports the same exit again.
         self._found_dead: set[str] = set()
-        self._found: list[Incident] = []
+        self._found: list[LabIncident] = []
         #: The list that gets a host's incidents while a test declares them.
-        self._declared: dict[str, list[Incident]] = {}
+        self._declared: dict[str, list[LabIncident]] = {}
 
     def begin(self) -> None:
         """Has the lab checked after each test."""
@@ -98,10 +98,10 @@ class IncidentWatch:
         self._found_dead.discard(host.name)
 
     @contextmanager
-    def declaring(self, hosts: Sequence[names.LabHost]) -> Iterator[list[Incident]]:
+    def declaring(self, hosts: Sequence[names.LabHost]) -> Iterator[list[LabIncident]]:
         """Yields a list that gets the hosts' incidents during the block, so that ``take`` does not return them."""
         self._read_all()
-        declared: list[Incident] = []
+        declared: list[LabIncident] = []
         outer, self._declared = self._declared, self._declared | {host.name: declared for host in hosts}
         try:
             yield declared
@@ -109,7 +109,7 @@ class IncidentWatch:
             self._read_all()
             self._declared = outer
 
-    def take(self) -> list[Incident]:
+    def take(self) -> list[LabIncident]:
         """Returns the unexpected incidents of all hosts since the last call."""
         if not self._has_ended:
             self._read_all()
@@ -136,7 +136,7 @@ class IncidentWatch:
         for host in known_hosts(self._lab):
             self._read(host)
 
-    def _logged(self, host: names.LabHost) -> list[Incident]:
+    def _logged(self, host: names.LabHost) -> list[LabIncident]:
         found = []
         for line in self._new_lines(host):
             try:
@@ -158,14 +158,14 @@ class IncidentWatch:
         self._read_bytes[host.name] += len(whole_lines)
         return whole_lines.splitlines()
 
-    def _dead_daemon(self, host: names.LabHost) -> list[Incident]:
+    def _dead_daemon(self, host: names.LabHost) -> list[LabIncident]:
         """Returns the exit of a daemon that nothing has started again, which no log mentions."""
         file = reason_file(host.run_dir, "daemon")
         if host.name in self._found_dead or recorded_pid(host, "pyswarmd") or not file.exists():
             return []
         self._found_dead.add(host.name)
         text = "\n".join(read_reason(file)).strip()
-        return [Incident(host.name, "daemon", text or KILLED, is_signalled=not text)]
+        return [LabIncident(host.name, "daemon", text or KILLED, is_signalled=not text)]
 
 
 def forget_crashes(host: names.LabHost) -> None:

@@ -18,7 +18,7 @@ from lab.errors import LabError
 from lab.probe import pings
 from lab.processes import clean_environment, enter
 
-from support.incidents import Incident, IncidentWatch, forget_crashes
+from support.incidents import IncidentWatch, LabIncident, forget_crashes
 from support.names import own
 
 LAB = Path(__file__).resolve().parents[2] / "deploy" / "lab" / "lab"
@@ -172,7 +172,7 @@ class Lab:
             self._watch.expect_kill(self._host(host), what)
 
     @contextmanager
-    def causing_incidents(self, *hosts: str) -> Iterator[list[Incident]]:
+    def causing_incidents(self, *hosts: str) -> Iterator[list[LabIncident]]:
         """Declares that the block makes processes of these hosts exit, or their parts fail. Yields a list, which
         has these incidents after the block. The hosts then forget their crashes.
         """
@@ -183,7 +183,7 @@ class Lab:
             for host in hosts:
                 forget_crashes(self._host(host))
 
-    def take_incidents(self) -> list[Incident]:
+    def take_incidents(self) -> list[LabIncident]:
         """Returns the undeclared incidents since the last call, which then fail no test."""
         return self._watch.take()
 

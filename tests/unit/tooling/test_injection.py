@@ -5,7 +5,7 @@ import sys
 from itertools import product
 from pathlib import Path
 
-from injection.protocol import PROCESSES, Exit, FaultKind
+from injection.protocol import PROCESSES, FaultKind, ProcessExit
 from injection.round import dead_loops, is_listed_cause
 from injection.schedule import schedule
 from support.repository import ROOT
@@ -16,7 +16,7 @@ _TRY_EACH_KIND = """
 import os, socket, sqlite3, subprocess, sys, threading, time
 sys.path.append("tests")
 from injection import faults
-from injection.protocol import Plan
+from injection.protocol import FaultPlan
 from pyswarm.overlay.linux.rtnetlink import RouteSocket
 
 calls = {
@@ -33,15 +33,15 @@ os.symlink("/bin/true", f"{sys.argv[1]}/tc")
 dice = faults.Dice("daemon", lambda kind, what: None)
 faults.install(dice)
 for kind, call in calls.items():
-    dice.follow(Plan(rates={"manager": {kind: 1.0}}))
+    dice.follow(FaultPlan(rates={"manager": {kind: 1.0}}))
     call()
-    dice.follow(Plan(rates={"daemon": {kind: 1.0}}))
+    dice.follow(FaultPlan(rates={"daemon": {kind: 1.0}}))
     try:
         call()
     except Exception:
         print(kind)
 now_s = time.time()
-dice.follow(Plan(clock_offset_s=-90))
+dice.follow(FaultPlan(clock_offset_s=-90))
 if time.time() < now_s:
     print("clock")
 """
@@ -73,7 +73,7 @@ def test_a_loop_may_move_with_the_leader_but_not_end() -> None:
 
 
 def test_only_a_start_and_the_raft_log_may_end_a_child() -> None:
-    assert is_listed_cause(Exit("gateway", False, ("OSError",), ""))
-    assert is_listed_cause(Exit("manager", True, ("RaftStorageError", "OSError"), ""))
-    assert not is_listed_cause(Exit("manager", True, ("OSError",), ""))
-    assert not is_listed_cause(Exit("daemon", False, ("OSError",), ""))
+    assert is_listed_cause(ProcessExit("gateway", False, ("OSError",), ""))
+    assert is_listed_cause(ProcessExit("manager", True, ("RaftStorageError", "OSError"), ""))
+    assert not is_listed_cause(ProcessExit("manager", True, ("OSError",), ""))
+    assert not is_listed_cause(ProcessExit("daemon", False, ("OSError",), ""))
