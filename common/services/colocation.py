@@ -25,6 +25,10 @@ The callers differ on purpose:
 from collections.abc import Callable, Iterable, Set
 from typing import TypeVar
 
+from pyswarm.common.docker.labels import PROJECT_LABEL
+from pyswarm.common.types import Service
+from pyswarm.common.types.service import ServiceExtras
+
 #: A position in a list, or a named tuple such as a slot. Members are sorted, so that the result is deterministic.
 Member = TypeVar("Member", bound=int | tuple[str, int])
 
@@ -64,3 +68,28 @@ def find_group(
                 unvisited += sorted(linked - members)
                 members.update(linked)
     return sorted(members)
+
+
+#: The value of ``volume_placement`` with which tasks do not follow their data.
+FREE = "free"
+
+
+def follows(extras: ServiceExtras) -> bool:
+    """Returns whether the service's tasks stay on the node with their data, as they do without
+    ``--volume-placement free``.
+    """
+    return extras.volume_placement != FREE
+
+
+def follows_by_name(service: Service | None) -> bool:
+    """Returns whether all tasks of the service go to the swarm's one volume of each name that they mount.
+
+    That holds for the services of Compose projects, unless a service is global, has ``--volume-placement free``,
+    or has more replicas than one host may run. Those services have a separate volume on each host.
+    """
+    if service is None or PROJECT_LABEL not in service.spec.labels:
+        return False
+    spec = service.spec
+    if spec.mode.is_global or not follows(spec.pyswarm):
+        return False
+    return not needs_several_hosts(spec.replicas, spec.task_template.placement.max_replicas)

@@ -24,7 +24,7 @@ from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.volumes.started_empty import empty_start_warnings
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.tasks.orchestrator.commit import commit_steps
-from pyswarm.manager.tasks.orchestrator.plan_stopped import restart_steps, started
+from pyswarm.manager.tasks.orchestrator.features.stopped import restart_steps, started
 from pyswarm.manager.tasks.orchestrator.schedule import resumed
 from pyswarm.proto.control import calls
 from pyswarm.proto.queries import SIGNAL_CONTAINER

@@ -70,8 +70,8 @@ from pyswarm.manager.resources.zones.secrets import require_no_zone_secret
 from pyswarm.manager.tasks.images import ImageCopies
 from pyswarm.manager.tasks.images.foreign import use_of
 from pyswarm.manager.tasks.images.survey import PlatformSurvey
+from pyswarm.manager.tasks.orchestrator.features.stopped import started
 from pyswarm.manager.tasks.orchestrator.plan_rollback import replaced_spec, rolling_back, updated
-from pyswarm.manager.tasks.orchestrator.plan_stopped import started
 from pyswarm.manager.tasks.orchestrator.schedule import first_status, next_iteration, not_started, updated_status
 from pyswarm.manager.tasks.orchestrator.trial import is_on_trial
 from pyswarm.manager.tasks.orchestrator.version_watch import continues_watch

@@ -277,7 +277,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "dependency-of-another-stack",
         "waiting tasks report nothing of another stack's service",
-        "Orchestrator._find",
+        "_with_tasks",
         "find_dependency(view, dependent.spec, name)",
         "view.services.by_name(name)",
         "component/manager/tasks/orchestrator/test_dependencies.py",

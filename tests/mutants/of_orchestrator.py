@@ -323,9 +323,9 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "versions-in-any-order",
         "a service gets a new version after its dependencies",
-        "Orchestrator._plan_tasks",
-        "waiting = waits_for_versions(view, service)",
-        "pass",
+        "awaited_services",
+        "waits_for_versions(view, service)",
+        '""',
         "component/manager/tasks/orchestrator/test_version_watch.py::test_services_get_a_version_in_the_order_of_their_dependencies",
     ),
 )

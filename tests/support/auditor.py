@@ -9,6 +9,7 @@ from collections import Counter
 from typing import TypeVar
 
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.services.colocation import follows
 from pyswarm.common.services.stop_reasons import GROUP_ELSEWHERE, NETWORK_ENDED, SIDECAR_UNFIT
 from pyswarm.common.types import (
     SECOND_NS,
@@ -24,7 +25,6 @@ from pyswarm.common.types import (
 from pyswarm.common.types.task import MADE_BY_REBALANCE
 from pyswarm.manager.consensus.state import Event, Store, StoreLoop, View
 from pyswarm.manager.resources.volume_records import named_volumes
-from pyswarm.manager.resources.volume_records.mounts import follows
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
 from pyswarm.manager.tasks.orchestrator.move import MOVED, NOT_MOVED

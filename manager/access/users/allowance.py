@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import PermissionDenied
+from pyswarm.common.services.colocation import follows
 from pyswarm.common.types import Service, User, Volume
 from pyswarm.common.types.conversion import CONVERSION, ConversionData
 from pyswarm.common.types.volume import VolumeSettings
@@ -23,7 +24,6 @@ from pyswarm.manager.access.users.visibility import stacks_in_words
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.managed import volumes_of_slot
-from pyswarm.manager.resources.volume_records.mounts import follows
 
 #: For how many slots of a service the names of volumes are worked out. Each further slot counts as if it had
 #: volumes of its own.

@@ -24,6 +24,7 @@ from pyswarm.common.docker.secrets_configs import file_uses, key_of
 from pyswarm.common.docker.volume_drivers import is_off_host_disk
 from pyswarm.common.errors import NotFound, PermissionDenied
 from pyswarm.common.services.drill_labels import check_command
+from pyswarm.common.services.sidecars import sharing_network
 from pyswarm.common.types import (
     Config,
     Domain,
@@ -48,7 +49,6 @@ from pyswarm.manager.consensus.state import Stored, Transaction, View
 from pyswarm.manager.consensus.state.references import file_object, users_of
 from pyswarm.manager.resources.fileversions.following import followed
 from pyswarm.manager.resources.volume_records.groups import group_of
-from pyswarm.manager.resources.volume_records.sidecars import sharing_network
 
 #: The permission that lets an operator's services use the swarm's own credentials for registries.
 LOGINS = "registry-login"

@@ -5,12 +5,12 @@ from collections.abc import Callable
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.labels import DOMAIN_LABEL, STACK_LABEL
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
+from pyswarm.common.services.sidecars import owner_name, same_stack, why_no_owner
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import ServiceSpec
 from pyswarm.manager.access.users.isolation import is_named_for_stack, isolated_stacks
 from pyswarm.manager.access.users.rights import possible_specs
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.resources.volume_records.sidecars import owner_name, same_stack, why_no_owner
 
 
 def check_sidecar(spec: ServiceSpec, spec_of: Callable[[str], ServiceSpec | None]) -> None:

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from pyswarm.common.command_lines import command_line, quoted_command
 from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound
+from pyswarm.common.services.colocation import follows
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Node, Service, Volume, VolumeClaim, VolumeInfo, VolumeQuery
 from pyswarm.common.types.hosts import PathState
@@ -35,7 +36,7 @@ from pyswarm.manager.resources.volume_records.copies import (
 from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
 from pyswarm.manager.resources.volume_records.groups import group_of
 from pyswarm.manager.resources.volume_records.links import is_acceptable
-from pyswarm.manager.resources.volume_records.mounts import claim_of, follows
+from pyswarm.manager.resources.volume_records.mounts import claim_of
 from pyswarm.manager.resources.volume_records.outdated import forget_copy, outdated_on
 from pyswarm.manager.resources.volume_records.presence import as_inspected, inspect_paths
 from pyswarm.manager.resources.volume_records.relocation import with_other_data

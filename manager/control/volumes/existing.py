@@ -14,6 +14,7 @@ from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL, VOLUME_LABE
 from pyswarm.common.docker.ownership import COMPOSE_PROJECT_LABEL
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.security.origin import ORIGIN
+from pyswarm.common.services.colocation import follows
 from pyswarm.common.text import abridged
 from pyswarm.common.types import (
     Service,
@@ -33,7 +34,7 @@ from pyswarm.manager.control.validate.thread import run_check
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.claims import put_volume, volumes_named
 from pyswarm.manager.resources.volume_records.dataset import Dataset
-from pyswarm.manager.resources.volume_records.mounts import follows, named_volumes, volume_id
+from pyswarm.manager.resources.volume_records.mounts import named_volumes, volume_id
 from pyswarm.manager.resources.volume_records.ownership import as_found
 from pyswarm.manager.tasks.scheduler.constraints import fits, readable
 from pyswarm.proto.queries import LIST_VOLUMES

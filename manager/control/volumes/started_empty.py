@@ -15,6 +15,7 @@ from pyswarm.common.docker.labels import PROJECT_LABEL, SOURCE_LABEL, STACK_LABE
 from pyswarm.common.docker.templates import has_template
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
+from pyswarm.common.services.colocation import follows_by_name
 from pyswarm.common.types import Service, ServiceSpec, Volume, timestamp
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.copies import TrashEntry
@@ -28,7 +29,6 @@ from pyswarm.manager.control.validate.thread import run_check
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.resources.volume_records.deletions import short_ref
-from pyswarm.manager.resources.volume_records.locations import follows_by_name
 from pyswarm.manager.resources.volume_records.mounts import mounts_of_volume, stand_in
 from pyswarm.manager.resources.volume_records.naming import display_names
 from pyswarm.manager.resources.volume_records.outdated import removed_volumes

@@ -5,7 +5,7 @@
 - A slot is linked to the volumes that its next task would mount, and through them to other slots. That does not
   hold for a service with ``--volume-placement free``.
 - It is linked to the slot with the same number in each service with which it shares a network namespace.
-- It is linked to all slots of a Traefik in front of its service, if ``proxies.py`` keeps the two services
+- It is linked to all slots of a Traefik in front of its service, if ``traefik_links.py`` keeps the services
   together.
 
 Global services have no such links. Groups are not stored. So a volume that is no longer mounted has left its
@@ -18,13 +18,13 @@ from functools import cached_property, partial
 from typing import NamedTuple, Protocol, TypeVar
 
 from pyswarm.common.docker.templates import has_template
-from pyswarm.common.services.colocation import find_group
+from pyswarm.common.services.colocation import find_group, follows, follows_by_name
+from pyswarm.common.services.sidecars import owner_name, same_stack
+from pyswarm.common.services.traefik_links import proxy_links
 from pyswarm.common.types import Service, Task, Volume, VolumeSpec
 from pyswarm.manager.resources.volume_records.image_mounts import with_image_volumes
-from pyswarm.manager.resources.volume_records.locations import Namesakes, follows_by_name
-from pyswarm.manager.resources.volume_records.mounts import follows, named_volumes
-from pyswarm.manager.resources.volume_records.proxies import proxy_links
-from pyswarm.manager.resources.volume_records.sidecars import owner_name, same_stack
+from pyswarm.manager.resources.volume_records.locations import Namesakes
+from pyswarm.manager.resources.volume_records.mounts import named_volumes
 
 T_co = TypeVar("T_co", covariant=True)
 

@@ -5,17 +5,12 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import TypeVar
 
 from pyswarm.common.command_lines import option, quoted_command
+from pyswarm.common.services.colocation import follows_by_name
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Service, Task, Volume, VolumeSpec
 from pyswarm.common.types.volume import TaskVolume
 from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.resources.volume_records.dataset import Dataset
-from pyswarm.manager.resources.volume_records.locations import (
-    Location,
-    Namesakes,
-    follows_by_name,
-    follows_data,
-    needs_data,
-)
+from pyswarm.manager.resources.volume_records.locations import Location, Namesakes, follows_data, needs_data
 from pyswarm.manager.resources.volume_records.managed import as_requested, managed_volumes
 from pyswarm.manager.resources.volume_records.mounts import named_volumes, volume_id
 

@@ -16,27 +16,12 @@ from typing import NamedTuple
 
 from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
 from pyswarm.common.docker.templates import has_template
-from pyswarm.common.services.colocation import needs_several_hosts
+from pyswarm.common.services.colocation import follows, follows_by_name, needs_several_hosts
 from pyswarm.common.types import Service, Task, Volume, VolumeClaim, VolumeSpec
 from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.resources.volume_records.dataset import Dataset
-from pyswarm.manager.resources.volume_records.mounts import follows
 from pyswarm.manager.resources.volume_records.ownership import FindService
-
-
-def follows_by_name(service: Service | None) -> bool:
-    """Returns whether all tasks of the service go to the swarm's one volume of each name that they mount.
-
-    That holds for the services of Compose projects, unless a service is global, has ``--volume-placement free``,
-    or has more replicas than one host may run. Those services have a separate volume on each host.
-    """
-    if service is None or PROJECT_LABEL not in service.spec.labels:
-        return False
-    spec = service.spec
-    if spec.mode.is_global or not follows(spec.pyswarm):
-        return False
-    return not needs_several_hosts(spec.replicas, spec.task_template.placement.max_replicas)
 
 
 def follows_data(task: Task, find: FindService) -> bool:

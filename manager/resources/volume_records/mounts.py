@@ -22,22 +22,14 @@ from pyswarm.common.docker.recorded_paths import PATHS_LABEL, decode_paths, is_w
 from pyswarm.common.docker.templates import TemplateValues, has_template
 from pyswarm.common.docker.volume_drivers import is_off_host_disk
 from pyswarm.common.ids import ID_LENGTH, base36
-from pyswarm.common.types import Service, ServiceExtras, ServiceSpec, Task, VolumeClaim, VolumeSpec
+from pyswarm.common.services.colocation import follows
+from pyswarm.common.types import Service, ServiceSpec, Task, VolumeClaim, VolumeSpec
 from pyswarm.common.types.container import Mount
 
 #: Made-up values with which the template in a volume's name is filled in, to see which fields it reads.
 _SAMPLE_VALUES = TemplateValues(service_id="s", service_name="s", task_slot="1")
 #: The fields of templates that differ from one task of a slot to the next.
 _OF_ONE_TASK = frozenset({".Task.ID", ".Task.Name"})
-#: The value of ``volume_placement`` with which tasks do not follow their data.
-FREE = "free"
-
-
-def follows(extras: ServiceExtras) -> bool:
-    """Returns whether the service's tasks stay on the node with their data, as they do without
-    ``--volume-placement free``.
-    """
-    return extras.volume_placement != FREE
 
 
 def keeps_data(service: Service) -> bool:

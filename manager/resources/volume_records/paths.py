@@ -27,6 +27,7 @@ from pyswarm.common.docker.recorded_paths import (
 )
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.ids import new_id
+from pyswarm.common.services.colocation import follows_by_name
 from pyswarm.common.types import Service, ServiceSpec, Task, Volume, VolumeClaim, VolumeSpec
 from pyswarm.common.types.copies import SetAsideReason
 from pyswarm.common.types.volume import Obstacle, VolumeSettings
@@ -35,7 +36,6 @@ from pyswarm.common.volumes.settings import with_options
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.claims import is_same_slot, put_volume
 from pyswarm.manager.resources.volume_records.dataset import DataCondition, Dataset
-from pyswarm.manager.resources.volume_records.locations import follows_by_name
 from pyswarm.manager.resources.volume_records.managed import with_mount_settings, without_former_cache
 from pyswarm.manager.resources.volume_records.mounts import innermost, unrecorded_binds, volume_id
 from pyswarm.manager.resources.volume_records.ownership import with_stacks

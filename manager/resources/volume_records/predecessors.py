@@ -10,12 +10,12 @@
 from msgspec.structs import replace
 
 from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
+from pyswarm.common.services.colocation import follows_by_name
 from pyswarm.common.types import Task, Volume, VolumeSpec
 from pyswarm.common.types.copies import Predecessor
 from pyswarm.common.types.volume import RemovedVolume
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.dataset import Dataset
-from pyswarm.manager.resources.volume_records.locations import follows_by_name
 from pyswarm.manager.resources.volume_records.outdated import removed_volumes
 from pyswarm.manager.resources.volume_records.removed import backed_up_uids
 

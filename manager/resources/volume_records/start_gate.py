@@ -20,7 +20,7 @@ from functools import cached_property
 
 from pyswarm.common.docker.databases import database_mounts
 from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
-from pyswarm.common.services.colocation import needs_several_hosts
+from pyswarm.common.services.colocation import follows, needs_several_hosts
 from pyswarm.common.types import Service, Task, Volume, VolumeSpec
 from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.consensus.state import View
@@ -28,7 +28,7 @@ from pyswarm.manager.resources.volume_records.claims import volumes_named
 from pyswarm.manager.resources.volume_records.copies import remedies
 from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.locations import is_in_use, is_per_node
-from pyswarm.manager.resources.volume_records.mounts import claim_of, follows, named_volumes, volume_id
+from pyswarm.manager.resources.volume_records.mounts import claim_of, named_volumes, volume_id
 from pyswarm.manager.resources.volume_records.stopped import stopped_volumes, why_held
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.ids import ID_LENGTH, base36, new_id
+from pyswarm.common.services.colocation import follows_by_name
 from pyswarm.common.types import Task, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.replication import Replication
@@ -19,7 +20,7 @@ from pyswarm.common.types.volume import RemovedVolume
 from pyswarm.common.volumes.epochs import epoch_label
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.dataset import Dataset
-from pyswarm.manager.resources.volume_records.locations import follows_by_name, follows_data
+from pyswarm.manager.resources.volume_records.locations import follows_data
 
 _LINEAGE_CHARS, _GENERATION_CHARS = 12, 4
 _GENERATIONS: int = 36**_GENERATION_CHARS

@@ -13,6 +13,7 @@ from pyswarm.common.compatibility import features
 from pyswarm.common.docker.image_volumes import named_mount
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.ids import new_id
+from pyswarm.common.services.colocation import follows_by_name
 from pyswarm.common.types import Volume, VolumeClaim, VolumeSpec
 from pyswarm.common.types.copies import SetAside, TrashEntry
 from pyswarm.common.types.volume import VolumeSettings
@@ -20,7 +21,6 @@ from pyswarm.common.volumes.settings import BTRFS
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.claims import release_volume, volumes_named
 from pyswarm.manager.resources.volume_records.dataset import Dataset
-from pyswarm.manager.resources.volume_records.locations import follows_by_name
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.predecessors import in_place_of, successor_of
 from pyswarm.manager.resources.volume_records.removed import is_entry_of, removed_with, undelete_record

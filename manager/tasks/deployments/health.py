@@ -26,7 +26,7 @@ from pyswarm.common.types.deployment import Deployment, DeploymentState
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.tasks.deployments.snapshot import as_recorded
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean
-from pyswarm.manager.tasks.orchestrator.plan_dependencies import is_met
+from pyswarm.manager.tasks.orchestrator.features.dependencies import is_met
 from pyswarm.manager.tasks.orchestrator.plan_rollback import COMPLETED, UPDATING, is_active, is_halted
 
 

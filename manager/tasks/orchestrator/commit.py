@@ -49,8 +49,8 @@ from pyswarm.manager.tasks.orchestrator.actions import (
     TaskAction,
     WaitFor,
 )
+from pyswarm.manager.tasks.orchestrator.dirty import domain_port_of
 from pyswarm.manager.tasks.orchestrator.past_failures import failures_up_to
-from pyswarm.manager.tasks.orchestrator.plan_domain_port import domain_port_of
 from pyswarm.manager.tasks.orchestrator.rollback import note_version, roll_back
 from pyswarm.manager.tasks.orchestrator.start_terms import may_start_slowly, must_listen
 

@@ -52,3 +52,13 @@ def is_clean(service: Service, task: Task, node: Node | None) -> bool:
         return set(template.placement.constraints) < set(task.spec.placement.constraints)
     required = constraints.readable(template.placement.constraints)
     return required is None or constraints.fits(required, node)
+
+
+def domain_port_of(service: Service) -> int | None:
+    """Returns the port to which the swarm's HTTPS proxy sends requests for the service's new tasks, or None if the
+    service is served under no domain name.
+
+    The port 0 stands for the only TCP port that the image exposes, or else 80. Single domains can name other
+    ports.
+    """
+    return service.endpoint.domain_port if service.endpoint.domains else None

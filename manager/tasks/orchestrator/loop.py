@@ -13,39 +13,33 @@ from msgspec.structs import replace
 
 from pyswarm.common.compatibility import features
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.services.rollback_notes import ROLLED_BACK
 from pyswarm.common.services.stop_reasons import GROUP_ELSEWHERE, SIDECAR_UNFIT
 from pyswarm.common.types import Node, NodeState, Service, Task, TaskState, timestamp
 from pyswarm.common.types.failures import FailedObject
-from pyswarm.manager.access.users.isolation import find_dependency
 from pyswarm.manager.consensus.state import MAX_CHANGES, Event, Store, StoreLoop, View
 from pyswarm.manager.consensus.state.isolation import owner_of
-from pyswarm.manager.resources.volume_records.sidecars import owner_name, same_stack
-from pyswarm.manager.tasks.orchestrator.actions import VOLUME_ADOPTED, Plan, RollBack, Step
+from pyswarm.manager.tasks.orchestrator.actions import VOLUME_ADOPTED, Plan, Step
 from pyswarm.manager.tasks.orchestrator.commit import commit_steps, tasks_of
-from pyswarm.manager.tasks.orchestrator.dependents import Dependents
 from pyswarm.manager.tasks.orchestrator.drain import drains_start_first, is_leaving
-from pyswarm.manager.tasks.orchestrator.fitness import Fitness, overbooked
-from pyswarm.manager.tasks.orchestrator.plan import plan_removed, plan_service, plan_touched
-from pyswarm.manager.tasks.orchestrator.plan_dependencies import (
-    is_gated,
-    next_extra_wait_end,
-    waits_after_recovery,
-    waits_for,
+from pyswarm.manager.tasks.orchestrator.features.dependents import Dependents
+from pyswarm.manager.tasks.orchestrator.features.order import (
+    awaited_services,
+    next_wait_end,
+    plan_from_other_services,
+    plan_service,
 )
-from pyswarm.manager.tasks.orchestrator.plan_rollback import is_active
-from pyswarm.manager.tasks.orchestrator.plan_sidecar import plan_sidecar
-from pyswarm.manager.tasks.orchestrator.plan_slots import NONE_OMITTED, OmittedSlots
-from pyswarm.manager.tasks.orchestrator.recovery_order import (
+from pyswarm.manager.tasks.orchestrator.features.recovery_order import (
     gate_dependent,
     is_failing_dependent,
     is_new_recovery,
-    renewal_steps,
-    waits_for_recovery,
 )
+from pyswarm.manager.tasks.orchestrator.features.sidecar import owner_names
+from pyswarm.manager.tasks.orchestrator.fitness import Fitness, overbooked
+from pyswarm.manager.tasks.orchestrator.plan import plan_removed, plan_touched
+from pyswarm.manager.tasks.orchestrator.plan_rollback import is_active
+from pyswarm.manager.tasks.orchestrator.plan_slots import NONE_OMITTED, OmittedSlots
 from pyswarm.manager.tasks.orchestrator.timers import PlanTimers
 from pyswarm.manager.tasks.orchestrator.update_progress import GROUP_WAIT_S, UpdateProgress
-from pyswarm.manager.tasks.orchestrator.version_order import dependency_gone_back, waits_for_versions
 from pyswarm.manager.tasks.scheduler.platforms import PlatformNeeds
 
 #: A plan of a whole service, or of its rolling update, is made in a thread if it covers more tasks or slots than
@@ -299,10 +293,10 @@ class Orchestrator(StoreLoop):
         self._owners.pop(service_id, None)
         if service is None:
             return plan_removed(tasks)
-        if steps := self._plan_sidecar(service, tasks):
-            return Plan(steps)
+        if names := owner_names(service, tasks):
+            self._owners[service_id] = names
         # The end is found first, so that it is not missed if it passes while the plan is made.
-        end = next_extra_wait_end(service, partial(self._find, service), timestamp(self.clock.now()))
+        end = next_wait_end(view, service, timestamp(self.clock.now()))
         plan = await self._plan_tasks(service, tasks, NONE_OMITTED)
         if service_id not in self._owners:
             self._keep_progress(UpdateProgress(service), plan)
@@ -324,16 +318,9 @@ class Orchestrator(StoreLoop):
         limited = service.spec.task_template.placement.max_replicas > 0
         nodes = _nodes_of(view, None if service.spec.mode.is_global or limited else tasks)
         (now_s, since_s), evicted = self._times(), self._overbooked_task_ids()
-        if dependency := dependency_gone_back(view, service, timestamp(now_s)):
-            return Plan((Step(service, (RollBack(f"{ROLLED_BACK}: its dependency {dependency} went back"),)),))
-        if waits_after_recovery(service):
-            if renewals := renewal_steps(view, service, timestamp(now_s)):
-                return Plan(tuple(renewals))
-            waiting = waits_for_recovery(view, service, timestamp(now_s))
-        else:
-            waiting = waits_for(service, partial(self._find, service), timestamp(now_s))
-        if not waiting and not is_gated(service):
-            waiting = waits_for_versions(view, service)
+        if (of_features := plan_from_other_services(view, service, tasks, timestamp(now_s))) is not None:
+            return of_features
+        waiting = awaited_services(view, service, timestamp(now_s))
         plan = partial(
             plan_service,
             service,
@@ -352,24 +339,6 @@ class Orchestrator(StoreLoop):
             return plan()
         # The function is pure, and is given immutable objects and private copies, so any thread may run it.
         return await asyncio.to_thread(plan)
-
-    def _plan_sidecar(self, service: Service, tasks: Sequence[Task]) -> tuple[Step, ...]:
-        """Returns the steps that replace tasks of a sidecar so that they stay with its owner's tasks. Returns no
-        steps for other services.
-
-        It also records which services the sidecar uses, so that their changes have it planned again.
-        """
-        used = (task.spec.pyswarm.network_service for task in tasks if task.is_wanted)
-        if not (names := {owner_name(service.spec), *used} - {""}):
-            return ()
-        self._owners[service.id] = names
-        view = self.store.view
-        owner_tasks: list[Task] = []
-        for name in names:
-            owner = view.services.by_name(name)
-            if owner and same_stack(service.spec.labels, owner):
-                owner_tasks += view.tasks.by_service(owner.id)
-        return plan_sidecar(service, tasks, owner_tasks)
 
     def _plan_slots(self, service_id: str, slots: Iterable[int | str]) -> Plan | None:
         """Returns the plan for only these slots of a service that matched its spec when it was last planned, or
@@ -416,14 +385,6 @@ class Orchestrator(StoreLoop):
             self._leading_since_s = now_s
         self._last_s = now_s
         return now_s, self._leading_since_s
-
-    def _find(self, dependent: Service, name: str) -> tuple[Service, Sequence[Task]] | None:
-        """Returns the service that ``dependent`` depends on under this name, with its tasks, or None if there is
-        none.
-        """
-        view = self.store.view
-        service = find_dependency(view, dependent.spec, name)
-        return (service, view.tasks.by_service(service.id)) if service is not None else None
 
     def _mark_dependents(self, name: str) -> None:
         """Queues for planning the services that wait for the named service as a dependency, and those that run in

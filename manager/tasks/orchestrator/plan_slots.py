@@ -41,8 +41,8 @@ from pyswarm.manager.tasks.orchestrator.capacity import ServiceCapacity
 from pyswarm.manager.tasks.orchestrator.details import changes_of, end_of, times
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
+from pyswarm.manager.tasks.orchestrator.gates import is_gated
 from pyswarm.manager.tasks.orchestrator.move import move_among
-from pyswarm.manager.tasks.orchestrator.plan_dependencies import is_gated
 from pyswarm.manager.tasks.scheduler.requirements import host_ports
 
 #: About how many held tasks of one replicated service get a changed ``waiting_for`` text each second, at most.

@@ -5,12 +5,12 @@ from collections.abc import AsyncIterator, Iterable, Iterator
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import require_format
 from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.services.traefik_links import proxy_links
 from pyswarm.common.types import NodeState, Service, Task, TaskState
 from pyswarm.common.types.rebalance import TaskMove
 from pyswarm.common.types.task import MADE_BY_REBALANCE
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.consensus.state.loop import Slices
-from pyswarm.manager.resources.volume_records.proxies import proxy_links
 from pyswarm.manager.tasks.orchestrator.actions import CreateTask, Step
 from pyswarm.manager.tasks.orchestrator.commit import carry_out
 from pyswarm.manager.tasks.orchestrator.plan_slots import grouped

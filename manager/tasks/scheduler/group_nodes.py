@@ -8,13 +8,13 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 
 from pyswarm.common.docker.labels import PORT_HOST_LABEL, PROJECT_LABEL, STACK_LABEL
+from pyswarm.common.services.sidecars import owner_name
+from pyswarm.common.services.traefik_links import is_proxy
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Node, Service, Task, Volume
 from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.groups import Group, Groups, Slot
 from pyswarm.manager.resources.volume_records.index import why_closed
-from pyswarm.manager.resources.volume_records.proxies import is_proxy
-from pyswarm.manager.resources.volume_records.sidecars import owner_name
 from pyswarm.manager.tasks.scheduler.filters import Filter
 from pyswarm.manager.tasks.scheduler.group_filters import GroupFilters
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad, NodeLoad

@@ -9,9 +9,9 @@ from typing import Protocol
 
 from msgspec.structs import replace
 
+from pyswarm.common.services.sidecars import has_network, same_stack, why_no_owner
 from pyswarm.common.services.stop_reasons import AWAITS_NETWORK
 from pyswarm.common.types import Service, Task, TaskState
-from pyswarm.manager.resources.volume_records.sidecars import has_network, same_stack, why_no_owner
 
 
 class _Services(Protocol):

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from pyswarm.common.compatibility.node_formats import templated
 from pyswarm.common.docker.secrets_configs import FileKey
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.services.sidecars import has_network
 from pyswarm.common.services.stop_reasons import GROUP_ELSEWHERE, SIDECAR_UNFIT
 from pyswarm.common.types import Cluster, Config, Network, Node, Secret, Service, Task, TaskState, Volume
 from pyswarm.common.types.backup import Backup
@@ -26,7 +27,6 @@ from pyswarm.manager.resources.volume_records import VolumeIndex, keep
 from pyswarm.manager.resources.volume_records.copies import remedies
 from pyswarm.manager.resources.volume_records.groups import Groups
 from pyswarm.manager.resources.volume_records.outdated import outdated_paths
-from pyswarm.manager.resources.volume_records.sidecars import has_network
 from pyswarm.manager.resources.volume_records.start_gate import StartGate
 from pyswarm.manager.resources.volume_records.stopped import stopped_volumes, why_held
 from pyswarm.manager.tasks.scheduler.filters import facts_of

@@ -11,8 +11,8 @@ from pyswarm.manager.consensus.state.taskhistory import given_up
 from pyswarm.manager.resources.volume_records.groups import group_of
 from pyswarm.manager.resources.volume_records.relocation import move_record, relocated
 from pyswarm.manager.resources.volume_records.stopped import tasks_using
+from pyswarm.manager.tasks.orchestrator.features.recovery_order import start_in_order
 from pyswarm.manager.tasks.orchestrator.plan_rollback import with_new_deadline
-from pyswarm.manager.tasks.orchestrator.recovery_order import start_in_order
 from pyswarm.manager.tasks.orchestrator.replacement import replace_tasks
 
 _REASON = "failover of its volume"

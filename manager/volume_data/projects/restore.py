@@ -28,8 +28,8 @@ from pyswarm.common.types.service import ServiceStop
 from pyswarm.manager.consensus.state import MAX_CHANGES, Transaction, View
 from pyswarm.manager.consensus.state.statuses import is_on_live_node
 from pyswarm.manager.resources.volume_records.ownership import NO_STACK, stacks_in, stacks_label
-from pyswarm.manager.tasks.orchestrator.plan_stopped import started
-from pyswarm.manager.tasks.orchestrator.recovery_order import start_in_order
+from pyswarm.manager.tasks.orchestrator.features.recovery_order import start_in_order
+from pyswarm.manager.tasks.orchestrator.features.stopped import started
 from pyswarm.manager.tasks.orchestrator.schedule import resumed
 from pyswarm.manager.volume_data.backups.restoring import replacement
 from pyswarm.manager.volume_data.backups.restoring.replacement_plan import ReplacementPlan

@@ -27,6 +27,7 @@ from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.host_paths import may_hold_data
 from pyswarm.common.docker.labels import HOST_LABEL, STACK_LABEL
 from pyswarm.common.nodes.engine_support import needs_of, refusal
+from pyswarm.common.services.sidecars import owner_name
 from pyswarm.common.services.stop_reasons import NOT_RESTARTED
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Node, Service, Task, TaskState
@@ -37,7 +38,6 @@ from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
 from pyswarm.manager.resources.volume_records.groups import Group, Slot, left_behind, next_task
 from pyswarm.manager.resources.volume_records.mounts import named_volumes, unrecorded_binds
 from pyswarm.manager.resources.volume_records.paths import inclusion
-from pyswarm.manager.resources.volume_records.sidecars import owner_name
 from pyswarm.manager.resources.volume_records.states import set_aside_of
 from pyswarm.manager.resources.volume_records.stranded import down_since
 from pyswarm.manager.tasks.images.holders import holders, is_local

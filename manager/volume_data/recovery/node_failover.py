@@ -32,7 +32,7 @@ from pyswarm.manager.consensus.state.taskhistory import given_up
 from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.resources.volume_records.mismatches import restore_warnings
 from pyswarm.manager.resources.volume_records.mounts import named_volumes, volume_id
-from pyswarm.manager.tasks.orchestrator.recovery_order import start_in_order
+from pyswarm.manager.tasks.orchestrator.features.recovery_order import start_in_order
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.restoring import restore
 from pyswarm.manager.volume_data.operations import failover, steps

@@ -11,6 +11,7 @@ from pyswarm.common.compatibility.node_formats import require_format
 from pyswarm.common.docker.volume_drivers import local_options
 from pyswarm.common.drbd.replication_network import REPLICATION_PORTS
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, LimitReached
+from pyswarm.common.services.colocation import follows
 from pyswarm.common.types import Service, Volume
 from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.common.volumes.settings import own_options, with_options
@@ -20,7 +21,6 @@ from pyswarm.manager.resources.volume_records.copies import remedies
 from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.groups import group_of, left_behind
 from pyswarm.manager.resources.volume_records.managed import changed_options, volumes_of_slot
-from pyswarm.manager.resources.volume_records.mounts import follows
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.roles.nodes import why_incapable, why_no_room
 from pyswarm.manager.volume_data.synchronous import hosts

@@ -5,6 +5,7 @@ not applied to that standby. Pure.
 from collections.abc import Iterable, Iterator
 
 from pyswarm.common.command_lines import option, quoted_command
+from pyswarm.common.services.colocation import follows
 from pyswarm.common.types import Service, Volume, VolumeSpec
 from pyswarm.common.volumes.settings import is_sync
 from pyswarm.manager.consensus.state import View
@@ -13,7 +14,7 @@ from pyswarm.manager.resources.volume_records.copies import volume_ref
 from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.groups import group_of, next_task
 from pyswarm.manager.resources.volume_records.image_mounts import with_image_volumes
-from pyswarm.manager.resources.volume_records.mounts import follows, named_volumes
+from pyswarm.manager.resources.volume_records.mounts import named_volumes
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
 
 

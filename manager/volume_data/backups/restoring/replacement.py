@@ -43,7 +43,7 @@ from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.outdated import with_own_copy
 from pyswarm.manager.resources.volume_records.states import set_aside_of
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
-from pyswarm.manager.tasks.orchestrator.recovery_order import start_in_order
+from pyswarm.manager.tasks.orchestrator.features.recovery_order import start_in_order
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.restoring import restore
 from pyswarm.manager.volume_data.backups.restoring.replacement_plan import ReplacementPlan, require_name_free

@@ -103,7 +103,7 @@ async def test_an_update_whose_step_raises_stops_no_task(swarm: Swarm, monkeypat
     ("part", "target"),
     [
         ("orchestrator", "tasks.orchestrator.loop.Orchestrator._task_change_matters"),
-        ("orchestrator", "tasks.orchestrator.dependents.Dependents.change"),
+        ("orchestrator", "tasks.orchestrator.features.dependents.Dependents.change"),
         ("versions", "tasks.orchestrator.follower.followed"),
     ],
 )

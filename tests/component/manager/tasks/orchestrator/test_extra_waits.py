@@ -23,7 +23,7 @@ from pyswarm.common.types import (
     timestamp,
 )
 from pyswarm.common.types.service import ReplicatedMode
-from pyswarm.manager.tasks.orchestrator.plan_dependencies import describe_unmet, waits_for
+from pyswarm.manager.tasks.orchestrator.features.dependencies import describe_unmet, waits_for
 
 STARTING = TaskStatus(state=TaskState.STARTING, container_status=ContainerStatus(pid=7))
 CRASHED = TaskStatus(state=TaskState.FAILED, container_status=ContainerStatus(exit_code=1))

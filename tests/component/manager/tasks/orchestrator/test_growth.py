@@ -40,7 +40,7 @@ from pyswarm.manager.control.services import ServiceChanges
 from pyswarm.manager.control.stack_check import StackCheck
 from pyswarm.manager.control.validate.specs import check_service
 from pyswarm.manager.tasks.dispatcher.assignments import AssignmentSet
-from pyswarm.manager.tasks.orchestrator.plan import plan_service
+from pyswarm.manager.tasks.orchestrator.features.order import plan_service
 from pyswarm.overlay.dns.answers import ClusterNames
 
 pytestmark = pytest.mark.slow

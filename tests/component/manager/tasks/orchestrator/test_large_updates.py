@@ -16,7 +16,7 @@ from support.user import User
 from pyswarm.common.types import SECOND_NS, NodeAvailability, RestartPolicy, Service, Task, TaskState, UpdateConfig
 from pyswarm.manager.tasks.orchestrator import loop
 from pyswarm.manager.tasks.orchestrator.actions import Plan
-from pyswarm.manager.tasks.orchestrator.plan import plan_service
+from pyswarm.manager.tasks.orchestrator.features.order import plan_service
 from pyswarm.manager.tasks.orchestrator.plan_slots import NONE_OMITTED
 
 pytestmark = pytest.mark.slow

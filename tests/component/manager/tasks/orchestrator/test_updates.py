@@ -29,7 +29,7 @@ from pyswarm.common.types import (
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.tasks.orchestrator import loop as orchestrator_loop
 from pyswarm.manager.tasks.orchestrator.actions import Plan
-from pyswarm.manager.tasks.orchestrator.plan import plan_service
+from pyswarm.manager.tasks.orchestrator.features.order import plan_service
 from pyswarm.manager.tasks.scheduler.platforms import PlatformNeeds
 
 

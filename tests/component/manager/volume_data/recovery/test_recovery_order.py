@@ -12,7 +12,7 @@ from support.simulated.jobs import Job
 from support.simulated.world import World, simulated_swarm
 
 from pyswarm.common.types import Task, TaskState
-from pyswarm.manager.tasks.orchestrator.recovery_order import MAX_START
+from pyswarm.manager.tasks.orchestrator.features.recovery_order import MAX_START
 
 pytestmark = pytest.mark.slow
 

@@ -9,8 +9,8 @@ from pyswarm.common.types import ImageCopy, Node, NodeAvailability, Placement, P
 from pyswarm.common.types.node import NodeImage
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.tasks.images.builds import build_architecture, unmarked_builds
+from pyswarm.manager.tasks.orchestrator.features.order import plan_service
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
-from pyswarm.manager.tasks.orchestrator.plan import plan_service
 from pyswarm.manager.tasks.orchestrator.replacement import replace_tasks
 from pyswarm.manager.volume_data.recovery.host_loss import LossPlanner
 from pyswarm.manager.volume_data.standby.decisions import choose_target

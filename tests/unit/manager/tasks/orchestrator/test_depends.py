@@ -23,7 +23,8 @@ from pyswarm.common.types import (
     timestamp,
 )
 from pyswarm.manager.control.validate.cluster import check_dependencies
-from pyswarm.manager.tasks.orchestrator.plan_dependencies import is_gated, waits_for
+from pyswarm.manager.tasks.orchestrator.features.dependencies import waits_for
+from pyswarm.manager.tasks.orchestrator.gates import is_gated
 
 REPLICATED = ServiceMode(replicated=ReplicatedMode(replicas=2))
 GLOBAL = ServiceMode(everywhere=GlobalService())

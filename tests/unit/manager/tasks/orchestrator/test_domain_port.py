@@ -17,7 +17,7 @@ from pyswarm.common.types import (
 from pyswarm.manager.tasks.orchestrator.actions import SetDomainPort
 from pyswarm.manager.tasks.orchestrator.details import changes_of
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean
-from pyswarm.manager.tasks.orchestrator.plan import plan_service
+from pyswarm.manager.tasks.orchestrator.features.order import plan_service
 
 
 def shop(port: int | None, image: str = "a", network: str = "app") -> Service:

@@ -4,7 +4,8 @@ import pytest
 from support.plans import NOW_S, mode_of, node_of, nodes_of, replace, service_of, summary, task_of
 
 from pyswarm.common.types import Node, Service, TaskState, TaskStatus, UpdateConfig, UpdateStatus, timestamp
-from pyswarm.manager.tasks.orchestrator.plan import plan_service, plan_touched
+from pyswarm.manager.tasks.orchestrator.features.order import plan_service
+from pyswarm.manager.tasks.orchestrator.plan import plan_touched
 
 GLOBAL = mode_of("global")
 ALL = nodes_of(node_of("n1"), node_of("n2"), node_of("n3"))

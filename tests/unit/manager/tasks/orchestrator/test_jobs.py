@@ -7,7 +7,7 @@ from support.plans import NOW_S, mode_of, node_of, nodes_of, replace, service_of
 
 from pyswarm.common.types import Service, Task, TaskState, TaskStatus, timestamp
 from pyswarm.manager.tasks.orchestrator.actions import ChangeTask, CreateTask
-from pyswarm.manager.tasks.orchestrator.plan import plan_service
+from pyswarm.manager.tasks.orchestrator.features.order import plan_service
 
 ALL = nodes_of(node_of("n1"), node_of("n2"))
 FOUR = mode_of("replicated-job", 4, at_once=2)

@@ -33,8 +33,9 @@ from pyswarm.common.types import (
 )
 from pyswarm.manager.tasks.orchestrator import drain
 from pyswarm.manager.tasks.orchestrator.actions import OrphanTask
+from pyswarm.manager.tasks.orchestrator.features.order import plan_service
 from pyswarm.manager.tasks.orchestrator.fitness import overbooked
-from pyswarm.manager.tasks.orchestrator.plan import plan_service, plan_touched
+from pyswarm.manager.tasks.orchestrator.plan import plan_touched
 from pyswarm.manager.tasks.orchestrator.plan_reaper import plan_reap
 
 DRAINED = node_of("n1", availability="drain", drain_order="start-first")

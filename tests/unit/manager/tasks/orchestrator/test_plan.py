@@ -38,7 +38,8 @@ from pyswarm.manager.tasks.orchestrator.actions import (
     Plan,
     SetUpdateStatus,
 )
-from pyswarm.manager.tasks.orchestrator.plan import plan_removed, plan_service, plan_touched
+from pyswarm.manager.tasks.orchestrator.features.order import plan_service
+from pyswarm.manager.tasks.orchestrator.plan import plan_removed, plan_touched
 
 NOW_S = 1_700_000_000.0
 replace = msgspec.structs.replace

@@ -6,7 +6,7 @@ from support.plans import NOW_S, mode_of, node_of, nodes_of, service_of, task_of
 from pyswarm.common.docker.labels import PROJECT_LABEL
 from pyswarm.common.types import SECOND_NS, Service, Task, TaskState, timestamp
 from pyswarm.manager.tasks.orchestrator.actions import CreateTask, DeleteTask, OrphanTask, Step
-from pyswarm.manager.tasks.orchestrator.plan import plan_service
+from pyswarm.manager.tasks.orchestrator.features.order import plan_service
 from pyswarm.manager.tasks.orchestrator.plan_reaper import MAX_COUNTED, plan_reap
 
 NODES = nodes_of(node_of("n1"))

@@ -28,7 +28,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.manager.tasks.orchestrator.actions import ChangeTask, CreateTask, Plan, RollBack, SetUpdateStatus
 from pyswarm.manager.tasks.orchestrator.details import changes_of
-from pyswarm.manager.tasks.orchestrator.plan import plan_service
+from pyswarm.manager.tasks.orchestrator.features.order import plan_service
 from pyswarm.manager.tasks.orchestrator.plan_rollback import started
 
 NOW_S = 1_700_000_000.0

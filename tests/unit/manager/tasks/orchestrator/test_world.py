@@ -26,7 +26,7 @@ from pyswarm.manager.tasks.orchestrator.actions import (
     OrphanTask,
     SetUpdateStatus,
 )
-from pyswarm.manager.tasks.orchestrator.plan import plan_service
+from pyswarm.manager.tasks.orchestrator.features.order import plan_service
 from pyswarm.manager.tasks.orchestrator.plan_reaper import plan_reap
 
 

@@ -1,6 +1,6 @@
 """Starts the services that a recovery brings back in the order of their dependencies. Pure.
 
-A recovery gates a service again, so that its new tasks are held as at its first start (``plan_dependencies.py``).
+A recovery gates a service again, so that its new tasks are held as at its first start (``dependencies.py``).
 Running tasks are left alone.
 
 1. The service waits only for the dependencies that a recovery brings back too, also through other services: a web
@@ -36,7 +36,8 @@ from pyswarm.manager.tasks.orchestrator.actions import (
     is_given_up,
 )
 from pyswarm.manager.tasks.orchestrator.commit import carry_out
-from pyswarm.manager.tasks.orchestrator.plan_dependencies import describe_unmet, waits_after_recovery
+from pyswarm.manager.tasks.orchestrator.features.dependencies import describe_unmet
+from pyswarm.manager.tasks.orchestrator.gates import waits_after_recovery
 
 #: For how long a recovered service may try to start before the services that depend on it start without it.
 MAX_START = timedelta(minutes=10)

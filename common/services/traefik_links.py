@@ -6,9 +6,9 @@ from collections.abc import Collection, Iterator, Mapping
 
 from pyswarm.common.docker.engine_socket import ENGINE_SOCKETS, KEEP_LABEL
 from pyswarm.common.docker.traefik import TRAEFIK_LABEL, is_routed
+from pyswarm.common.services.colocation import follows_by_name
+from pyswarm.common.services.sidecars import owner_name, same_stack
 from pyswarm.common.types import Service
-from pyswarm.manager.resources.volume_records.locations import follows_by_name
-from pyswarm.manager.resources.volume_records.sidecars import owner_name, same_stack
 
 
 def is_proxy(service: Service) -> bool:

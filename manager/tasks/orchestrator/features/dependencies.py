@@ -21,25 +21,12 @@ from datetime import datetime, timedelta
 from pyswarm.common.services.start_times import MAX_EXTRA_WAIT, extra_wait_s
 from pyswarm.common.types import SECOND_NS, Dependency, HealthConfig, Service, Task, TaskState
 from pyswarm.common.types.service import ScheduleStatus
+from pyswarm.manager.tasks.orchestrator.gates import is_gated
 from pyswarm.manager.tasks.orchestrator.plan_rollback import is_active, is_going_back
 
 #: A function that returns the service with a name and all its stored tasks, or None if there is no such service.
 Find = Callable[[str], tuple[Service, Sequence[Task]] | None]
 _CRASH_LOOP = 3
-
-
-def is_gated(service: Service) -> bool:
-    """Returns whether the service depends on other services and has no record yet that they have met their
-    conditions, so that its new tasks must not start.
-    """
-    is_first_start = bool(service.spec.pyswarm.depends_on) and service.dependencies_met is None
-    return is_first_start or waits_after_recovery(service)
-
-
-def waits_after_recovery(service: Service) -> bool:
-    """Returns whether a recovery has gated the service, whose dependencies were met before."""
-    is_waiting = service.recovery is not None and service.recovery.is_waiting
-    return is_waiting and bool(service.spec.pyswarm.depends_on) and service.dependencies_met is not None
 
 
 def watches_dependencies(service: Service) -> bool:

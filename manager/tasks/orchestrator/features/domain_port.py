@@ -6,17 +6,7 @@ from collections.abc import Iterable, Mapping
 
 from pyswarm.common.types import Node, Service, Task
 from pyswarm.manager.tasks.orchestrator.actions import SetDomainPort, Step
-from pyswarm.manager.tasks.orchestrator.dirty import is_clean
-
-
-def domain_port_of(service: Service) -> int | None:
-    """Returns the port to which the swarm's HTTPS proxy sends requests for the service's new tasks, or None if the
-    service is served under no domain name.
-
-    The port 0 stands for the only TCP port that the image exposes, or else 80. Single domains can name other
-    ports.
-    """
-    return service.endpoint.domain_port if service.endpoint.domains else None
+from pyswarm.manager.tasks.orchestrator.dirty import domain_port_of, is_clean
 
 
 def plan_domain_port(service: Service, tasks: Iterable[Task], nodes: Mapping[str, Node]) -> tuple[Step, ...]:

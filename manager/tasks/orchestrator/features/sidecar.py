@@ -7,12 +7,18 @@ sidecar's task has not failed.
 
 from collections.abc import Iterator, Sequence
 
+from pyswarm.common.services.sidecars import has_network, owner_name
 from pyswarm.common.services.stop_reasons import NETWORK_ENDED
 from pyswarm.common.types import Service, Task, TaskState
-from pyswarm.manager.resources.volume_records.sidecars import has_network
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.actions import Step
 from pyswarm.manager.tasks.orchestrator.plan_slots import grouped
+
+
+def owner_names(service: Service, tasks: Sequence[Task]) -> set[str]:
+    """Returns the names of the services whose network namespace the service or its wanted tasks use."""
+    used = (task.spec.pyswarm.network_service for task in tasks if task.is_wanted)
+    return {owner_name(service.spec), *used} - {""}
 
 
 def plan_sidecar(service: Service, tasks: Sequence[Task], owners: Sequence[Task]) -> tuple[Step, ...]:

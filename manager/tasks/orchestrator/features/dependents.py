@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable
 from pyswarm.common.docker.secrets_configs import FileKey
 from pyswarm.common.types import Service
 from pyswarm.manager.resources.fileversions.following import followed, newer_versions
-from pyswarm.manager.tasks.orchestrator.plan_dependencies import watches_dependencies
+from pyswarm.manager.tasks.orchestrator.features.dependencies import watches_dependencies
 
 
 class Dependents:
