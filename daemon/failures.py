@@ -1,7 +1,7 @@
 """Gathers what fails in pyswarm's processes on this host, for the leader's status and for the metrics.
 
 - The failing parts of the daemon, the manager and the gateway are reported once they have failed for a minute. A
-  failure for one service or task is reported at once, so that ``service why`` can show it.
+  failure for one object is reported at once, so that ``service why`` can show it.
 - A process *keeps crashing* if it has ended unasked three times in ten minutes. A daemon that was asked to stop
   has not crashed, however it ends.
 - The crashes are kept in the run directory, so a reboot forgets them, and a power cut is no crash. They are
@@ -42,8 +42,6 @@ CRASHED_EVENT = "the previous daemon has crashed"
 MIN_CRASHES = 3
 _MAX_KEPT_CRASHES = 20
 _CHILDREN = ("manager", "gateway")
-#: The kinds of objects whose failures ``service why`` shows.
-_SHOWN_AT_ONCE = ("service", "task")
 
 
 class Crash(msgspec.Struct, frozen=True):
@@ -145,7 +143,7 @@ class HostFailures:
             for failing in found
             if not failing.is_forgotten(now_s)
         ]
-        due = [failure for failure in parts if failure.is_lasting or failure.object_kind in _SHOWN_AT_ONCE]
+        due = [failure for failure in parts if failure.is_lasting or failure.object_id]
         due.sort(key=lambda failure: (bool(failure.object_id), failure.since, failure.part))
         stopped = [self._stopped_manager] if self._stopped_manager is not None else []
         return (*stopped, *repeated_crashes(self._crashes, self._clock.now()), *due)[:MAX_FAILURES]

@@ -29,8 +29,8 @@ from pyswarm.agent.images.transfer import manager_order
 from pyswarm.agent.leader.applied import AppliedFence
 from pyswarm.agent.leader.late_replies import unless_replaced
 from pyswarm.agent.metrics import AgentMetrics
+from pyswarm.agent.tasks.assignments import Assignment, RemovedObject, UnreadableObject
 from pyswarm.agent.tasks.reports import REFUSED_AGAIN_S, StatusReports, TaskReport, status_updates
-from pyswarm.agent.tasks.worker import Assignment, RemovedObject
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.election_times import LONGEST_ELECTION_S
 from pyswarm.common.errors import (
@@ -526,7 +526,7 @@ async def connected(channel: grpc.aio.Channel) -> None:
 
 def decoded(change: pb.AssignmentChange) -> Assignment | None:
     """Decodes one entry of the leader's assignments into the object that this node is to have, such as a task or a
-    network, or into a RemovedObject. If the entry's kind is unknown or it cannot be decoded, it logs that and
+    network, or into a RemovedObject or an UnreadableObject. If the entry's kind is unknown, it logs that and
     returns None.
     """
     if change.action == pb.AssignmentChange.REMOVE:
@@ -537,8 +537,7 @@ def decoded(change: pb.AssignmentChange) -> Assignment | None:
     try:
         return msgspec.msgpack.decode(change.object, type=_ASSIGNED_TYPES[change.kind])
     except UNREADABLE_DATA as exc:
-        log.error("cannot read an assignment", kind=change.kind, id=change.id, reason=str(exc))
-        return None
+        return UnreadableObject(change.kind, change.id, str(exc))
 
 
 def _local_addrs() -> list[str]:

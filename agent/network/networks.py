@@ -16,6 +16,7 @@ from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.backoff import Backoff
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.services.published_ports import restricted_host_ports
 from pyswarm.common.types import Finding, HostRoute, Network, Task, TaskNetwork
@@ -27,6 +28,7 @@ log = get_logger("agent")
 
 #: How long an unused network is kept, so that it is not taken down while one of its tasks is being replaced.
 GRACE_S = 10.0
+_RESTORE = "agent.networks"
 _RETRY_FIRST_S = 0.5
 _RETRY_MAX_S = 30.0
 #: The delays before the attempts to remove networks when this host leaves the swarm. Nobody would retry after
@@ -270,6 +272,7 @@ class JoinedNetworks:
             network = self._known.get(network_id)
             if network is None:
                 continue
+            failed_object = FailedObject("network", network_id)
             try:
                 async with self._lock:
                     if self._users.get(network_id):  # else its tasks have ended meanwhile
@@ -278,7 +281,13 @@ class JoinedNetworks:
                 raise
             except PyswarmError as exc:
                 log.warning("cannot restore a network in use", network=network.spec.name, reason=str(exc))
+                FAILURES.note(_RESTORE, exc, failed_object)
                 succeeded = False
+            except Exception as exc:  # noqa: BLE001 - the other networks are restored
+                FAILURES.report(_RESTORE, exc, failed_object)
+                succeeded = False
+            else:
+                FAILURES.succeeded(_RESTORE, failed_object)
         return succeeded
 
     async def sweep(self) -> None:

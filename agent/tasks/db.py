@@ -289,7 +289,12 @@ class TaskJournal:
     def save(self, *changes: Change) -> int:
         """Queues changes to the task database for writing. Returns the number of all changes queued so far, which
         can be passed to ``durable`` to wait until they are on disk.
+
+        Raises for a status that cannot be encoded, which in the queue would hold up the changes of all tasks.
         """
+        for change in changes:
+            if isinstance(change, PutTask):
+                msgspec.msgpack.encode(change.record.status)
         self._queue.extend(changes)
         self._queued += len(changes)
         self._work.set()

@@ -102,8 +102,9 @@ class TaskDriver:
         """
         if status == self.record.status:
             return 0
-        self.record = msgspec.structs.replace(self.record, status=status, reported=False)
-        mark = self._context.journal.save(PutTask(self.record))
+        record = msgspec.structs.replace(self.record, status=status, reported=False)
+        mark = self._context.journal.save(PutTask(record))
+        self.record = record
         if status.state.ended:
             self._context.networks.release(self.task)
             self._ended()

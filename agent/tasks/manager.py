@@ -40,6 +40,7 @@ from pyswarm.agent.tasks.traits import traits_of
 from pyswarm.agent.tasks.transitions import HEALTHY, STARTING, UNHEALTHY, Situation, StepKind, TaskStep
 from pyswarm.common.docker.update_order import has_watched_ports
 from pyswarm.common.errors import PyswarmError
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.backoff import Backoff
 from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
@@ -217,7 +218,9 @@ class TaskManager(TaskDriver):
         while True:
             self._changed.clear()
             if self._exit_watch is None and self.state is TaskState.RUNNING:
-                self._exit_watch = asyncio.ensure_future(self._watch_exit())
+                self._exit_watch = TaskGroupOwner("agent").keep(
+                    self._watch_exit, "exit-watch", FailedObject("task", self.task.id)
+                )
             situation = self._situation()
             health_wait_left_s = self._health_wait_left_s()
             network = network_state(situation, self._seen, is_wait_over=health_wait_left_s == 0)

@@ -3,6 +3,7 @@ the leader assigns, and removes the containers, networks and secret files that b
 """
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence, Set
 
 import msgspec
@@ -17,11 +18,20 @@ from pyswarm.agent.network.dataplane import DataPlane
 from pyswarm.agent.network.networks import JoinedNetworks
 from pyswarm.agent.network.proxy_assignments import AssignedProxy
 from pyswarm.agent.secrets.files import TaskFiles
+from pyswarm.agent.tasks.assignments import Assignment, RemovedObject, UnreadableObject, object_of
 from pyswarm.agent.tasks.attachments import AttachmentManager
 from pyswarm.agent.tasks.binds import BindSources
 from pyswarm.agent.tasks.bursts import are_in_burst, is_routine
 from pyswarm.agent.tasks.context import NodeContext
-from pyswarm.agent.tasks.db import DatabaseContents, DropNetwork, PutNetwork, PutTask, TaskJournal, TaskRecord
+from pyswarm.agent.tasks.db import (
+    DatabaseContents,
+    DropNetwork,
+    DropTask,
+    PutNetwork,
+    PutTask,
+    TaskJournal,
+    TaskRecord,
+)
 from pyswarm.agent.tasks.manager import TaskManager
 from pyswarm.agent.tasks.reports import StatusReports
 from pyswarm.agent.tasks.sidecars import SharedNetworks
@@ -29,10 +39,10 @@ from pyswarm.agent.tasks.transitions import may_be_outdated, stopped
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.local.task_use import TaskUseRecord
 from pyswarm.agent.volumes.local.task_volumes import TaskVolumes
-from pyswarm.common.docker.secrets_configs import key_of
-from pyswarm.common.errors import PyswarmError
+from pyswarm.common.errors import InvalidArgument, PyswarmError
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.failures import FAILURES, LONGEST_PAUSE_S, Isolation
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Config, Finding, Network, NodeDescription, Secret, Task, TaskStatus, timestamp
 from pyswarm.common.types.failures import FailedObject
@@ -42,15 +52,7 @@ log = get_logger("agent")
 
 #: The grace period when the worker itself stops a container, whose task and own grace period may be unknown.
 _GRACE_S = 10.0
-
-
-class RemovedObject(msgspec.Struct, frozen=True):
-    """The leader's order to remove an object from this node. ``kind`` is, for example, ``task``, ``network`` or
-    ``secret``.
-    """
-
-    kind: str
-    id: str
+_ASSIGNMENTS, _NEW_TASKS = "agent.assignments", "agent.new-tasks"
 
 
 class UnremovedObjects(msgspec.Struct, frozen=True):
@@ -60,13 +62,12 @@ class UnremovedObjects(msgspec.Struct, frozen=True):
     networks: list[str]
 
 
-Assignment = Task | Network | Secret | Config | ProxySettings | ProxyCertificate | RemovedObject
-
-
 class Worker:
     """Runs this node's tasks as the leader assigns them. Until the leader has first sent the full list of this
     node's tasks, it watches their containers, but does not act on the tasks' desired states, which may be
     outdated.
+
+    An assignment that cannot be applied changes nothing, and is tried again until the leader replaces it.
     """
 
     def __init__(
@@ -95,6 +96,12 @@ class Worker:
         self._tasks = tasks
         self._reports = reports
         self._managers: dict[str, TaskManager | AttachmentManager] = {}
+        #: The stored tasks that have no manager yet, or whose manager could not be created.
+        self._unmanaged: dict[str, TaskRecord] = {}
+        self._failed: dict[FailedObject, Assignment] = {}
+        self._is_retrying = False
+        #: The journal's number of the last assignment that was queued for storing.
+        self._mark = 0
         metrics.count_tasks(lambda: [manager.state for manager in list(self._managers.values())])
         images.removal.protect_tasks(lambda: [manager.task for manager in self._managers.values()])
         self._attaching: dict[str, asyncio.Event] = {}
@@ -168,11 +175,13 @@ class Worker:
         for network in contents.networks:
             self._known_networks.add(network.id)
             self._networks.know(network)
+        self._unmanaged = {record.task.id: record for record in contents.records}
         for record in contents.records:
-            self._context.task_use.add(record.task)
-            self._manage(record)
-            if not record.reported:
-                self._status_changed(record.task.id)
+            with Isolation("agent.stored-tasks", FailedObject("task", record.task.id)):
+                if record.status.container_status is not None and not record.status.state.ended:
+                    self._networks.use(record.task)  # Its networks stay even if it gets no manager.
+                self._context.task_use.add(record.task)
+        self._manage_stored(list(self._unmanaged))
 
     # --- from the leader ---
 
@@ -181,17 +190,20 @@ class Worker:
         removes from this node whatever is not in it. From the first call on, tasks may be started and stopped.
         """
         objects = list(assignments)
-        tasks = {item.id for item in objects if isinstance(item, Task)}
-        networks = {item.id for item in objects if isinstance(item, Network)}
-        removals = [RemovedObject("task", task_id) for task_id in self._managers if task_id not in tasks]
-        removals += [RemovedObject("network", network_id) for network_id in self._known_networks - networks]
-        files = {key_of(item) for item in objects if isinstance(item, (Secret, Config))}
-        removals += [RemovedObject(*key) for key in self._files.known - files]
+        assigned = {object_of(item) for item in objects}
+        known = [
+            *(FailedObject("task", task_id) for task_id in (*self._managers, *self._unmanaged)),
+            *(FailedObject("network", network_id) for network_id in self._known_networks),
+            *(FailedObject(*key) for key in self._files.known),
+            *self._failed,
+        ]
+        removals = [RemovedObject(*key) for key in dict.fromkeys(known) if key not in assigned]
         self._proxy.clear()
         await self._apply([*objects, *removals])
         first, self._allowed = not self._allowed, True
         if first:
-            log.info("first full set of assignments", tasks=len(tasks), networks=len(networks))
+            counts = Counter(key.kind for key in assigned)
+            log.info("first full set of assignments", tasks=counts["task"], networks=counts["network"])
         if self._engine_up.is_set():
             # The reconciliation is not awaited, because assignments must keep flowing while an engine is slow.
             self._tasks.spawn(self._reconcile(), "reconcile")
@@ -205,47 +217,88 @@ class Worker:
         await self._apply(assignments)
 
     async def _apply(self, assignments: Iterable[Assignment]) -> None:
-        """Passes each object that the leader assigns or removes, such as a task, network or secret, to the part of
-        the agent that it concerns, and stores tasks and networks in the task database. A new task begins to run
-        once it is stored, or storing fails.
+        """Applies these assignments, and those that have failed before. A new task begins to run once it is
+        stored, or storing fails.
         """
-        mark = 0
-        new: list[TaskRecord] = []
-        for item in assignments:
-            match item:
-                case Network():
-                    self._known_networks.add(item.id)
-                    self._networks.know(item)
-                    mark = self._journal.save(PutNetwork(item))
-                case Secret() | Config():
-                    self._files.know(item)  # Secrets and configs are not written to the journal.
-                case ProxySettings() | ProxyCertificate():
-                    self._proxy.know(item)
-                case Task() if item.id in self._managers:
-                    mark = self._journal.save(PutTask(self._reassign(item)))
-                case Task():
-                    new.append(TaskRecord(task=item, status=item.status, reported=True))
-                    mark = self._journal.save(PutTask(new[-1]))
-                case RemovedObject("task", task_id):
-                    self._reports.forget(task_id)
-                    if (manager := self._managers.get(task_id)) is not None:
-                        manager.drop()
-                case RemovedObject("network", network_id):
-                    self._known_networks.discard(network_id)
-                    self._networks.forget(network_id)
-                    mark = self._journal.save(DropNetwork(network_id))
-                case RemovedObject("secret" | "config" as kind, object_id):
-                    self._files.forget(kind, object_id)
-                case RemovedObject(kind, name) if kind in (SETTINGS_KIND, CERTIFICATE_KIND):
-                    self._proxy.forget(kind, name)
-                case RemovedObject():
-                    log.warning("unknown kind of assignment", kind=item.kind)
+        items = [(object_of(item), item) for item in assignments]
+        replaced = {key for key, _ in items}
+        for key, item in [*(entry for entry in self._failed.items() if entry[0] not in replaced), *items]:
+            self._failed[key] = item
+            with Isolation(_ASSIGNMENTS, key):
+                self._take(item)
+                del self._failed[key]
         self._proxy.commit()
+        task_ids = list(self._unmanaged)
         # A task is stored before the agent acts on it, so that the agent knows of every container it creates. A
         # full disk must not hold up later assignments, because those that remove tasks free space.
-        await self._journal.durable_or_failing(mark)
-        for record in new:
-            self._manage(record)
+        await self._journal.durable_or_failing(self._mark)
+        self._manage_stored(task_ids)
+
+    def _take(self, item: Assignment) -> None:
+        """Passes an object that the leader assigns or removes, such as a task, network or secret, to the part of
+        the agent that it concerns, and queues tasks and networks for the task database.
+        """
+        match item:
+            case Network():
+                self._known_networks.add(item.id)
+                self._networks.know(item)
+                self._mark = self._journal.save(PutNetwork(item))
+            case Secret() | Config():
+                self._files.know(item)  # Secrets and configs are not written to the journal.
+            case ProxySettings() | ProxyCertificate():
+                self._proxy.know(item)
+            case Task() if item.id in self._managers:
+                self._mark = self._journal.save(PutTask(self._reassign(item)))
+            case Task():
+                stored = self._unmanaged.get(item.id) or TaskRecord(task=item, status=item.status, reported=True)
+                record = msgspec.structs.replace(stored, task=item)
+                self._mark = self._journal.save(PutTask(record))
+                self._unmanaged[item.id] = record
+            case RemovedObject():
+                self._remove_object(item)
+            case UnreadableObject():
+                raise InvalidArgument(f"cannot read the {item.kind} that the leader has sent: {item.reason}")
+
+    def _remove_object(self, item: RemovedObject) -> None:
+        match item:
+            case RemovedObject("task", task_id):
+                self._reports.forget(task_id)
+                if (manager := self._managers.get(task_id)) is not None:
+                    manager.drop()
+                elif (record := self._unmanaged.pop(task_id, None)) is not None:
+                    # The next audit removes its container, if it has one.
+                    FAILURES.succeeded(_NEW_TASKS, FailedObject("task", task_id))
+                    self._journal.save(DropTask(task_id))
+                    self._networks.release(record.task)
+                    self._files.release(record.task)
+            case RemovedObject("network", network_id):
+                self._known_networks.discard(network_id)
+                self._networks.forget(network_id)
+                self._mark = self._journal.save(DropNetwork(network_id))
+            case RemovedObject("secret" | "config" as kind, object_id):
+                self._files.forget(kind, object_id)
+            case RemovedObject(kind, name) if kind in (SETTINGS_KIND, CERTIFICATE_KIND):
+                self._proxy.forget(kind, name)
+            case _:
+                log.warning("unknown kind of assignment", kind=item.kind)
+
+    def _manage_stored(self, task_ids: Iterable[str]) -> None:
+        """Gives each of these stored tasks a manager, unless it has been removed or has got one meanwhile. Has
+        everything tried again later that has failed so far.
+        """
+        for task_id in task_ids:
+            if (record := self._unmanaged.get(task_id)) is not None:
+                with Isolation(_NEW_TASKS, FailedObject("task", task_id)):
+                    self._manage(record)
+        if (self._failed or self._unmanaged) and not self._is_retrying:
+            self._is_retrying = True
+            self._tasks.keep(self._retry_failed, "assignment-retries")
+
+    async def _retry_failed(self) -> None:
+        while self._failed or self._unmanaged:
+            await self._clock.sleep(LONGEST_PAUSE_S)
+            await self._apply(())
+        self._is_retrying = False
 
     def _reassign(self, task: Task) -> TaskRecord:
         """Passes a new version of a known task to the object that runs the task, and returns the task's updated
@@ -265,9 +318,12 @@ class Worker:
         kind = AttachmentManager if record.task.is_attachment else TaskManager
         manager = kind(record, self._context, allowed=self._allowed)
         self._managers[record.task.id] = manager
+        del self._unmanaged[record.task.id]
         if (event := self._attaching.get(record.task.id)) is not None:
             event.set()
         self._tasks.keep(manager.run, "task", FailedObject("task", record.task.id))
+        if not record.reported:
+            self._status_changed(record.task.id)
 
     # --- from the engine ---
 
@@ -389,9 +445,10 @@ class Worker:
         by_task_id = {container.task_id: container for container in found}
         for task_id, manager in self._managers.items():
             listed = by_task_id.get(task_id)
-            is_disconnected = isinstance(manager, TaskManager) and bool(manager.lost_networks(listed))
-            if is_disconnected or may_be_outdated(manager.record.status, listed):
-                manager.request_inspection()
+            with Isolation("agent.audit", FailedObject("task", task_id)):
+                is_disconnected = isinstance(manager, TaskManager) and bool(manager.lost_networks(listed))
+                if is_disconnected or may_be_outdated(manager.record.status, listed):
+                    manager.request_inspection()
         if not self._reconciled and not self._reconciling.locked():
             self._tasks.spawn(self._reconcile(), "reconcile")
         if self._allowed:
@@ -409,6 +466,8 @@ class Worker:
         for container in found:
             owner = self._managers.get(container.task_id)
             if owner is None:
+                if container.task_id in self._unmanaged or FailedObject("task", container.task_id) in self._failed:
+                    continue  # Its task is still assigned.
                 log.info("removing an orphaned container", container=container.name, task=container.task_id)
                 self._tasks.spawn(self._remove(container, cut_off=True), "remove-container")
             elif container.running and owner.state.ended:

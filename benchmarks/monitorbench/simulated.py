@@ -14,8 +14,8 @@ from storebench.child import serve_requests
 
 from pyswarm.agent.leader.queries import QueryFeed
 from pyswarm.agent.queryhandlers import QueryHandlers
+from pyswarm.agent.tasks.assignments import Assignment, RemovedObject
 from pyswarm.agent.tasks.reports import StatusReports, TaskReport
-from pyswarm.agent.tasks.worker import Assignment, RemovedObject
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.runtime.log import configure_logging
 from pyswarm.common.types import Task, TaskState, TaskStatus, paths, timestamp, usage

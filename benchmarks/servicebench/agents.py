@@ -25,8 +25,8 @@ from pyswarm.agent.leader.session import LeaderSession
 from pyswarm.agent.logs import LogFeed
 from pyswarm.agent.metrics import AgentMetrics
 from pyswarm.agent.queryhandlers import QueryHandlers
+from pyswarm.agent.tasks.assignments import Assignment
 from pyswarm.agent.tasks.reports import StatusReports
-from pyswarm.agent.tasks.worker import Assignment
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, until_first_ends
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.runtime.log import configure_logging

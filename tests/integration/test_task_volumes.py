@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 from prometheus_client import CollectorRegistry
+from support.bad_objects import failing_objects, plant_bug
 from support.dockerd import Dockerd
 from support.sized_volumes import sized_spec, volume_store
 
@@ -228,3 +229,18 @@ async def _check_whole(store: VolumeStore, *, has_file: bool) -> None:
     paths = await store.mount("data")
     assert shutil.disk_usage(paths.live).total == paths.image.stat().st_size == store.get("data").size_bytes
     assert not has_file or (paths.live / "file").read_text() == "kept"
+
+
+@pytest.mark.usefixtures("failures")
+async def test_a_volume_that_cannot_be_measured_hides_no_other(
+    volumes: HostVolumes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await volumes.store.create("data", SIZE)
+    volumes.store.paths("bad").directory.mkdir()
+    plant_bug(monkeypatch, VolumeStore, "get", "'bad'")
+    monitor = VolumeMonitor(volumes, SystemClock(), CollectorRegistry(), lambda: None)
+    await monitor.check()
+    monkeypatch.undo()
+    volumes.store.paths("bad").directory.rmdir()
+    assert monitor.space is not None
+    assert (list(monitor.space.sizes), failing_objects()) == (["data"], {("volume", "bad")})

@@ -15,9 +15,10 @@ from pyswarm.agent.images.transfer import SwarmImages
 from pyswarm.agent.logs import LogFeed
 from pyswarm.agent.metrics import AgentMetrics
 from pyswarm.agent.secrets.files import TaskFiles
+from pyswarm.agent.tasks.assignments import Assignment
 from pyswarm.agent.tasks.db import TaskDB, TaskJournal
 from pyswarm.agent.tasks.reports import StatusReports
-from pyswarm.agent.tasks.worker import Assignment, Worker
+from pyswarm.agent.tasks.worker import Worker
 from pyswarm.agent.volumes.local.task_use import TaskUseRecord
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner

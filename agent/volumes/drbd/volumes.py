@@ -129,7 +129,8 @@ class SynchronousVolumes(Replicas):
         by_uid = {order.uid: order for order in orders}
         for uid in by_uid.keys() - self._loops.keys():
             self._add(uid, Saved(name=by_uid[uid].name))
-        for uid, loop in list(self._loops.items()):
+        # The orders come first, so that an error in deleting a file keeps no other volume from its order.
+        for uid, loop in sorted(self._loops.items(), key=lambda entry: entry[0] not in by_uid):
             if uid not in by_uid and loop.report is not None and self._is_gone(loop.report.copy):
                 loop.files.forget_roles()
                 self._runs.pop(uid).cancel()

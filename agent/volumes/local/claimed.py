@@ -11,7 +11,9 @@ from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.asyncio_tasks import wait_at_most
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.failures import Isolation
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.proto.queries import KEEPER_FAULT
 
 log = get_logger("volumes")
@@ -66,13 +68,17 @@ class ClaimedVolumes:
         pruned volumes, so that the managers see the loss.
         """
         for name in await keeper.keep(self._plain_names()):
-            try:
-                async with self._store.lock(name):
-                    for volume in await self._engine.volumes(name):
-                        if is_recreated(volume.labels, volume.mountpoint):
-                            await self._host.delete(name, Why.REDUNDANT, Part.ENGINE)
-            except PyswarmError as exc:
-                log.warning("an empty volume stays in place of a pruned volume", volume=name, reason=str(exc))
+            with Isolation("agent.pruned-volumes", FailedObject("volume", name)):
+                await self._delete_if_recreated(name)
+
+    async def _delete_if_recreated(self, name: str) -> None:
+        try:
+            async with self._store.lock(name):
+                for volume in await self._engine.volumes(name):
+                    if is_recreated(volume.labels, volume.mountpoint):
+                        await self._host.delete(name, Why.REDUNDANT, Part.ENGINE)
+        except PyswarmError as exc:
+            log.warning("an empty volume stays in place of a pruned volume", volume=name, reason=str(exc))
 
     async def run(self, keeper: Keeper, clock: Clock) -> None:
         """Checks the keeper after each change and at intervals, until it is cancelled."""

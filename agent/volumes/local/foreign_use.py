@@ -96,7 +96,7 @@ class ForeignUseWatcher:
     def __init__(self, engine: Engine, path: Path) -> None:
         self._engine = engine
         self._path = path
-        self._remembered = _read(path)
+        self._remembered = self._saved = _read(path)
         self._scan_is_due = asyncio.Event()
         # The result of an earlier scan must not replace that of a later one.
         self._scanning = asyncio.Lock()
@@ -159,10 +159,10 @@ class ForeignUseWatcher:
                 not is_path(mount.source) and mount.source not in volume_names for mount in self._remembered.mounts
             ):
                 volume_names |= {volume.name for volume in await self._engine.volumes()}
-            remembered = after_scan(self._remembered, users, volume_names)
-            if remembered != self._remembered:
-                self._remembered = remembered
-                await asyncio.to_thread(_write, self._path, remembered)
+            self._remembered = after_scan(self._remembered, users, volume_names)
+            if self._remembered != self._saved:
+                await asyncio.to_thread(_write, self._path, self._remembered)
+                self._saved = self._remembered
             return users
 
 

@@ -57,10 +57,12 @@ class VolumeMonitor(Collector):
         self._collectors.register(self)
         try:
             await self._store.recovered()
-            for name in self._store.names():
-                with Isolation("agent.volume-mount", FailedObject("volume", name)):
-                    await self._mount(name)
+            due = self._store.names()
             while True:
+                for name in list(due):
+                    with Isolation("agent.volume-mount", FailedObject("volume", name)):
+                        await self._mount(name)
+                        due.remove(name)
                 await self.check()
                 await self._clock.sleep(POLL_INTERVAL_S if self._used else IDLE_POLL_INTERVAL_S)
         finally:
@@ -87,7 +89,8 @@ class VolumeMonitor(Collector):
                 log.warning("a volume is nearly full", volume=volume.name, used=used, size=volume.size_bytes)
             # Nothing but a transfer writes to an incomplete copy, and that needs the snapshots.
             if volume.is_complete and not has_room_for_snapshots(used, volume.size_bytes):
-                await self._drop_snapshots(volume.name)
+                with Isolation("agent.volume-snapshots", FailedObject("volume", volume.name)):
+                    await self._drop_snapshots(volume.name)
         if is_news(space, self.space):
             self.space = space
             self._on_change()
@@ -99,13 +102,14 @@ class VolumeMonitor(Collector):
         """
         sizes, mounted = {}, []
         for name in self._store.names():
-            try:
-                volume = self._store.get(name)
-            except PyswarmError:
-                continue  # ``volume ls`` says what is wrong with it
-            sizes[name] = volume.size_bytes
-            if (used := self._store.used_bytes(volume)) is not None:
-                mounted.append((volume, used))
+            with Isolation("agent.volume-usage", FailedObject("volume", name)):
+                try:
+                    volume = self._store.get(name)
+                except PyswarmError:
+                    continue  # ``volume ls`` says what is wrong with it
+                sizes[name] = volume.size_bytes
+                if (used := self._store.used_bytes(volume)) is not None:
+                    mounted.append((volume, used))
         full = (v.name for v, used in mounted if v.is_complete and is_nearly_full(used, v.size_bytes))
         space = VolumeSpace(
             free_bytes=self._store.free_bytes(),

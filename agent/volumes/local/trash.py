@@ -35,6 +35,7 @@ from pyswarm.common.nodes.disk_space import is_nearly_full
 from pyswarm.common.nodes.early_deletion import enough_for, expendable, noticeable_bytes, noticeable_inodes
 from pyswarm.common.runtime.asyncio_tasks import wait_at_most
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.failures import Isolation
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system import strict_path
 from pyswarm.common.system.durable import make_directory_durably, rename_durably, write_durably
@@ -43,6 +44,7 @@ from pyswarm.common.system.programs import run_blocking
 from pyswarm.common.text import abridged
 from pyswarm.common.types import timestamp
 from pyswarm.common.types.copies import DEFAULT_TRASH_S, TrashEntry, Undeletion
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.node import MAX_TRASH_LOSSES, TrashLoss
 from pyswarm.common.volumes.floor import kept_free_by_trash_bytes
 
@@ -249,16 +251,26 @@ class Trash:
         """Deletes entries with their data, and returns them. It ignores unknown IDs, and blocks until the data is
         gone.
         """
-        gone = []
+        gone: list[TrashEntry] = []
+        self._purge(entry_ids, gone)
+        return gone
+
+    def _purge(self, entry_ids: Iterable[str], gone: list[TrashEntry]) -> None:
+        """Does what ``purge`` does. ``gone`` gets each entry that has left the trash, also if an error follows."""
         with self._emptying:
             for entry_id in entry_ids:
-                if (parcel := self.take(entry_id, "discarded")) is not None:
-                    self._discarded[entry_id] = parcel
+                if (parcel := self.take(entry_id, "discarded")) is None:
+                    continue
+                gone.append(parcel.record.entry)
+                self._discarded[entry_id] = parcel
+                try:
                     _delete_tree(parcel.directory)
+                except BaseException:
+                    self._leftovers.append(parcel.directory)
+                    raise
+                finally:
                     del self._discarded[entry_id]
-                    log.info("deleted a volume from the trash", volume=parcel.record.entry.name, id=entry_id)
-                    gone.append(parcel.record.entry)
-        return gone
+                log.info("deleted a volume from the trash", volume=parcel.record.entry.name, id=entry_id)
 
     def _oldest_first(self) -> list[Parcel]:
         with self._changing:
@@ -327,15 +339,22 @@ class Trash:
         }
 
     def _delete_early(self, entry_ids: Iterable[str]) -> None:
-        if gone := self.purge(entry_ids):
-            loss = TrashLoss(
-                entry_id=gone[0].id,
-                names=abridged([entry.name for entry in gone], 5),
-                disk_bytes=sum(entry.disk_bytes for entry in gone),
-                at=timestamp(self._clock.now()),
-            )
-            self._losses = (*self.losses(), loss)[-MAX_TRASH_LOSSES:]
-            self._save()
+        gone: list[TrashEntry] = []
+        try:
+            self._purge(entry_ids, gone)
+        finally:
+            if gone:
+                self._record_loss(gone)
+
+    def _record_loss(self, gone: list[TrashEntry]) -> None:
+        loss = TrashLoss(
+            entry_id=gone[0].id,
+            names=abridged([entry.name for entry in gone], 5),
+            disk_bytes=sum(entry.disk_bytes for entry in gone),
+            at=timestamp(self._clock.now()),
+        )
+        self._losses = (*self.losses(), loss)[-MAX_TRASH_LOSSES:]
+        self._save()
 
     def _lacking_bytes(self, home: Path) -> int:
         disk = shutil.disk_usage(strict_path.nearest_existing(home))
@@ -350,7 +369,8 @@ class Trash:
         while True:
             self._changed.clear()
             await self.check()
-            await wait_at_most(self._changed, self._clock, CHECK_INTERVAL_S if self._parcels else None)
+            has_work = self._parcels or self._leftovers
+            await wait_at_most(self._changed, self._clock, CHECK_INTERVAL_S if has_work else None)
 
     async def check(self) -> None:
         """Does the work of ``run`` once."""
@@ -364,24 +384,32 @@ class Trash:
         """Measures the disk space and the inodes of the entries that are new."""
         async with self._measuring:
             for parcel in self._oldest_first():
-                entry = parcel.record.entry
-                if parcel.record.inodes:
-                    continue
-                entry = replace(entry, disk_bytes=entry.disk_bytes or max(await used_bytes(parcel.directory), 1))
-                inodes = max(await used_inodes(parcel.directory), 1)
-                with self._changing:
-                    if entry.id in self._parcels:
-                        measured = self._parcels[entry.id] = parcel._replace(
-                            record=replace(parcel.record, entry=entry, inodes=inodes)
-                        )
-                        with suppress(OSError):  # it is measured again after a restart
-                            measured.written(measured.record)
+                if not parcel.record.inodes:
+                    with Isolation("agent.trash-sizes", FailedObject("volume", parcel.record.entry.name)):
+                        await self._measure(parcel)
+
+    async def _measure(self, parcel: Parcel) -> None:
+        entry = parcel.record.entry
+        entry = replace(entry, disk_bytes=entry.disk_bytes or max(await used_bytes(parcel.directory), 1))
+        inodes = max(await used_inodes(parcel.directory), 1)
+        with self._changing:
+            if entry.id in self._parcels:
+                measured = self._parcels[entry.id] = parcel._replace(
+                    record=replace(parcel.record, entry=entry, inodes=inodes)
+                )
+                with suppress(OSError):  # it is measured again after a restart
+                    measured.written(measured.record)
 
     def _clean_up(self) -> None:
         with self._emptying:
-            while self._leftovers:
-                _delete_tree(self._leftovers.pop())
-            self.purge([parcel.record.entry.id for parcel in self._oldest_first() if self._left_s(parcel) <= 0])
+            for leftover in list(self._leftovers):
+                with Isolation("agent.trash-leftovers", FailedObject("volume", str(leftover))):
+                    _delete_tree(leftover)
+                    self._leftovers.remove(leftover)
+            for parcel in self._oldest_first():
+                if self._left_s(parcel) <= 0:
+                    with Isolation("agent.trash-expiry", FailedObject("volume", parcel.record.entry.name)):
+                        self.purge([parcel.record.entry.id])
             for directory in self._directories():
                 self._delete_early([key for key, wait_s in self._waits_s(directory).items() if not wait_s])
             self._short_since_s = {

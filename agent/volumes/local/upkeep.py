@@ -15,9 +15,11 @@ from pyswarm.agent.volumes.local.trash import read_parcel
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.nodes.ballast import fill_ballast, remove_ballast
 from pyswarm.common.runtime.asyncio_tasks import wait_at_most
+from pyswarm.common.runtime.failures import Isolation
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system import strict_path
 from pyswarm.common.types import VolumeInfo
+from pyswarm.common.types.failures import FailedObject
 
 log = get_logger("volumes")
 
@@ -65,31 +67,33 @@ class Upkeep:
                 await self._engine.describe()
             self._store.trash.open(self._shelter.home)
             for directory in self._transit.unsettled():
-                with _logged(str(directory)):
+                with _isolated("agent.volume-transit", str(directory)):
                     await self._transit.settle(directory)
             self._migrate(await self._listing())
             self._is_recovered = True
 
     def _migrate(self, volumes: Sequence[VolumeInfo]) -> None:
         for volume in volumes:
-            data = self._store.data(volume.name) if volume.usage is not None else plain_data(volume)
-            if data is not None:
-                self.unmarked.add(volume.name)
-                with _logged(volume.name):
-                    if strict_path.exists(data.directory):
-                        migrate(volume, data, self._store)
-                    self.unmarked.remove(volume.name)
+            self.unmarked.add(volume.name)
+            with _isolated("agent.volume-marks", volume.name):
+                data = self._store.data(volume.name) if volume.usage is not None else plain_data(volume)
+                if data is not None and strict_path.exists(data.directory):
+                    migrate(volume, data, self._store)
+                self.unmarked.remove(volume.name)
 
     async def settle(self) -> None:
         """Completes the moves that were cancelled, or in which the engine did not answer."""
         for directory in self._transit.unsettled():
-            if not strict_path.exists(directory / "data") or (parcel := read_parcel(directory)) is None:
+            parcel = None
+            with _isolated("agent.volume-transit", str(directory)):
+                parcel = read_parcel(directory) if strict_path.exists(directory / "data") else None
+            if parcel is None:
                 continue
             entry, destination = parcel.record.entry, parcel.record.destination
             async with AsyncExitStack() as locks:
                 for name in dict.fromkeys([entry.name, destination.name if destination else entry.name]):
                     await locks.enter_async_context(self._store.lock(name))
-                with _logged(entry.name):
+                with _isolated("agent.volume-transit", entry.name):
                     await self._transit.settle(directory)
 
     def leave(self) -> str:
@@ -118,9 +122,10 @@ class Upkeep:
             if volume.set_aside is None or volume.usage is not None:
                 continue
             async with self._store.lock(volume.name):
-                with _logged(volume.name):
+                with _isolated("agent.volume-shelter", volume.name):
                     await self._copies.secure(volume.name)
-            is_waiting |= bool(volume.used_by) and not self._shelter.has(volume.name)
+            with _isolated("agent.volume-pointers", volume.name):
+                is_waiting |= bool(volume.used_by) and not self._shelter.has(volume.name)
         return is_waiting
 
     async def run(self) -> None:
@@ -137,11 +142,12 @@ class Upkeep:
 
 
 @contextmanager
-def _logged(volume: str) -> Iterator[None]:
-    """Logs and suppresses an error that concerns one volume only."""
-    try:
-        yield
-    except EngineUnavailable:
-        raise
-    except (PyswarmError, OSError) as exc:
-        log.warning("a volume's data stays where it is", volume=volume, reason=str(exc))
+def _isolated(part: str, volume: str) -> Iterator[None]:
+    """Suppresses an error that concerns one volume only. It logs an expected error, and reports any other."""
+    with Isolation(part, FailedObject("volume", volume), passing=(EngineUnavailable,)):
+        try:
+            yield
+        except EngineUnavailable:
+            raise
+        except (PyswarmError, OSError) as exc:
+            log.warning("a volume's data stays where it is", volume=volume, reason=str(exc))

@@ -7,7 +7,7 @@ from support.readable import content_of
 from support.worker_bench import NODE, bench
 
 from pyswarm.agent.leader.session import decoded
-from pyswarm.agent.tasks.worker import Assignment
+from pyswarm.agent.tasks.assignments import Assignment
 from pyswarm.common.types.proxy import CERTIFICATE_KIND, SETTINGS_KIND, ProxyCertificate, ProxySettings
 from pyswarm.manager.tasks.dispatcher.changes import AssignmentChange
 from pyswarm.manager.tasks.dispatcher.wire import encode_change

@@ -15,7 +15,7 @@ from support.worker_bench import NODE, S, bench, wanted
 from pyswarm.agent.agent import DATABASE
 from pyswarm.agent.engine import FileMount
 from pyswarm.agent.secrets.files import TaskFiles
-from pyswarm.agent.tasks.worker import RemovedObject
+from pyswarm.agent.tasks.assignments import RemovedObject
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.types import Config, ConfigSpec, FileTarget, NodeDescription
 from pyswarm.common.types.container import Driver

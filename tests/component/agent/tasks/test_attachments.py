@@ -8,8 +8,9 @@ from support.fake_engine import FakeEngine
 from support.worker_bench import NODE, S, WorkerBench, bench
 
 from pyswarm.agent.engine import ContainerInfo, EngineError, EngineEvent
+from pyswarm.agent.tasks.assignments import RemovedObject
 from pyswarm.agent.tasks.attachments import RETRY_S, UNUSED_S
-from pyswarm.agent.tasks.worker import RemovedObject, UnremovedObjects
+from pyswarm.agent.tasks.worker import UnremovedObjects
 from pyswarm.common.types import Network, NetworkAttachmentSpec, Task, TaskSpec
 from pyswarm.overlay.api import RESOLVER_ADDR
 

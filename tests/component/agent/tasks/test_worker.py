@@ -9,7 +9,7 @@ from support.fake_engine import BlockedEngine, FakeEngine, FlakyEngine
 from support.worker_bench import NODE, S, bench, wanted
 
 from pyswarm.agent.engine import EngineError
-from pyswarm.agent.tasks.worker import RemovedObject
+from pyswarm.agent.tasks.assignments import RemovedObject
 from pyswarm.common.types import HostRoute, Network, PortConfig
 from pyswarm.overlay.api import OverlayError
 

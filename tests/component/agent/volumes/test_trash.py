@@ -6,8 +6,10 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from support.bad_objects import failing_objects, plant_bug
 
 import pyswarm.agent
+from pyswarm.agent.volumes.local import trash
 from pyswarm.agent.volumes.local.floor import Floor
 from pyswarm.agent.volumes.local.marks import VolumeData
 from pyswarm.agent.volumes.local.store import VolumeStore
@@ -175,3 +177,17 @@ def test_only_the_gate_has_the_engine_or_the_store_remove_a_volume() -> None:
             ):
                 callers.add(str(path.relative_to(root)))
     assert callers == {"volumes/local/deletion.py"}
+
+
+@pytest.mark.usefixtures("failures")
+async def test_an_entry_that_cannot_be_deleted_keeps_no_other_and_goes_later(
+    host: Host, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    host.delete("ab")
+    host.clock.monotonic_s += 365 * DAY_S
+    with monkeypatch.context() as bugs:
+        plant_bug(bugs, trash, "_delete_tree", "discarded/a")
+        await host.trash.check()
+    assert (host.on_disk(), failing_objects()) == ("a", {("volume", "a")})
+    assert host.trash.held_bytes(host.directory) == 0, "its room does not count as free"
+    assert await host.after(days=0) == ""
