@@ -4,12 +4,37 @@ import asyncio
 import threading
 import time
 from collections.abc import Callable
-from concurrent.futures import Future
-from typing import TypeVar
+from concurrent.futures import Future, ThreadPoolExecutor
+from typing import ParamSpec, TypeVar
 
 from pyswarm.common.runtime.failures import Isolation
 
 T = TypeVar("T")
+P = ParamSpec("P")
+
+
+class ThreadPool(ThreadPoolExecutor):
+    """A pool of threads that never runs a call for which ``submit`` has raised.
+
+    If the standard pool cannot start a thread, it raises but keeps the call in its queue. The call would run at
+    some later time, when its caller no longer holds its locks.
+    """
+
+    def submit(self, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
+        """Has ``work`` called in a thread. Raises RuntimeError if a thread is needed and cannot be started."""
+        accepted: Future[None] = Future()
+
+        def call() -> T:
+            accepted.result()
+            return work(*args, **kwargs)
+
+        try:
+            future = super().submit(call)
+        except BaseException:
+            accepted.cancel()
+            raise
+        accepted.set_result(None)
+        return future
 
 
 async def run_in_own_thread(work: Callable[[], T], name: str) -> T:

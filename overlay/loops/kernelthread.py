@@ -2,9 +2,9 @@
 
 import asyncio
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
+from pyswarm.common.runtime.threads import ThreadPool
 from pyswarm.overlay.errors import OverlayError
 
 T = TypeVar("T")
@@ -15,7 +15,7 @@ class KernelThread:
 
     def __init__(self, name: str) -> None:
         self._name = name
-        self._executor: ThreadPoolExecutor | None = None
+        self._executor: ThreadPool | None = None
 
     @property
     def started(self) -> bool:
@@ -24,7 +24,7 @@ class KernelThread:
 
     def start(self) -> None:
         """Starts the thread."""
-        self._executor = ThreadPoolExecutor(max_workers=1, thread_name_prefix=self._name)
+        self._executor = ThreadPool(max_workers=1, thread_name_prefix=self._name)
 
     def stop(self) -> None:
         """Ends the thread. The caller makes sure that nothing is running in it."""

@@ -16,7 +16,7 @@ from pyswarm.common.errors import NotLeader, Unavailable
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.failures import FORGOTTEN_AFTER_S, FailureRecord, Isolation, describe
 from pyswarm.common.runtime.process_end import read_reason
-from pyswarm.common.runtime.threads import keep_in_thread
+from pyswarm.common.runtime.threads import ThreadPool, keep_in_thread
 from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.values.durations import parse_duration
 
@@ -184,3 +184,17 @@ thread.join()
     done = subprocess.run([sys.executable, "-c", program], cwd=tmp_path, capture_output=True, check=False)
     assert done.returncode == 70
     assert b"cannot leave a container's network namespace" in done.stdout + done.stderr
+
+
+def test_a_call_for_which_no_thread_could_be_started_never_runs(monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(_thread: threading.Thread) -> None:
+        raise RuntimeError("can't start new thread")
+
+    calls: list[str] = []
+    with ThreadPool(1) as pool:
+        with monkeypatch.context() as shortage:
+            shortage.setattr(threading.Thread, "start", refuse)
+            with pytest.raises(RuntimeError):
+                pool.submit(calls.append, "refused")
+        pool.submit(calls.append, "later")
+    assert calls == ["later"]
