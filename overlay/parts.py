@@ -342,7 +342,7 @@ class OverlayParts:
         """
         self.requests.retain({route.service_name for route in routes})
         if self.ipv6_relays is not None:
-            self.ipv6_relays.follow_mesh(self._mesh.publications)
+            self.ipv6_relays.follow_mesh(self._mesh.publications, self._mesh.kept_services)
         if self.proxy is not None:
             self.proxy.update(routes, synced)
         else:

@@ -212,6 +212,12 @@ class ClusterNames:
             if network_ids := self._network_ids.get(".".join(labels[split:])):
                 yield ".".join(labels[:split]), network_ids
 
+    def service_ids(self, labels: Sequence[str]) -> set[str]:
+        """Returns the IDs of the services that have a queried name, or whose tasks have it."""
+        names = [name for name, _ in self._interpretations(labels)]
+        found = {service.service_id for name in names for service in self._services[name]}
+        return found.union(e.service_id for name in names for e in self._endpoints[name] if e.service_id)
+
     def concerns(self, labels: Sequence[str]) -> bool:
         """Returns whether the query is a reverse lookup, or the cluster has the name on some network. The answer
         to such a query can depend on the networks of the client.

@@ -18,8 +18,10 @@ from pathlib import Path
 import msgspec
 
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.starting import allow_many_open_files
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.overlay.dns.handler import OpenQueries, QueryHandler
 from pyswarm.overlay.dns.held_redirects import HeldRedirects
 from pyswarm.overlay.dns.metrics import DnsMetrics
@@ -199,6 +201,8 @@ class ContainerListeners:
                     is_running = namespace_at(container.path) == container.inode
                     if is_running and self._containers.get(client_id) is container:
                         errors.add(str(exc))
+                except Exception as exc:  # noqa: BLE001 - the other containers get their sockets
+                    FAILURES.report("overlay.dns-sockets", exc, FailedObject("task", client_id))
                 await self._assign_listeners()
         errors.add(await self._store())
         for reason in errors - self._logged_errors - {""}:

@@ -17,9 +17,12 @@ import itertools
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
+from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.types import NetworkTransport
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.overlay.dns import messages
 from pyswarm.overlay.dns.answers import NXDOMAIN, A, Answer, ClusterNames, may_be_ours, rotated
+from pyswarm.overlay.dns.index import NameIndex
 from pyswarm.overlay.dns.messages import DnsQuery
 from pyswarm.overlay.dns.metrics import DnsMetrics
 from pyswarm.overlay.dns.upstream import NewSocket, Upstream
@@ -84,7 +87,7 @@ class Resolver:
         self._is_complete = False
         #: Whether ``_state`` is the one that an earlier daemon has saved.
         self._is_saved = False
-        self._names = ClusterNames()
+        self._index = NameIndex()
         self._clients: dict[str, _Client] = {}
         # The client IDs by address, and by the reverse-lookup name of the egress address.
         self._client_ids: dict[str, str] = {}
@@ -114,6 +117,11 @@ class Resolver:
         """Treats the names that the saved state lacks as unknown from now on, as no newer state has come."""
         self._is_complete = self._state is not None
         self._notify_waiters()
+
+    def retry(self) -> None:
+        """Tries again to index what could not be indexed, if that is due. It does not wait for the next query."""
+        if self._index.is_retry_due:
+            self._current()
 
     def set_client(
         self,
@@ -175,7 +183,13 @@ class Resolver:
         if names is None or networks is None:
             return None
         client = self._client(source)
-        return names.answer(query.labels, query.qtype, networks, client.addrs if client else ())
+        try:
+            return names.answer(query.labels, query.qtype, networks, client.addrs if client else ())
+        except Exception as exc:  # noqa: BLE001 - only this name fails
+            services = [FailedObject("service", service_id) for service_id in names.service_ids(query.labels)]
+            for failed_object in services or (None,):
+                FAILURES.report("overlay.name-answers", exc, failed_object)
+            return Answer(rcode=messages.SERVFAIL)
 
     def _write(self, query: DnsQuery, answer: Answer) -> bytes:
         turn = next(self._turns) if answer.addrs else 0
@@ -324,10 +338,7 @@ class Resolver:
             return
 
     def _current(self) -> ClusterNames | None:
-        if self._state is None:
-            return None
-        self._names.follow(self._state)
-        return self._names
+        return None if self._state is None else self._index.of(self._state)
 
     def _client(self, source: str) -> _Client | None:
         return self._clients.get(self._client_ids.get(source, source))

@@ -143,6 +143,7 @@ class NameService:
         while True:
             await self._clock.sleep(RETRY_S)
             self._containers.resync()
+            self._resolver.retry()
             await self._try_to_listen()
 
     async def _try_to_listen(self) -> None:

@@ -10,6 +10,7 @@ from contextlib import suppress
 
 import msgspec
 
+from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.types import Finding, NetworkTransport
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState
@@ -27,6 +28,8 @@ from pyswarm.overlay.linux.arp import Announcer
 from pyswarm.overlay.linux.linkchanges import netlink
 from pyswarm.overlay.linux.networks import Devices, Kernel
 from pyswarm.overlay.reachability.tables import RoutedTables
+from pyswarm.overlay.state.isolation import PlanIsolation
+from pyswarm.overlay.state.shares import StateSplitter
 from pyswarm.overlay.transport.base import Transport
 from pyswarm.overlay.transport.choice import Transports
 from pyswarm.overlay.types.findings import network_findings
@@ -50,7 +53,7 @@ class NetworkOutcome(msgspec.Struct):
     repairs: int = 0
     repaired: list[Finding] = []
     compared: int = 0  # devices and entries that shall be there
-    failures: dict[str, OverlayError] = {}  # network id -> why
+    failures: dict[str, Exception] = {}  # network id -> why
     host_failure: OverlayError | None = None
     unknown: list[str] = []  # attached networks that etcd does not list
     clamped: list[str] = []  # networks whose MTU does not fit the underlay
@@ -71,6 +74,7 @@ class Reconciler:
         self._bridges: frozenset[int] = frozenset()
         self._underlay: Underlay | None = None  # as of the last comparison with the kernel
         self._announcer = Announcer()
+        self._isolation = PlanIsolation("overlay.forwarding-entries", StateSplitter(is_per_network=True))
 
     def close(self) -> None:
         """Closes the socket for ARP announcements. The networks stay in the kernel."""
@@ -88,19 +92,26 @@ class Reconciler:
         the last reconciliation, and returns the outcome. It also updates the nftables tables of routed networks.
 
         It falls back to a full comparison with the kernel (`run`) if the last applied state or a network's desired
-        entries are unknown, if more than entries has changed, or if the kernel refuses an entry.
+        entries are unknown, if more than entries has changed, or if anything fails.
         """
         networks = list(networks)
-        changes = self._changes(state, networks)
-        if changes is None:
-            return self.run(state, networks)
+        try:
+            changes = self._changes(state, networks)
+            outcome = None if changes is None else self._apply_changes(state, changes)
+        except OverlayError:
+            outcome = None  # something was changed from outside
+        except Exception as exc:  # noqa: BLE001 - the comparison finds the network, if the error repeats
+            FAILURES.report("overlay.forwarding-changes", exc)
+            outcome = None
+        return outcome or self.run(state, networks)
+
+    def _apply_changes(
+        self, state: OverlayState | None, changes: list[tuple[DesiredNetwork, list[NetworkOp]]]
+    ) -> NetworkOutcome:
         ops = [op for _, planned in changes for op in planned]
         if ops:
-            try:
-                with netlink(Kernel) as kernel:
-                    kernel.apply(ops)
-            except OverlayError:
-                return self.run(state, networks)  # something was changed from outside
+            with netlink(Kernel) as kernel:
+                kernel.apply(ops)
         for want, planned in changes:
             self._announce(want, planned)
         self._applied |= {want.network.network_id: want for want, _ in changes}
@@ -141,13 +152,26 @@ class Reconciler:
         if self._underlay is None:
             return None
         found, transports = [], self._transports()
-        for want in desired_networks(state, networks, self._node_id, self._underlay, transports):
+        for want in self._desired(state, networks, self._underlay, transports):
             before = self._applied.get(want.network.network_id)
             ops = plan_changes(before, want, transports.of(want.network)) if before is not None else None
             if ops is None:
                 return None
             found.append((want, ops))
         return found
+
+    def _desired(
+        self, state: OverlayState | None, networks: list[LocalNetwork], underlay: Underlay, transports: Transports
+    ) -> list[DesiredNetwork]:
+        """Returns the desired state of ``networks``. An object whose planning fails keeps its entries."""
+
+        def plan(planned: OverlayState | None) -> list[DesiredNetwork]:
+            return desired_networks(planned, networks, self._node_id, underlay, transports)
+
+        if state is None:
+            return plan(None)
+        is_partial = not self._applied.keys() <= {network.network_id for network in networks}
+        return self._isolation.plan(state, plan, is_partial=is_partial)
 
     def run(self, state: OverlayState | None, networks: Iterable[LocalNetwork]) -> NetworkOutcome:
         """Compares ``networks`` with the kernel, applies the operations that bring them to the desired state, and
@@ -163,7 +187,7 @@ class Reconciler:
                 underlay = self._underlay = kernel.underlay(self._underlay_addr)
                 devices = kernel.devices()
                 self._bridges = frozenset(b.index for b in devices.bridges.values())
-                for want in desired_networks(state, networks, self._node_id, underlay, transports):
+                for want in self._desired(state, networks, underlay, transports):
                     network_id = want.network.network_id
                     if state is not None and want.entries is None:
                         outcome.unknown.append(want.network.name)
@@ -171,13 +195,10 @@ class Reconciler:
                         outcome.clamped.append(want.network.name)
                     try:
                         self._reconcile_network(kernel, devices, want, transports.of(want.network), outcome)
-                    except OverlayError as exc:
+                    except Exception as exc:  # noqa: BLE001 - the caller reports it
                         self._applied.pop(network_id, None)
                         outcome.failures[network_id] = exc
-                    repaired = self._reconcile_routes(want, state, compare=True)
-                    if repaired:
-                        outcome.repairs += 1
-                    outcome.repaired += repaired
+                    self._compare_routes(want, state, outcome)
                 with suppress(OverlayError):  # a reloaded firewall may have brought saved routes back
                     self._prune_routes(devices, networks)
                 try:
@@ -187,6 +208,17 @@ class Reconciler:
         except OverlayError as exc:
             outcome.failures = {n.network_id: exc for n in networks}
         return outcome
+
+    def _compare_routes(self, want: DesiredNetwork, state: OverlayState | None, outcome: NetworkOutcome) -> None:
+        """Compares a routed network's table with the kernel, and adds the repairs or the error to ``outcome``."""
+        try:
+            repaired = self._reconcile_routes(want, state, compare=True)
+        except Exception as exc:  # noqa: BLE001 - the caller reports it
+            self._applied.pop(want.network.network_id, None)
+            outcome.failures.setdefault(want.network.network_id, exc)
+        else:
+            outcome.repairs += bool(repaired)
+            outcome.repaired += repaired
 
     def _reconcile_network(
         self, kernel: Kernel, devices: Devices, want: DesiredNetwork, transport: Transport, outcome: NetworkOutcome

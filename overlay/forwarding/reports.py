@@ -39,7 +39,8 @@ class ProblemLog:
             failed_object = FailedObject("network", network.network_id)
             if (error := outcome.failures.get(network.network_id)) is not None:
                 self._warn_once(network.network_id, str(error), network=network.name)
-                FAILURES.note(_NETWORKS_PART, error, failed_object)
+                record = FAILURES.note if isinstance(error, OverlayError) else FAILURES.report
+                record(_NETWORKS_PART, error, failed_object)
                 continue
             FAILURES.succeeded(_NETWORKS_PART, failed_object)
             if network.name in outcome.unknown:

@@ -2,21 +2,25 @@
 relayed or exceed the host's limit.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.services.port_families import MAX_IPV6_PORTS
 from pyswarm.common.text import abridged
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.overlay.errors import OverlayError
-from pyswarm.overlay.etcd.model import OverlayState
+from pyswarm.overlay.etcd.model import OverlayState, ServiceEntry
 from pyswarm.overlay.ipv6.plan import RelayPort, plan_relays, ports_with_allowlist, wanted_ports
 from pyswarm.overlay.ipv6.process import RelayProcesses, host_has_ipv6
 from pyswarm.overlay.ipv6.tcp_relay import MAX_CONNECTIONS
 from pyswarm.overlay.loops.passloop import PassLoop
+from pyswarm.overlay.state.isolation import PlanIsolation
+from pyswarm.overlay.state.shares import StateSplitter
 from pyswarm.overlay.types.mesh import Publication
 
 log = get_logger("overlay")
@@ -24,6 +28,7 @@ log = get_logger("overlay")
 #: The delay before a failed relay is started again. It is short, because a port often passes from a container that
 #: is just stopping to the mesh.
 _RETRY_S = 1.0
+_PART = "overlay.relayed-ports"
 _BEYOND_LIMIT = f"a host relays at most {MAX_IPV6_PORTS} ports"
 
 
@@ -41,8 +46,11 @@ class Ipv6Relays:
         self._passes = PassLoop("ipv6-relays", self._pass)
         self._retries = TaskGroupOwner("ipv6-retries")
         self._is_retry_due = False
+        self._isolation = PlanIsolation(_PART, StateSplitter())
         #: None before the first state is known, so that the relays of an earlier daemon stay.
-        self._wanted: dict[RelayPort, int] | None = None
+        self._services: Mapping[str, ServiceEntry] | None = None
+        self._kept_by_mesh: Mapping[str, ServiceEntry] = {}
+        self._wanted: dict[RelayPort, int] = {}
         self._restricted: frozenset[RelayPort] = frozenset()
         self._in_mesh: frozenset[RelayPort] = frozenset()
         self._has_left = False
@@ -73,22 +81,21 @@ class Ipv6Relays:
             self.faults = ()
 
     def update(self, state: OverlayState) -> None:
-        """Reads from the cluster's state which published ports should answer over IPv6. If they have changed,
-        wakes the background loop that starts and stops the relay processes for them.
+        """Reads from the cluster's state which services should answer over IPv6. If they have changed, wakes the
+        background loop that starts and stops the relay processes for their ports.
         """
-        wanted, restricted = wanted_ports(state), ports_with_allowlist(state)
-        if (wanted, restricted) != (self._wanted, self._restricted):
-            self._wanted, self._restricted = wanted, restricted
+        before, self._services = self._services, state.services
+        if before is None or _relayed(before) != _relayed(state.services) or self._kept_by_mesh:
             self._passes.wake()
 
-    def follow_mesh(self, publications: Iterable[Publication]) -> None:
+    def follow_mesh(self, publications: Iterable[Publication], kept: Mapping[str, ServiceEntry]) -> None:
         """Records which published ports the routing mesh now forwards over IPv4, as a process that relays a port
         from IPv6 is started only for those. If they have changed, wakes the background loop that starts and stops
-        these processes.
+        these processes. ``kept`` has the entries that the mesh uses for services whose own entries it cannot plan.
         """
         in_mesh = frozenset(RelayPort(port.protocol, port.published) for port in publications)
-        if in_mesh != self._in_mesh:
-            self._in_mesh = in_mesh
+        if (in_mesh, kept) != (self._in_mesh, self._kept_by_mesh):
+            self._in_mesh, self._kept_by_mesh = in_mesh, kept
             self._passes.wake()
 
     def resync(self) -> None:
@@ -99,8 +106,12 @@ class Ipv6Relays:
 
     async def _pass(self) -> None:
         async with self._passes.turn:
-            if self._wanted is None or self._has_left:
+            if self._services is None or self._has_left:
                 return
+            services = {key: self._kept_by_mesh.get(key, service) for key, service in self._services.items()}
+            self._wanted, self._restricted = self._isolation.plan(
+                OverlayState(services=services), lambda state: (wanted_ports(state), ports_with_allowlist(state))
+            )
             await self._processes.refresh()
             await self._processes.stop(self._processes.outdated & self._in_mesh)
             await self._restrict_relays()
@@ -128,7 +139,7 @@ class Ipv6Relays:
         """
         for port in self._processes.running:
             # A port that is no longer published has no allowlist either, but must not open before its relay ends.
-            if self._wanted and port in self._wanted:
+            if port in self._wanted:
                 with suppress(OverlayError):
                     await self._processes.restrict(port, is_restricted=port in self._restricted)
 
@@ -140,7 +151,15 @@ class Ipv6Relays:
                 await self._processes.start(port, is_restricted=port in self._restricted)
             except OverlayError as exc:
                 failed.setdefault(str(exc), []).append(port)
+            except Exception as exc:  # noqa: BLE001 - the other ports get their relays
+                failed.setdefault(FAILURES.report(_PART, exc, self._service_of(port)).error, []).append(port)
         return failed
+
+    def _service_of(self, port: RelayPort) -> FailedObject | None:
+        for service in (self._isolation.last_good or OverlayState()).services.values():
+            if any(port == (published.protocol, published.published) for published in service.ipv6_ports or ()):
+                return FailedObject("service", service.service_id)
+        return None
 
     def _restart_later(self, port: RelayPort) -> None:
         log.debug("the IPv6 relay of a published port has ended", port=str(port))
@@ -155,3 +174,8 @@ class Ipv6Relays:
         await self._clock.sleep(_RETRY_S)
         self._is_retry_due = False
         self._passes.wake()
+
+
+def _relayed(services: Mapping[str, ServiceEntry]) -> list[ServiceEntry]:
+    """Returns the services that have ports which should answer over IPv6."""
+    return [service for service in services.values() if service.ipv6_ports]

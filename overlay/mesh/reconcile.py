@@ -6,14 +6,15 @@ desired state.
 
 import contextlib
 from collections.abc import Callable, Mapping
-from functools import cache
+from functools import cache, partial
+from typing import NamedTuple
 
 import msgspec
 
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Finding
 from pyswarm.overlay.errors import OverlayError
-from pyswarm.overlay.etcd.model import OverlayState, RestrictedPort
+from pyswarm.overlay.etcd.model import OverlayState, RestrictedPort, ServiceEntry
 from pyswarm.overlay.firewall.enginetable import let_pass
 from pyswarm.overlay.firewall.iptables import CHAIN
 from pyswarm.overlay.linux.linkchanges import netlink
@@ -28,6 +29,8 @@ from pyswarm.overlay.mesh.operations import only_tasks_differ, plan_mesh, plan_t
 from pyswarm.overlay.mesh.plan import MeshHost, desired_mesh
 from pyswarm.overlay.mesh.ruleset import TIMEOUTS
 from pyswarm.overlay.mesh.stale import targets_of
+from pyswarm.overlay.state.isolation import PlanIsolation
+from pyswarm.overlay.state.shares import StateSplitter
 from pyswarm.overlay.transport.choice import Transports
 from pyswarm.overlay.types import names
 from pyswarm.overlay.types.findings import MISSING, mesh_findings
@@ -64,6 +67,14 @@ class SeenHost(msgspec.Struct, frozen=True):
     attached: frozenset[int]
 
 
+class _MeshPlan(NamedTuple):
+    """The desired mesh and allowlists, and the state from which both were planned."""
+
+    state: OverlayState
+    restricted: frozenset[RestrictedPort]
+    mesh: Mesh
+
+
 class MeshReconciler:
     """Brings the routing mesh in this host's kernel to the state that the cluster wants, and repairs changes made
     by other programs. Not thread-safe.
@@ -80,6 +91,8 @@ class MeshReconciler:
         self._allow = TableReconciler(names.ALLOW_TABLE, allow.FAMILY)
         #: The port restrictions that are applied in the table of allowlists; None if that is not known.
         self.restricted: frozenset[RestrictedPort] | None = None
+        # The allowlists and the mesh are planned together, so that a port and its allowlist have one substitute.
+        self._isolation = PlanIsolation("overlay.mesh", StateSplitter())
         self._masquerade = Masquerade()
         #: The queued searches for stale flows. The caller runs them, and then another pass, which removes the
         #: routes that were kept for those flows.
@@ -114,18 +127,39 @@ class MeshReconciler:
 
         Raises OverlayError; the next pass then continues the work.
         """
-        wanted, known = allow.restricted_ports(state, self._node_id), self.restricted or frozenset()
+        try:
+            here = self._host(state, egress_addrs, guarded, compare=compare)
+            plan = self._isolation.plan(state, partial(self._plan, here=here, compare=compare))
+        except Exception:
+            # The allowlists must not wait for a mesh that cannot be planned.
+            planner = partial(self._plan_allowlists, compare=compare)
+            self._add_allowlists(self._isolation.plan(state, planner, is_partial=True), compare=compare)
+            raise
         # A port's allowlist is applied before the port is published, and removed only after the port is
         # unpublished.
-        kept = {(port.protocol, port.port) for port in wanted}
-        ending = {port for port in known if (port.protocol, port.port) not in kept}
-        repaired = self._apply_allowlists(wanted | ending, compare=compare)
-        outcome = self._run(state, egress_addrs, guarded, compare=compare)
+        repaired = self._add_allowlists(plan.restricted, compare=compare)
+        outcome = self._apply_mesh(plan, here, compare=compare)
         # A flush since the first step has removed the allowlists too, and their ports are closed without them.
-        repaired = [*repaired, *self._apply_allowlists(wanted, compare=bool(outcome.repairs))]
+        repaired = [*repaired, *self._apply_allowlists(plan.restricted, compare=bool(outcome.repairs))]
         outcome.repairs += bool(repaired)
         outcome.repaired += repaired
         return outcome
+
+    def _plan(self, state: OverlayState, *, here: MeshHost, compare: bool) -> _MeshPlan:
+        return _MeshPlan(state, self._plan_allowlists(state, compare=compare), desired_mesh(state, here))
+
+    def _plan_allowlists(self, state: OverlayState, *, compare: bool) -> frozenset[RestrictedPort]:
+        """Returns the restricted ports of ``state``. Raises if their table is due, and cannot be built."""
+        ports = allow.restricted_ports(state, self._node_id)
+        if compare or ports != self.restricted:
+            allow.allow_table(ports)
+        return ports
+
+    def _add_allowlists(self, wanted: frozenset[RestrictedPort], *, compare: bool) -> list[Finding]:
+        """Does what `_apply_allowlists` does, but keeps the allowlists of the ports that ``wanted`` lacks."""
+        listed = {(port.protocol, port.port) for port in wanted}
+        ending = {port for port in self.restricted or () if (port.protocol, port.port) not in listed}
+        return self._apply_allowlists(wanted | ending, compare=compare)
 
     def _apply_allowlists(self, ports: frozenset[RestrictedPort], *, compare: bool) -> list[Finding]:
         """Writes the allowlists of the published ``ports`` (the client subnets that may connect) to their nftables
@@ -140,13 +174,10 @@ class MeshReconciler:
         self.restricted = ports
         return self._allow.damage
 
-    def _run(
+    def _host(
         self, state: OverlayState, egress_addrs: Mapping[str, str], guarded: frozenset[int], *, compare: bool
-    ) -> MeshOutcome:
-        """Brings this host's routing mesh to the cluster's ``state``, except for the allowlists of published
-        ports. Also adds substitutes for missing masquerade rules of the Docker Engine. The parameters are those of
-        `run`.
-        """
+    ) -> MeshHost:
+        """Returns the facts about this host on which its mesh depends. The parameters are those of `run`."""
         if self._adopted is None:
             self._adopted = _applied_egress_addrs()
         known = {
@@ -156,7 +187,7 @@ class MeshReconciler:
         }
         seen = self._inspect(compare=compare)
         transports = self._transports()
-        here = MeshHost(
+        return MeshHost(
             node_id=self._node_id,
             underlay=seen.underlay,
             transport=transports.clear,
@@ -166,18 +197,23 @@ class MeshReconciler:
             attached=guarded | seen.attached,
             has_timeouts=_has_timeouts(),
         )
-        want = desired_mesh(state, here)
+
+    def _apply_mesh(self, plan: _MeshPlan, here: MeshHost, *, compare: bool) -> MeshOutcome:
+        """Brings this host's routing mesh to ``plan``, except for the allowlists of published ports. Also adds
+        substitutes for missing masquerade rules of the Docker Engine.
+        """
+        want = plan.mesh
         incremental = None if compare else self._apply_task_changes(want)
         try:
             outcome = incremental or self._reconcile_all(want)
         except OverlayError:
             if want.encrypted.link is not None and index_of(names.ENCRYPTED_DEVICE) is None:
                 # The guard and the unencrypted tasks must not depend on the encrypted tunnel.
-                self._reconcile_all(desired_mesh(state, msgspec.structs.replace(here, encrypted=None)))
+                self._reconcile_all(desired_mesh(plan.state, msgspec.structs.replace(here, encrypted=None)))
             raise
         # A new cluster state does not change the engine's rules.
         if self._masquerade.is_active or (incremental is None and (compare or self._guard.damage)):
-            lost = self._masquerade.check(seen.egress)
+            lost = self._masquerade.check(self._inspect(compare=False).egress)
             outcome.repairs += len(lost)
             outcome.repaired += lost
         return outcome
@@ -292,6 +328,11 @@ class MeshReconciler:
         routing mesh as last applied to the kernel; None if the applied state is not known.
         """
         return self._applied.proxy_routes if self._applied is not None else None
+
+    @property
+    def kept_services(self) -> dict[str, ServiceEntry]:
+        """The entries that stand in for those of the services for which the mesh cannot be planned, by ID."""
+        return {key.id: share.service for key, share in self._isolation.substituted.items() if share.service}
 
     def watched(self) -> dict[int, Entries]:
         """Returns the FDB and neighbour entries that each device of the mesh should have, by interface index."""

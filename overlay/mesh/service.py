@@ -4,7 +4,7 @@ thread. It also tracks the local tasks' addresses on the egress bridge, through 
 
 from collections.abc import Awaitable, Callable
 
-from pyswarm.overlay.etcd.model import OverlayState
+from pyswarm.overlay.etcd.model import OverlayState, ServiceEntry
 from pyswarm.overlay.mesh.reconcile import MeshOutcome, MeshReconciler
 from pyswarm.overlay.state.readiness import same_mesh
 from pyswarm.overlay.types.mesh import Publication
@@ -143,6 +143,11 @@ class MeshService:
         routing mesh as last applied to the kernel; None if the applied state is not known.
         """
         return self._reconciler.proxy_routes if self._reconciler is not None else None
+
+    @property
+    def kept_services(self) -> dict[str, ServiceEntry]:
+        """The entries that stand in for those of the services for which the mesh cannot be planned, by ID."""
+        return self._reconciler.kept_services if self._reconciler is not None else {}
 
     def watched(self) -> dict[int, Entries]:
         """Returns the FDB and neighbour entries that each device of the mesh should have, by interface index."""

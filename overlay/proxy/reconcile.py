@@ -7,6 +7,7 @@ from functools import partial
 
 import msgspec
 
+from pyswarm.common.runtime.failures import Isolation
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import DomainOptions
 from pyswarm.overlay.errors import OverlayError
@@ -61,6 +62,13 @@ class ProxyReconciler:
         self._protected: set[tuple[str, str]] = set()
         #: How many certificates were removed from the current worker.
         self._removed_certificates = 0
+        self._rendered: tuple[ProxyState, dict[str, str]] | None = None
+
+    def files(self, state: ProxyState) -> dict[str, str]:
+        """Returns the texts of haproxy's files for ``state``, by name. The last result is cached."""
+        if self._rendered is None or self._rendered[0] != state:
+            self._rendered = state, config.files(state, can_abort=self._can_abort)
+        return self._rendered[1]
 
     def adopt(self) -> None:
         """Loads the proxy's state from the files that an earlier daemon left, and finds out whether haproxy is in
@@ -71,12 +79,14 @@ class ProxyReconciler:
             self.state = msgspec.json.decode(text, type=ProxyState)
         except msgspec.DecodeError:
             return
-        if (removed := self._process.read(_IN_SYNC_FILE)) is not None:
-            self._protected = _protected(self.state)
-            self._removed_certificates = int(removed or 0)  # release 0.3 leaves it empty
-        # Another release may have written other files for the same state.
-        files = config.files(self.state, can_abort=self._can_abort)
-        self._in_sync = removed is not None and all(self._process.read(name) == files[name] for name in files)
+        # One bad backend must not end the daemon's start. haproxy then counts as out of sync, and is reloaded.
+        with Isolation("overlay.proxy-adoption", None):
+            if (removed := self._process.read(_IN_SYNC_FILE)) is not None:
+                self._protected = _protected(self.state)
+                self._removed_certificates = int(removed or 0)  # release 0.3 leaves it empty
+                # Another release may have written other files for the same state.
+                files = self.files(self.state)
+                self._in_sync = all(self._process.read(name) == files[name] for name in files)
 
     @property
     def is_in_sync(self) -> bool:
@@ -180,7 +190,7 @@ class ProxyReconciler:
         for name, version in desired.certificates.items():
             if written.get(name) != version:
                 self._process.write(config.certificate_file(name), pems[name])
-        for name, text in config.files(desired, can_abort=self._can_abort).items():
+        for name, text in self.files(desired).items():
             self._process.write(name, text)
         has_options = any(backend.options != DomainOptions() for backend in desired.backends.values())
         self._process.write(

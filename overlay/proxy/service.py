@@ -18,7 +18,9 @@ from pyswarm.overlay.proxy.drain import SHORT_DRAIN_S, Drains, being_replaced, d
 from pyswarm.overlay.proxy.passwords import PasswordChecker
 from pyswarm.overlay.proxy.process import HaproxyProcess
 from pyswarm.overlay.proxy.reconcile import ProxyReconciler
+from pyswarm.overlay.proxy.shares import RouteSplitter
 from pyswarm.overlay.proxy.state import ProxyState, ServerKey, withdrawn_keys
+from pyswarm.overlay.state.isolation import PlanIsolation
 from pyswarm.overlay.types.proxy import ProxyRoute
 
 log = get_logger("proxy")
@@ -59,6 +61,7 @@ class ProxyService:
         self._on_draining = on_draining
         self._on_error = on_error
         self._reconciler = ProxyReconciler(process)
+        self._isolation = PlanIsolation("overlay.proxy-routes", RouteSplitter())
         self._filter = CertificateFilter()
         self._passwords = PasswordChecker(process.directory.parent)
         self._drains = Drains()
@@ -84,11 +87,9 @@ class ProxyService:
         is taken over.
         """
         self._reconciler.adopt()
-        if (state := self._reconciler.state) is not None:
-            self._busy = withdrawn_keys(state)
-            if self._certificates is None:
-                self._settings = state.settings
-                self._has_changed |= bool(state.settings.passwords)  # A pass starts the password checker.
+        if (state := self._reconciler.state) is not None and self._certificates is None:
+            self._settings = state.settings
+            self._has_changed |= bool(state.settings.passwords)  # A pass starts the password checker.
         self._tasks.keep(self._run, "proxy")
 
     async def stop(self) -> None:
@@ -126,6 +127,8 @@ class ProxyService:
         self._wake.set()
 
     async def _run(self) -> None:
+        # An earlier daemon, or a pass that has failed, may have withdrawn servers that still have requests.
+        self._busy = withdrawn_keys(self._reconciler.state or ProxyState(ProxySettings()))
         while True:
             self._wake.clear()
             try:
@@ -187,7 +190,7 @@ class ProxyService:
             return False
         now_s = self._clock.monotonic()
         is_due = bool(plan.expired(state, now_s)) or plan.has_held_too_long(state, now_s)
-        return is_due or not self._reconciler.is_in_sync
+        return is_due or self._isolation.is_retry_due or not self._reconciler.is_in_sync
 
     def _pause_s(self) -> float | None:
         if self._busy or self._ending_since_s is not None:
@@ -232,7 +235,13 @@ class ProxyService:
         versions, pems = present.certificates, dict[str, str]()
         if self._certificates is not None:
             versions, pems = await self._filter.accept(self._certificates, present.certificates)
-        desired = plan.next_state(present, settings, routes, versions, now_s)
+
+        def plan_state(planned: tuple[ProxyRoute, ...] | None) -> ProxyState:
+            state = plan.next_state(present, settings, planned, versions, now_s)
+            self._reconciler.files(state)  # A route whose text cannot be generated has to fail here.
+            return state
+
+        desired = plan_state(None) if routes is None else self._isolation.plan(routes, plan_state)
         desired = plan.without(desired, await self._reconciler.delete(plan.expired(desired, now_s)))
         await self._reconciler.apply(desired, pems)
         return plan.newly_withdrawn(present, desired)

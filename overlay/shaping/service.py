@@ -10,8 +10,10 @@ from collections.abc import Callable, Iterable
 import msgspec
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
+from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Finding
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.loops.kernelthread import KernelThread
 from pyswarm.overlay.loops.passloop import PassLoop
@@ -29,6 +31,8 @@ from pyswarm.overlay.shaping.traffic_control import TrafficMonitor, is_limited, 
 from pyswarm.overlay.types.findings import FAILED, WRONG
 
 log = get_logger("shaping")
+
+_PART = "overlay.bandwidth-limits"
 
 
 class LimitedContainer(msgspec.Struct, frozen=True):
@@ -187,15 +191,20 @@ def bring_all(clients: dict[str, LimitedContainer]) -> ShapingPass:
         for task_id, client in clients.items():
             if space_of(client.space.pid) != client.space:
                 continue  # its end will be reported
-            veths = shaper.veths(client.space)
-            ops = plan_task(task_id, client.limits, client.space, veths, ifbs)
+            task = FailedObject("task", task_id)
             try:
-                shaper.apply(ops)
+                veths = shaper.veths(client.space)
+                watched.update(veth.index for veth in veths)
+                if ops := plan_task(task_id, client.limits, client.space, veths, ifbs):
+                    done.changed.add(task_id)
+                    shaper.apply(ops)
             except OverlayError as exc:
                 done.failures[task_id] = str(exc)
-            if ops:
-                done.changed.add(task_id)
-            watched.update(veth.index for veth in veths)
+                FAILURES.note(_PART, exc, task)
+            except Exception as exc:  # noqa: BLE001 - the other tasks get their limits
+                done.failures[task_id] = FAILURES.report(_PART, exc, task).error
+            else:
+                FAILURES.succeeded(_PART, task)
         if done.changed:
             ifbs = shaper.ifbs()
         watched.update(ifb.index for name, ifb in ifbs.items() if name in names)

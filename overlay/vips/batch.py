@@ -18,6 +18,7 @@ from pyswarm.overlay.vips.plan import VipTable, gone, withdrawn
 
 log = get_logger("vips")
 T = TypeVar("T")
+_PART = "overlay.vips-table"
 
 NO_FLOWS: tuple[frozenset[str], frozenset[str]] = frozenset(), frozenset()
 
@@ -131,8 +132,7 @@ def apply_batch(
             job.have, job.error = None, str(exc)
         except Exception as exc:  # noqa: BLE001
             # A container's root may put anything into its namespace, which must not affect the other containers.
-            FAILURES.report("overlay.vips-table", exc, FailedObject("task", job.client_id))
-            job.have, job.error = None, f"unexpected: {exc!r}"[:200]
+            job.have, job.error = None, _report(job, exc)
     for job in jobs:
         try:
             _forget_flows(job)
@@ -140,6 +140,16 @@ def apply_batch(
             continue
         except OverlayError as exc:
             job.flows_error = str(exc)
+        except Exception as exc:  # noqa: BLE001 - the results of the other jobs must not be lost
+            job.flows_error = _report(job, exc)
+        if not (job.error or job.flows_error):
+            FAILURES.succeeded(_PART, FailedObject("task", job.client_id))
+
+
+def _report(job: TableJob, error: Exception) -> str:
+    """Records an unexpected error for the job's task, and returns the error as a text."""
+    FAILURES.report(_PART, error, FailedObject("task", job.client_id))
+    return f"unexpected: {error!r}"[:200]
 
 
 def _reconcile_table(

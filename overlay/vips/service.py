@@ -28,6 +28,8 @@ from pyswarm.common.types import Finding
 from pyswarm.overlay.etcd.model import EndpointEntry, OverlayState, endpoint_name
 from pyswarm.overlay.loops.kernelthread import KernelThread
 from pyswarm.overlay.loops.passloop import PassLoop
+from pyswarm.overlay.state.isolation import PlanIsolation
+from pyswarm.overlay.state.shares import StateSplitter
 from pyswarm.overlay.types.findings import FAILED, vip_findings
 from pyswarm.overlay.vips.batch import NO_FLOWS, ClientContainer, PairCache, TableJob, apply_batch
 from pyswarm.overlay.vips.losses import LossFinder
@@ -107,6 +109,7 @@ class VipService:
         self._wanted: dict[frozenset[str], VipTable] = {}
         self._wanted_by: OverlayState | None = None
         self._ready = ReadyTasks()
+        self._isolation = PlanIsolation("overlay.virtual-ips", StateSplitter())
         self._tables = Gauge("pyswarm_vip_tables", "Containers with a table of virtual IPs.", registry=collectors)
         self._failing = Gauge(
             "pyswarm_vip_failing", "Containers whose table of virtual IPs cannot be kept.", registry=collectors
@@ -297,12 +300,11 @@ class VipService:
         ``state``. Queues the containers whose table has to change now for an update, and notes separately the
         tables that only gain tasks and can wait.
         """
-        if self._wanted_by is state and all(
-            self._clients[client_id].networks in self._wanted for client_id in self._due
-        ):
+        is_planned = self._wanted_by is state and not self._isolation.is_retry_due
+        if is_planned and all(self._clients[client_id].networks in self._wanted for client_id in self._due):
             return
         before = self._wanted
-        self._wanted = tables(state, (client.networks for client in self._clients.values()), self._ready)
+        self._wanted = self._isolation.plan(state, self._plan_tables)
         self._wanted_by = state
         for networks, want in self._wanted.items():
             if networks in before and want == before[networks]:
@@ -312,6 +314,13 @@ class VipService:
             else:
                 self._pending_additions.discard(networks)
                 self._due |= self._clients_on({networks})
+
+    def _plan_tables(self, state: OverlayState) -> dict[frozenset[str], VipTable]:
+        try:
+            return tables(state, (client.networks for client in self._clients.values()), self._ready)
+        except BaseException:
+            self._ready = ReadyTasks()  # The index may be half updated.
+            raise
 
     def _note_losses(self, state: OverlayState) -> None:
         """Marks for deletion, in each container on their networks, the conntrack flows to tasks that have just

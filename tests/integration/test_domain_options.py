@@ -12,12 +12,13 @@ import pytest
 import pytest_asyncio
 from msgspec.structs import replace
 from support import echo_grpc
+from support.bad_objects import failing_objects, plant_bug
 from support.htpasswd import BCRYPT, SHA256, SHA512, SLOW_BCRYPT
 from support.proxy_bench import LOOPBACK, App, ProxyBench, certificate, exchange, proxy_bench, route, until
 
 from pyswarm.common.types import Domain, DomainOptions
 from pyswarm.common.types.proxy import ProxySettings
-from pyswarm.overlay.proxy import config
+from pyswarm.overlay.proxy import config, options
 from pyswarm.overlay.types.proxy import ProxyRoute, ProxyServer
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -39,8 +40,8 @@ def bench(running: ProxyBench) -> ProxyBench:
     return running
 
 
-def with_options(name: str, domains: str, *tasks: App | ProxyServer, **options: Any) -> ProxyRoute:
-    return replace(route(name, domains, *tasks), options=DomainOptions(**options))
+def with_options(name: str, domains: str, *tasks: App | ProxyServer, **fields: Any) -> ProxyRoute:
+    return replace(route(name, domains, *tasks), options=DomainOptions(**fields))
 
 
 def login(credentials: str = "ann:pässword") -> str:
@@ -339,3 +340,21 @@ async def test_a_stream_of_grpc_may_be_silent_for_longer_than_an_upload(bench: P
         assert answers == [[b"before", b"after"]] * 2
     finally:
         server.stop(None)
+
+
+@pytest.mark.usefixtures("failures")
+async def test_a_route_that_cannot_be_written_keeps_its_password_while_others_change(
+    bench: ProxyBench, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    old, new = await bench.app("old"), await bench.app("new")
+    await bench.serve(route("shop", SHOP, old), with_options("admin", f"{SHOP}/admin", old, auth="staff"))
+    plant_bug(monkeypatch, options, "route_options", "timeout_s=666")
+    admin = with_options("admin", f"{SHOP}/admin", old, auth="staff", timeout_s=666)
+    await bench.serve(route("shop", SHOP, new), admin)
+    assert (await bench.task_of(SHOP), await status(bench, path="/admin")) == ("new", 401)
+    assert failing_objects() == {("service", "id-admin")}
+
+    await bench.service.stop()
+    bench.new_service()
+    await bench.serve(route("shop", SHOP, old), admin)
+    assert (await bench.task_of(SHOP), await status(bench, path="/admin")) == ("old", 403)

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 from support.agents import until
+from support.bad_objects import failing_objects, plant_bug
 from support.descriptors import only_free_descriptors, open_descriptors
 from support.env import require_binary
 from support.overlay_net import run
@@ -21,7 +22,7 @@ from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState, PublishedPort, ServiceEntry
 from pyswarm.overlay.host.leftovers import remove_leftover_relays
-from pyswarm.overlay.ipv6 import process
+from pyswarm.overlay.ipv6 import process, service
 from pyswarm.overlay.ipv6.plan import RelayPort
 from pyswarm.overlay.ipv6.process import RELAY_TARGET
 from pyswarm.overlay.ipv6.service import Ipv6Relays
@@ -64,7 +65,7 @@ async def daemon(run_dir: Path) -> AsyncIterator[Ipv6Relays]:
 
 def publish(relays: Ipv6Relays, *ports: PublishedPort) -> None:
     relays.update(OverlayState(services={"s": ServiceEntry("s", "web", ports=ports, ipv6_ports=ports)}))
-    relays.follow_mesh(Publication(port.protocol, port.published, ()) for port in ports)
+    relays.follow_mesh((Publication(port.protocol, port.published, ()) for port in ports), {})
 
 
 def relay_pids() -> dict[int, int]:
@@ -289,3 +290,22 @@ async def test_relays_outlast_a_lack_of_descriptors_and_a_pid_file_that_cannot_b
     finally:
         obstacle.rmdir()
     assert (processes.running, relay_pids()) == (frozenset(), {})
+
+
+@pytest.mark.usefixtures("failures")
+async def test_a_relay_stays_while_its_service_cannot_be_planned(
+    run_dir: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    poison = PublishedPort("tcp", 666, 8000)
+    async with daemon(run_dir) as relays:
+        publish(relays, WEB)
+        await until(relay_pids, "the relay listens")
+        before = relay_pids()
+        plant_bug(monkeypatch, service, "wanted_ports", "666")
+        ports = {"s": (poison,), "other": (NAMES,)}
+        services = {key: ServiceEntry(key, key, ports=own, ipv6_ports=own) for key, own in ports.items()}
+        relays.update(OverlayState(services=services))
+        relays.follow_mesh((Publication(port.protocol, port.published, ()) for port in (WEB, NAMES)), {})
+        await until(lambda: NAMES.published in relay_pids(), "the other relay listens")
+        assert before.items() < relay_pids().items()
+        assert failing_objects() == {("service", "s")}

@@ -12,9 +12,11 @@ from functools import partial
 import pytest
 from prometheus_client import CollectorRegistry
 from support.agents import until
+from support.bad_objects import failing_objects, plant_bug
 from support.env import require_binary
 
 from pyswarm.common.types import Finding
+from pyswarm.overlay.shaping import service as shaping
 from pyswarm.overlay.shaping.plan import IN, OUT, BandwidthLimits, device_name
 from pyswarm.overlay.shaping.service import LimitedContainer, ShapingService, bring_all
 from pyswarm.overlay.shaping.traffic_control import space_of
@@ -244,3 +246,16 @@ async def test_a_restarted_daemon_keeps_the_limits(container: Container) -> None
         second.forget_client(TASK)
         await until(lambda: device_name(TASK, IN) not in sh("ip", "-o", "link"), "limited")
         await second.stop()
+
+
+@pytest.mark.usefixtures("failures")
+def test_a_bug_for_one_task_keeps_no_other_from_its_limits(
+    container: Container, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    space = space_of(container.pid)
+    assert space is not None
+    limited = LimitedContainer(space, BandwidthLimits(10**7, 10**7))
+    plant_bug(monkeypatch, shaping, "plan_task", "poison")
+    assert list(bring_all({"poison": limited, TASK: limited}).failures) == ["poison"]
+    assert complete(container)
+    assert failing_objects() == {("task", "poison")}

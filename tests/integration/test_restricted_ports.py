@@ -6,12 +6,14 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+import msgspec
 import pytest
-from support.env import require_binary
+from support.env import require_binary, wait_until
 from support.mesh_net import mesh_state
 from support.mesh_world import CLIENT, HOSTS, NODES, PLACED, PORTS, World
 from support.overlay_net import add_address
 
+from pyswarm.common.types import Domain
 from pyswarm.overlay.ipv6.plan import RelayPort
 from pyswarm.overlay.ipv6.process import RelayProcesses
 from pyswarm.overlay.linux.netns import entered
@@ -148,3 +150,25 @@ def test_a_reply_to_a_restricted_ports_number_keeps_its_mark(world: World) -> No
             assert own.recv(100) == b"?"
         finally:
             world.three.sh("nft", "delete", "table", "ip", "watch")
+
+
+@pytest.mark.usefixtures("relays")
+def test_a_bad_service_keeps_its_allowlist_and_holds_up_no_other(world: World) -> None:
+    host = world.three
+    state = mesh_state(PLACED, PORTS, NODES)
+    other = {**state["services"][0], "service_id": "other", "name": "other"}
+    state["services"][0]["domains"] = msgspec.to_builtins([Domain("poison.test")])
+    state["services"].append(other | {"ports": [{"protocol": "tcp", "published": 8099, "target": 80}]})
+    state["synced"] = {"fence": [9, 9], "asked": [9, 9]}
+    host.tell("bug in the mesh", "poison")
+    try:
+        host.tell("update", state)
+        wait_until(lambda: host.tell("confirmed") == [9, 9], 10, "the write is confirmed")
+        assert "8099" in host.sh("nft", "list", "set", "ip", NFT_TABLE, "idle")
+        assert host.tell("failing") == [["service", "web"]]
+        assert len(answered(world, ALLOWED, 10)) == WAYS
+        assert answered(world, REFUSED, SILENCE_S) == []
+    finally:
+        host.tell("bug in the mesh", "")
+    host.tell("reconcile")
+    assert host.tell("failing") == []

@@ -13,6 +13,7 @@ from typing import Any
 
 import msgspec
 import uvloop
+from bad_objects import failing_objects, with_bug
 from prometheus_client import CollectorRegistry
 
 from pyswarm.common.errors import PyswarmError
@@ -31,6 +32,11 @@ from pyswarm.overlay.api import (
     remove_leftover_devices,
 )
 from pyswarm.overlay.etcd.model import EndpointEntry, NetworkEntry, NodeEntry, OverlayState, ServiceEntry, Synced
+from pyswarm.overlay.mesh import reconcile
+from pyswarm.overlay.mesh.plan import desired_mesh
+
+#: The leader's writes that this host has confirmed.
+_CONFIRMED = [(0, 0)]
 
 
 def _state(raw: dict[str, Any]) -> OverlayState:
@@ -50,6 +56,12 @@ async def _obey(
     match command:
         case "update":
             overlay.update(_state(value))
+        case "bug in the mesh":
+            reconcile.desired_mesh = with_bug(desired_mesh, value) if value else desired_mesh
+        case "failing":
+            return sorted(failing_objects())
+        case "confirmed":
+            return _CONFIRMED[-1]
         case "move":
             await overlay.move(value)
         case "attach":
@@ -115,6 +127,7 @@ async def main(node_id: str, underlay_addr: str, transport: str, directory: str 
         ask_engine=no_engine,
         collectors=collectors,
         resync_s=3600,
+        on_applied=lambda fence, _asked: _CONFIRMED.append(fence),
         on_draining=lambda _task_ids: None,
         transport=transport,
         tunnel_paths=TunnelPaths(Path(directory, "key"), Path(directory)) if directory else None,

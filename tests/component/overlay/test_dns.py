@@ -14,8 +14,10 @@ import msgspec
 import pytest
 from dnslib import RR, A, DNSRecord
 from prometheus_client import CollectorRegistry
+from support.bad_objects import failing_objects, plant_bug
 
 from pyswarm.overlay.dns import messages, redirect_holder
+from pyswarm.overlay.dns.answers import ClusterNames
 from pyswarm.overlay.dns.handler import MAX_OPEN_EACH
 from pyswarm.overlay.dns.metrics import DnsMetrics
 from pyswarm.overlay.dns.resolver import HOLD_S, Resolver
@@ -436,3 +438,12 @@ async def test_before_the_first_state_the_engine_does_not_deny_a_name_of_the_clu
     assert not asking.done()
     resolver.update(state(1))
     assert addrs(await asking) == ["10.0.0.2"]
+
+
+@pytest.mark.usefixtures("failures")
+async def test_a_bug_in_one_answer_is_recorded_for_its_service(
+    bench: Bench, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    plant_bug(monkeypatch, ClusterNames, "_find", "'web.1'")
+    assert (await bench.ask("web.1")).header.rcode == messages.SERVFAIL
+    assert (addrs(await bench.ask("web.2")), failing_objects()) == (["10.0.0.3"], {("service", "id")})

@@ -4,10 +4,12 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
 import pytest
+from msgspec.structs import replace
+from support.bad_objects import failing_objects, plant_bug
 
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import EndpointEntry, NetworkEntry, NodeEntry, OverlayState
-from pyswarm.overlay.forwarding import reconcile
+from pyswarm.overlay.forwarding import plan, reconcile
 from pyswarm.overlay.forwarding.reconcile import Reconciler
 from pyswarm.overlay.linux.networks import Devices
 from pyswarm.overlay.transport.choice import Transports
@@ -82,3 +84,24 @@ def test_the_kernel_is_looked_at_when_it_refuses_an_entry(kernel: Kernel) -> Non
     kernel.refusals = 1
     assert not reconciler.follow(state(3), [NETWORK]).failures
     assert kernel.looks == looks + 1
+
+
+@pytest.mark.usefixtures("kernel", "failures")
+def test_a_bad_endpoint_keeps_its_entries_while_its_network_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
+    reconciler = Reconciler("h1", "192.0.2.1", lambda: Transports(Vxlan()))
+    reconciler.run(state(1), [NETWORK])
+    wanted = state(2)
+    wanted.endpoints["n", "t2"] = replace(wanted.endpoints["n", "t2"], mac="poison")
+    plant_bug(monkeypatch, plan, "normal_mac", "poison")
+    assert not reconciler.follow(wanted, [NETWORK]).failures
+    [entries] = reconciler.applied_entries()
+    assert entries.neighbours == {"10.0.0.2": "02:42:0a:00:00:02", "10.0.0.3": "02:42:0a:00:00:03"}
+    assert failing_objects() == {("task", "t2")}
+
+
+@pytest.mark.usefixtures("kernel", "failures")
+def test_a_bug_for_one_network_stops_no_other_network(monkeypatch: pytest.MonkeyPatch) -> None:
+    reconciler = Reconciler("h1", "192.0.2.1", lambda: Transports(Vxlan()))
+    plant_bug(monkeypatch, reconcile, "plan_network", "poison")
+    outcome = reconciler.run(state(1), [replace(NETWORK, network_id="bad", name="poison", vni=1), NETWORK])
+    assert (list(outcome.failures), len(reconciler.applied_entries())) == (["bad"], 1)

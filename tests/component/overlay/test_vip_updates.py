@@ -7,13 +7,14 @@ from typing import Self
 
 import pytest
 from msgspec.structs import replace
+from support.bad_objects import failing_objects, plant_bug
 from support.managers import eventually
 from support.vips import VIP, state
 from support.virtual_clock import VirtualClock
 
 from pyswarm.overlay.errors import OverlayError
-from pyswarm.overlay.etcd.model import NodeEntry, OverlayState, Synced
-from pyswarm.overlay.vips import batch
+from pyswarm.overlay.etcd.model import NodeEntry, OverlayState, ServiceEntry, ServiceNetwork, Synced
+from pyswarm.overlay.vips import batch, plan
 from pyswarm.overlay.vips.plan import VipTable
 from pyswarm.overlay.vips.service import VipService
 
@@ -261,3 +262,18 @@ async def test_a_container_that_starts_or_ends_does_not_have_the_others_looked_a
         assert loaded == ["first", "on two networks"]
     finally:
         await service.stop()
+
+
+@pytest.mark.usefixtures("failures")
+async def test_a_bad_service_keeps_its_virtual_ip_while_another_service_changes(
+    service: VipService, table: Table, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def with_bad(task: str, vip: str) -> OverlayState:
+        good = state(task, ending=())
+        bad = ServiceEntry("bad", "bad", (ServiceNetwork("app", vip),))
+        return replace(good, services=good.services | {"bad": bad})
+
+    await service.apply(with_bad(TASKS[0], "10.9.0.251"))
+    plant_bug(monkeypatch, plan, "is_ipv4", "10.9.0.252")
+    await service.apply(with_bad(TASKS[1], "10.9.0.252"))
+    assert (table.held, failing_objects()) == ({VIP: (TASKS[1],), "10.9.0.251": ()}, {("service", "bad")})
