@@ -76,9 +76,9 @@ async def test_a_status_that_cannot_be_stored_holds_up_no_other_task(
         monkeypatch.setattr(transitions, "stopped", lambda status, *_: transitions.noted(status, "\udcff"))
         await node.worker.incremental([wanted(bad, S.SHUTDOWN)])
         await until(failing_objects, "the failure")
+        assert failing_objects() == {("task", bad.id)}
         await node.worker.incremental([good])
         await node.reaches(good, S.RUNNING)
-        assert failing_objects() == {("task", bad.id)}
 
 
 async def test_a_network_that_cannot_be_restored_keeps_no_other_network_down(
