@@ -62,7 +62,7 @@ class AttachmentManager(TaskDriver):
 
     def request_inspection(self) -> None:
         """Makes the loop in ``run`` inspect the standalone container, which may have changed."""
-        self._changed.set()
+        self.changed.set()
 
     def engine_event(self, event: EngineEvent) -> None:
         """Wakes the loop in ``run`` after an event of the engine, so that it checks the container's state now and
@@ -73,7 +73,7 @@ class AttachmentManager(TaskDriver):
         """
         if self._container_id in ("", event.container_id):
             self._recheck_delays_s = list(RECHECK_DELAYS_S)
-            self._changed.set()
+            self.changed.set()
 
     def give_up(self) -> None:
         """Has the overlay address that was reserved for a standalone container released, because the container is
@@ -81,7 +81,7 @@ class AttachmentManager(TaskDriver):
         """
         if not self._container_id:
             self._unused = True
-            self._changed.set()
+            self.changed.set()
 
     async def ready(self, container_id: str) -> None:
         """Waits until the overlay network is set up on this host for a standalone container. An empty
@@ -89,7 +89,7 @@ class AttachmentManager(TaskDriver):
         fail, or Unavailable if the reserved address is released first.
         """
         self._awaited = container_id
-        self._changed.set()
+        self.changed.set()
         await asyncio.shield(self._ready)
 
     # --- the loop ---
@@ -99,7 +99,7 @@ class AttachmentManager(TaskDriver):
         up to date, until the task has ended and the managers have deleted it.
         """
         while True:
-            self._changed.clear()
+            self.changed.clear()
             if self.state.ended and self._dropped:
                 self._context.journal.save(DropTask(self.task.id))
                 self._context.on_forgotten(self.task.id)
@@ -111,7 +111,7 @@ class AttachmentManager(TaskDriver):
                 except PyswarmError as exc:
                     wait_s = RETRY_S
                     self._handle_error(exc)
-            await wait_at_most(self._changed, self._context.clock, wait_s)
+            await wait_at_most(self.changed, self._context.clock, wait_s)
 
     def _handle_error(self, exc: PyswarmError) -> None:
         """Handles an error in setting up or checking a standalone container's connection to an overlay network.
@@ -126,7 +126,7 @@ class AttachmentManager(TaskDriver):
                 )
         elif not exc.retryable:
             self._refuse(exc)
-            self._set(transitions.failed(self.record.status, str(exc), self._now()))
+            self.set_status(transitions.failed(self.record.status, str(exc), self.now()))
 
     def _refuse(self, exc: PyswarmError) -> None:
         """Makes the callers of ``ready``, who wait for the container's network to be set up, raise ``exc``. Does
@@ -159,8 +159,8 @@ class AttachmentManager(TaskDriver):
         if container is not None:
             self._container_id = container.id
             context.networks.introduce(task, container)
-            self._note_macs(container)
-            self._set(transitions.attached(self.record.status, container, self._now()))
+            self.note_macs(container)
+            self.set_status(transitions.attached(self.record.status, container, self.now()))
             if not container.running:
                 await context.engine.reconnect(container.id)
         elif self._awaited is not None:
@@ -190,7 +190,7 @@ class AttachmentManager(TaskDriver):
 
     def _end(self, state: TaskState) -> None:
         self._refuse(Unavailable("the network attachment was released"))
-        self._set(transitions.entered(self.record.status, state, self._now()))
+        self.set_status(transitions.entered(self.record.status, state, self.now()))
 
     def _ended(self) -> None:
-        self._changed.set()
+        self.changed.set()

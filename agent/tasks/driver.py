@@ -4,15 +4,16 @@ that represents a standalone container's connection to an overlay network (``att
 
 import asyncio
 from datetime import datetime
+from typing import Any
 
 import msgspec
 
 from pyswarm.agent.engine import ContainerInfo
+from pyswarm.agent.tasks import transitions
 from pyswarm.agent.tasks.context import NodeContext
 from pyswarm.agent.tasks.db import PutTask, TaskRecord
 from pyswarm.agent.tasks.reports import TaskReport
 from pyswarm.common.types import Task, TaskState, TaskStatus, timestamp
-from pyswarm.common.types.task import ContainerTraits
 
 
 class TaskDriver:
@@ -28,13 +29,10 @@ class TaskDriver:
         self._context = context
         self._allowed = allowed
         self._dropped = False
-        self._changed = asyncio.Event()
+        #: Set to wake the task's loop.
+        self.changed = asyncio.Event()
         #: The MAC addresses the engine gave the container, by network id, as last seen.
         self._macs: dict[str, str] = {}
-        #: See ``TaskStatus.image_port``.
-        self._image_port = 0
-        self._traits: ContainerTraits | None = None
-        self._has_listened = False
 
     @property
     def task(self) -> Task:
@@ -50,10 +48,12 @@ class TaskDriver:
     def report(self) -> TaskReport:
         """The status report for the managers, with the container's MAC addresses that they do not know yet."""
         known = {attached.network_id: attached.mac for attached in self.task.networks}
-        status = msgspec.structs.replace(
-            self.record.status, image_port=self._image_port, traits=self._traits, has_listened=self._has_listened
-        )
-        return TaskReport(status, {id_: mac for id_, mac in self._macs.items() if known.get(id_) != mac})
+        macs = {id_: mac for id_, mac in self._macs.items() if known.get(id_) != mac}
+        return TaskReport(self._reported_status(), macs)
+
+    def _reported_status(self) -> TaskStatus:
+        """Returns the status for the managers. A subclass adds the facts that the task database does not keep."""
+        return self.record.status
 
     @property
     def given_up(self) -> bool:
@@ -70,18 +70,33 @@ class TaskDriver:
         desired = self.task.desired_state
         return max(desired, TaskState.SHUTDOWN, key=lambda state: state.rank) if self.given_up else desired
 
+    @property
+    def must_end(self) -> bool:
+        """Whether the task's container has to stop, or must not be started."""
+        return transitions.must_end(self._desired, dropped=self._dropped)
+
+    async def done_or_changed(self, *works: asyncio.Future[Any]) -> None:
+        """Waits until one of the futures is done, or the task's loop is woken, as by a new version of the task or
+        an event of the engine.
+        """
+        changed = asyncio.ensure_future(self.changed.wait())
+        try:
+            await asyncio.wait([*works, changed], return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            changed.cancel()
+
     # --- commands ---
 
     def assign(self, task: Task) -> None:
         """Replaces the task with the managers' newest version of it, and wakes the loop."""
         self.record = msgspec.structs.replace(self.record, task=task)
         self._dropped = False
-        self._changed.set()
+        self.changed.set()
 
     def drop(self) -> None:
         """Records that the task is no longer assigned to this node, so that the loop ends and removes it."""
         self._dropped = True
-        self._changed.set()
+        self.changed.set()
 
     def allow(self) -> None:
         """Lets the task's ``run`` loop act on the desired state, as by starting or stopping the container. Call it
@@ -89,14 +104,19 @@ class TaskDriver:
         outdated.
         """
         self._allowed = True
-        self._changed.set()
+        self.changed.set()
 
     # --- status ---
 
-    def _now(self) -> datetime:
+    def report_again(self) -> None:
+        """Has the task's status sent to the leader, even if the stored status is unchanged."""
+        self._context.on_status(self.task.id)
+
+    def now(self) -> datetime:
+        """Returns the time for a new status."""
         return timestamp(self._context.clock.now())
 
-    def _set(self, status: TaskStatus) -> int:
+    def set_status(self, status: TaskStatus) -> int:
         """Sets the task's status, and has it stored in the task database and reported to the leader. Returns the
         number to pass to ``TaskJournal.durable`` to wait until it is on disk, or 0 if the status is unchanged.
         """
@@ -108,10 +128,10 @@ class TaskDriver:
         if status.state.ended:
             self._context.networks.release(self.task)
             self._ended()
-        self._context.on_status(self.task.id)
+        self.report_again()
         return mark
 
-    def _note_macs(self, container: ContainerInfo) -> None:
+    def note_macs(self, container: ContainerInfo) -> None:
         """Records the container's MAC addresses, and reports those that differ from what the managers know,
         because other hosts send to the known addresses.
 
@@ -122,7 +142,7 @@ class TaskDriver:
         if macs and macs != self._macs:
             before, self._macs = self.report.macs, macs
             if self.report.macs != before:
-                self._context.on_status(self.task.id)
+                self.report_again()
 
     def _ended(self) -> None:
         """A hook for subclasses, which is called when the task has ended and before its final status is

@@ -446,7 +446,7 @@ class Worker:
         for task_id, manager in self._managers.items():
             listed = by_task_id.get(task_id)
             with Isolation("agent.audit", FailedObject("task", task_id)):
-                is_disconnected = isinstance(manager, TaskManager) and bool(manager.lost_networks(listed))
+                is_disconnected = isinstance(manager, TaskManager) and manager.is_disconnected(listed)
                 if is_disconnected or may_be_outdated(manager.record.status, listed):
                     manager.request_inspection()
         if not self._reconciled and not self._reconciling.locked():

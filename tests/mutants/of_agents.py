@@ -10,7 +10,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "started-before-stored",
         "no container is started twice because its agent ended in between",
-        "TaskManager._act",
+        "ContainerSteps.take",
         "                    await self._context.journal.durable(mark)\n",
         "                    pass\n",
         f"{_RESTART}::test_a_container_is_not_started_before_that_is_stored",
@@ -18,8 +18,8 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "pruned-container-runs-twice",
         "a pruned container is created again only if it has never run",
-        "TaskManager._recreate_if_pruned",
-        "not self._is_unstarted or ",
+        "ContainerSteps._recreate_if_pruned",
+        "not self._observer.is_unstarted or ",
         "",
         "component/agent/tasks/test_prunes.py::test_a_container_that_has_run_is_never_created_again",
     ),
@@ -42,8 +42,8 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "last-lines-removed",
         "whoever follows a log gets the last lines of a container that is removed",
-        "TaskManager._act",
-        "                await self._context.logs.until_read(self.task.id)\n",
+        "ContainerSteps.take",
+        "                await self._context.logs.until_read(self._task.id)\n",
         "",
         "component/manager/nodes/logs/test_logs_service.py::test_a_container_is_kept_for_a_while_until_its_last_lines_are_read",
     ),

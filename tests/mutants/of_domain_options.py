@@ -206,8 +206,8 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "host-port-opens-before-its-rule",
         "a task with a restricted port in mode host starts only once the rule is in place",
-        "TaskManager._start",
-        "            await self._context.networks.restrict_ports(self.task)\n",
+        "ContainerSteps._start",
+        "            await self._context.networks.restrict_ports(self._task)\n",
         "",
         "component/agent/tasks/test_worker.py::test_a_task_does_not_start_unless_its_host_port_is_restricted",
     ),

@@ -16,7 +16,6 @@ _STARTERS = ("spawn", "to_the_end", "create_task", "ensure_future")
 #: The calls that only look like the unsupervised start of a loop, by file, with the reason.
 ALLOWED = {
     ("agent/engine/docker.py", "run"): "a stream of the engine's client, whose end its reader handles",
-    ("agent/tasks/manager.py", "_report_listening"): "a watch, whose exception the task's kept loop raises",
     ("gateway/routes/network_connect.py", "run"): "the work of one request",
     ("manager/nodes/logs/broker.py", "follow"): "in a TaskGroup of a kept loop",
     ("manager/nodes/logs/broker.py", "_retry_interrupted_feeds"): "in a TaskGroup of a kept loop",

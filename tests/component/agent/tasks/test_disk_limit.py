@@ -7,7 +7,7 @@ from support.agents import a_task, until
 from support.fake_engine import FakeEngine
 from support.worker_bench import NODE, bench
 
-from pyswarm.agent.tasks.disk_limit import MEASURE_INTERVAL_S
+from pyswarm.agent.tasks.watches.disk_limit import MEASURE_INTERVAL_S
 from pyswarm.common.types import HostOptions, Task, TaskState
 
 S = TaskState

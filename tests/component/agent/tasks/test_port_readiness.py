@@ -3,6 +3,7 @@
 import os
 import socket
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
@@ -11,7 +12,7 @@ from support.fake_engine import FakeEngine
 from support.virtual_clock import VirtualClock
 from support.worker_bench import NODE, S, bench
 
-from pyswarm.agent.tasks.port_readiness import OPTIONAL_TIMEOUT_S, AwaitedPorts, PortReadiness
+from pyswarm.agent.tasks.watches.port_readiness import OPTIONAL_TIMEOUT_S, AwaitedPorts, PortReadiness
 from pyswarm.common.docker.labels import EXPOSE_LABEL, PROJECT_LABEL
 from pyswarm.common.services.start_times import LISTEN_TIMEOUT_S
 from pyswarm.common.types import DomainTarget
@@ -22,7 +23,7 @@ def required(port: int) -> AwaitedPorts:
 
 
 async def test_a_task_is_ready_once_it_listens() -> None:
-    readiness = PortReadiness(VirtualClock())
+    readiness = PortReadiness(Mock(), VirtualClock())
     with socket.socket() as server:
         server.bind(("", 0))
         port = server.getsockname()[1]
@@ -33,7 +34,7 @@ async def test_a_task_is_ready_once_it_listens() -> None:
 
 async def test_a_task_that_listens_on_loopback_only_is_ready_after_the_timeout() -> None:
     clock = VirtualClock()
-    readiness = PortReadiness(clock)
+    readiness = PortReadiness(Mock(), clock)
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
         assert await readiness.missing(os.getpid(), required(port)) == {("tcp", port)}
@@ -43,7 +44,7 @@ async def test_a_task_that_listens_on_loopback_only_is_ready_after_the_timeout()
 
 async def test_the_wait_of_a_release_that_must_listen_has_no_timeout() -> None:
     clock = VirtualClock()
-    readiness = PortReadiness(clock)
+    readiness = PortReadiness(Mock(), clock)
     with socket.create_server(("127.0.0.1", 0)) as server:
         ports = AwaitedPorts(any_of=frozenset({("tcp", server.getsockname()[1])}))
         assert await readiness.missing(os.getpid(), ports) == ports.any_of
@@ -71,7 +72,7 @@ async def test_a_task_waits_for_the_port_of_each_domain(tmp_path: Path) -> None:
 
 async def test_an_unused_port_is_waited_for_briefly_once_another_one_is_open() -> None:
     clock = VirtualClock()
-    readiness = PortReadiness(clock)
+    readiness = PortReadiness(Mock(), clock)
     with socket.socket() as unused, socket.socket(type=socket.SOCK_DGRAM) as server:
         unused.bind(("", 0))
         number = unused.getsockname()[1]

@@ -8,7 +8,7 @@ from support.fake_engine import BlockedEngine, FakeEngine
 from support.worker_bench import NODE, S, bench, wanted
 
 from pyswarm.agent.engine import NoSuchNetwork
-from pyswarm.agent.tasks.manager import MAX_RECREATIONS
+from pyswarm.agent.tasks.steps import MAX_RECREATIONS
 from pyswarm.overlay.api import OverlayError
 
 APP = a_network()

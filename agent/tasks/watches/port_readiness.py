@@ -3,12 +3,15 @@
 import asyncio
 from typing import NamedTuple
 
+from pyswarm.agent.engine import ContainerInfo
 from pyswarm.agent.host.listening import container_listeners, reachable_ports
+from pyswarm.agent.tasks.transitions import HEALTHY
+from pyswarm.agent.tasks.watches.interface import Wait, WatchedTask
 from pyswarm.common.docker.update_order import Port, awaited_ports, declared_ports
 from pyswarm.common.runtime.backoff import Backoff
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.services.start_times import LISTEN_TIMEOUT_S
-from pyswarm.common.types import Task
+from pyswarm.common.types import Task, TaskState
 
 #: How long optional ports are waited for once the task listens on the necessary ports. Compose files often declare
 #: ports that are not in use, such as a debugger's.
@@ -72,10 +75,26 @@ class PortReadiness:
     no connection.
     """
 
-    def __init__(self, clock: Clock) -> None:
+    def __init__(self, watched: WatchedTask, clock: Clock) -> None:
+        self._watched = watched
         self._clock = clock
         self._polls = Backoff(_FIRST_POLL_S, _LONGEST_POLL_S)
         self._deadline_s: float | None = None
+
+    def wait(self, container: ContainerInfo) -> Wait | None:
+        ports = self.awaited(container)
+        return self._inspect_once_ready(container.pid, ports) if ports else None
+
+    def awaited(self, container: ContainerInfo) -> AwaitedPorts | None:
+        """Returns the ports on which the container has to listen before its task counts as running. Returns None
+        if there are no such ports, the container does not run or is not healthy, or the task is not starting.
+        """
+        watched = self._watched
+        is_healthy = container.running and container.health in ("", HEALTHY)
+        if watched.state is not TaskState.STARTING or not is_healthy:
+            return None
+        ports = ports_to_await(watched.task, watched.image_port, has_health_check=bool(container.health))
+        return ports if any(ports) else None
 
     @property
     def has_timed_out(self) -> bool:
@@ -104,7 +123,7 @@ class PortReadiness:
             self._deadline_s = min(self._deadline_s, now_s + OPTIONAL_TIMEOUT_S)
         return ports.required - found or wanted - found
 
-    async def until_ready(self, pid: int, ports: AwaitedPorts) -> None:
-        """Polls until no port is missing."""
+    async def _inspect_once_ready(self, pid: int, ports: AwaitedPorts) -> None:
         while await self.missing(pid, ports):
             await self._clock.sleep(self._polls.next_s())
+        self._watched.request_inspection()
