@@ -21,7 +21,7 @@ PATTERNS = {
     "transports": "e2e/*_data_path* e2e/*_encrypted* e2e/*_routed* e2e/*_nat* e2e/*ruleset* e2e/*_spoofing*",
     "monitoring": "e2e/*_dashboard* e2e/*_events* e2e/*_logs* e2e/*_monitoring* e2e/*_status* e2e/*_usage* "
     "e2e/*_notif*",
-    "supervision": "e2e/*_own_failures*",
+    "supervision": "e2e/*_own_failures* e2e/*_planted_bugs*",
     "services": "e2e/*",
     "storage": "integration/*backup* integration/*volume* integration/*replica* integration/*standby*",
     "integration": "integration/*",
