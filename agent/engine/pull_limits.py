@@ -4,18 +4,16 @@ By default, rejected tasks are replaced every few seconds, and each new task wou
 not remembered here, because users correct their cause and expect the next task to run.
 """
 
-import re
 from typing import NamedTuple
 
 from pyswarm.common.docker.image import repository_of
+from pyswarm.common.docker.registry_refusals import RegistryRefusal, refusal_in
 from pyswarm.common.runtime.recent import remember
 from pyswarm.common.types import RegistryAuth
 
 #: The first and the longest backoff, which doubles with each refusal. The kubelet has the same bounds.
 FIRST_WAIT_S, MAX_WAIT_S = 10.0, 300.0
 _MAX_REMEMBERED = 1000
-#: The registry protocol's error code, or the text of HTTP's status 429.
-_RATE_LIMIT = re.compile("too ?many ?requests", re.IGNORECASE)
 
 
 class _Refusal(NamedTuple):
@@ -45,6 +43,6 @@ class PullLimits:
         """
         key = repository_of(image), auth
         last = self._refusals.pop(key, None)
-        if _RATE_LIMIT.search(reason):
+        if refusal_in(reason) is RegistryRefusal.RATE_LIMIT:
             wait_s = FIRST_WAIT_S if last is None else min(2 * last.wait_s, MAX_WAIT_S)
             remember(self._refusals, key, _Refusal(reason, now_s, wait_s), _MAX_REMEMBERED)

@@ -1,6 +1,7 @@
 """Runs the steps of ``compose up`` in their order: plans, builds images, backs up data and deploys."""
 
 from contextlib import nullcontext
+from functools import partial
 from typing import Literal
 from urllib.parse import urlsplit
 
@@ -25,6 +26,7 @@ from pyswarm.cli.deploy.project_data.capture import DeploymentBackup
 from pyswarm.cli.deploy.reporting.addresses import addresses_of, swarm_address
 from pyswarm.cli.deploy.storage.data_guard.apply import apply_renames
 from pyswarm.cli.shared.output import emit, table, warn
+from pyswarm.cli.specs.digests import ImageResolver
 from pyswarm.cli.specs.domains import warn_if_not_served, warn_if_unavailable
 from pyswarm.cli.tasks.states import is_stopped
 from pyswarm.common.text import escaped
@@ -53,7 +55,8 @@ def deploy_project(
     )
     choices = choices._replace(takeover=takeover)
     generate_secrets(client, project)
-    planner = Planner(client, project, translation, choices, deployed)
+    new_planner = partial(Planner, client, project, translation, choices, resolver=ImageResolver(client))
+    planner = new_planner(deployed)
     # The plan is made before the builds too, so that a refusal does not come after minutes.
     plan = planner.plan()
     # ``--keep-data`` removes a renamed service itself, and only its images show which service that is.
@@ -64,7 +67,7 @@ def deploy_project(
         generate_secrets(client, project)
         if planner.had_choice_of_hosts:
             # Only now do the managers know which hosts can run the builds.
-            planner = Planner(client, project, translation, choices)
+            planner = new_planner()
         plan = planner.plan()
     moves = dict(planner.moves)
     renames = planner.guard_data(plan)
@@ -74,7 +77,7 @@ def deploy_project(
     if renames:
         keep_images(client, project.name, plan.before.services.values())
         apply_renames(client, renames, plan.before)
-        moves, planner = planner.moves, Planner(client, project, translation, choices)
+        moves, planner = planner.moves, new_planner()
         planner.moves = moves
         plan = planner.plan()
     warn(None, [escaped(warning) for warning in plan.warnings if warning not in choices.shown_warnings])

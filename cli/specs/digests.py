@@ -5,11 +5,13 @@ With the digest in the spec, all hosts run the same version, and an update notic
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.errors import DaemonError, NoAnswer
 from pyswarm.common.docker.image import is_image_reference, registry_of, with_tag
+from pyswarm.common.docker.registry_refusals import RegistryRefusal, refusal_in
+from pyswarm.common.text import one_line
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.specs import Platform, TaskSpec
@@ -17,12 +19,21 @@ if TYPE_CHECKING:
 #: How long to wait for a registry. Registries answer in a second or two, but an engine that cannot reach one may
 #: try for 20 seconds.
 ANSWER_LIMIT_S = 5.0
+#: A registry may answer with a whole web page.
+_MAX_REASON_CHARS = 400
+
+
+class FailedLookup(NamedTuple):
+    """Why a registry did not give an image's digest. ``refusal`` is None unless the registry has refused."""
+
+    reason: str
+    refusal: RegistryRefusal | None = None
 
 
 class ImageResolver:
     """Asks registries, through the daemon, for the digests of images during one command.
 
-    ``put`` and ``find`` ask once for each image. A registry that did not answer is not asked again.
+    All methods but ``has`` ask once for each image. A registry that did not answer is not asked again.
     """
 
     def __init__(self, client: Client) -> None:
@@ -36,26 +47,29 @@ class ImageResolver:
 
         With ``ask``, the image's registry is asked: an image without a digest gets its present digest, and the
         template gets the image's platforms. If that lookup fails, a digest that the template has for the same tag
-        is kept, and the first call for an image without a digest returns a warning.
+        is kept, and the first call for an image without a digest returns a warning. The platforms of another image
+        than the new one are never kept.
         """
         container = template["ContainerSpec"]
         present, image = container["Image"], with_tag(image)
         container["Image"] = image
-        if not ask:
-            return []
-        found = self.find(image, auth)
-        if found is None:
-            is_first = image not in self._reported
-            self._reported.add(image)
-            is_known = present.startswith(f"{image}@")
-            if is_known:
-                container["Image"] = present
-            return [_warning(image, is_known)] if is_first and "@" not in image else []
-        if "@" not in image:
-            container["Image"] = f"{image}@{found['Descriptor']['digest']}"
-        if platforms := self.platforms(image, auth):
+        warnings = []
+        if ask and "@" not in image:
+            if (failure := self.failure(image, auth)) is None:
+                container["Image"] = f"{image}@{self.find(image, auth)['Descriptor']['digest']}"
+            else:
+                is_known = present.startswith(f"{image}@")
+                if is_known:
+                    container["Image"] = present
+                if image not in self._reported:
+                    self._reported.add(image)
+                    warnings.append(_warning(image, failure.reason, is_known))
+        # The engine names no platform for an image that is a single OCI manifest.
+        if ask and (platforms := self.platforms(image, auth)):
             template["Placement"] = {**(template.get("Placement") or {}), "Platforms": platforms}
-        return []
+        elif container["Image"] != with_tag(present) and (placement := template.get("Placement")):
+            placement.pop("Platforms", None)
+        return warnings
 
     def platforms(self, image: str, auth: str) -> list[Platform]:
         """Returns the image's platforms as a service's placement has them, or none if the lookup fails."""
@@ -64,32 +78,38 @@ class ImageResolver:
 
     def find(self, image: str, auth: str) -> Any:
         """Returns the registry's answer with the image's digest and platforms, or None if the lookup fails."""
+        return None if self.failure(image, auth) else self._answers[image]
+
+    def failure(self, image: str, auth: str) -> FailedLookup | None:
+        """Returns why the lookup of an image fails, or None if it succeeds."""
         if image not in self._answers:
             self._answers[image] = self._look_up(image, auth)
-        return self._answers[image]
+        answer = self._answers[image]
+        return answer if isinstance(answer, FailedLookup) else None
 
     def has(self, image: str) -> bool:
         """Returns whether the image can be found in its registry without the user's credentials. Returns False
         also if the registry does not answer.
         """
-        return self._look_up(image, "") is not None
+        return not isinstance(self._look_up(image, ""), FailedLookup)
 
     def _look_up(self, image: str, auth: str) -> Any:
         """Asks the image's registry, through the daemon, for its digest and platforms, and returns the answer.
-        Returns None if the name is invalid, the daemon reports an error, or the registry does not answer in time
-        or has failed to do so before.
+        Returns a ``FailedLookup`` if the name is invalid, the daemon reports an error, or the registry does not
+        answer in time or has failed to do so before.
         """
         registry = registry_of(image)
         # An invalid name is refused, with the reason, when the service is created.
-        if registry in self._silent or not is_image_reference(image):
-            return None
-        try:
-            return self._client.request("GET", f"/distribution/{image}/json", registry_auth=auth)
-        except NoAnswer:
-            self._silent.add(registry)
-        except DaemonError:
-            pass
-        return None
+        if not is_image_reference(image):
+            return FailedLookup("its name is invalid")
+        if registry not in self._silent:
+            try:
+                return self._client.request("GET", f"/distribution/{image}/json", registry_auth=auth)
+            except NoAnswer:
+                self._silent.add(registry)
+            except DaemonError as exc:
+                return FailedLookup(one_line(str(exc), _MAX_REASON_CHARS), refusal_in(str(exc)))
+        return FailedLookup(f"no answer within {ANSWER_LIMIT_S:g} s")
 
 
 def unless_spread(answer: Any, warnings: list[str]) -> list[str]:
@@ -108,15 +128,18 @@ def _platform(platform: dict[str, str]) -> Platform:
     return {"Architecture": "" if architecture == "arm" else architecture, "OS": platform.get("os", "")}
 
 
-def _warning(image: str, is_known: bool) -> str:
-    """Returns the warning that an image could not be looked up in a registry.
+def _warning(image: str, reason: str, is_known: bool) -> str:
+    """Returns the warning that an image could not be looked up in a registry, with the ``reason``.
 
-    It is Docker's text, unless ``is_known`` says that the service keeps the digest that it has.
+    It begins with Docker's text, unless ``is_known`` says that the service keeps the digest that it has.
     """
     if is_known:
-        return f"image {image} could not be accessed on a registry: the service stays with the version it has"
+        return (
+            f"image {image} could not be accessed on a registry ({reason}): "
+            "the service stays with the version it has"
+        )
     return (
         f"image {image} could not be accessed on a registry to record\n"
         f"its digest. Each node will access {image} independently,\n"
-        "possibly leading to different nodes running different\nversions of the image."
+        f"possibly leading to different nodes running different\nversions of the image.\nReason: {reason}"
     )

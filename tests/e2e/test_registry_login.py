@@ -1,5 +1,6 @@
 """The swarm logs in to real registries, and every host pulls with these credentials."""
 
+import json
 import re
 import shutil
 from contextlib import suppress
@@ -124,3 +125,31 @@ def test_a_registry_with_tls_is_trusted_once_hosts_have_its_ca(cluster: Cluster,
             with suppress(OSError):  # others may need it
                 folder.parent.rmdir()
         lab.sh("h1", "pyswarm", "logout", registry)
+
+
+@pytest.mark.long
+def test_pull_always_fails_once_the_registry_refuses_the_login(cluster: Cluster, tmp_path: Path) -> None:
+    lab, image, file = cluster.lab, f"{ADDRESS}/team/refused:1", tmp_path / "compose.yaml"
+    file.write_text(json.dumps({"services": {"web": {"image": image, "command": RUNS}}}))
+    compose = ("pyswarm", "compose", "-p", "refused", "-f", str(file))
+    with image_registries(lab, cluster.hosts, tmp_path):
+        lab.docker("h1", "tag", IMAGE, image)
+        lab.sh("h1", "env", f"DOCKER_CONFIG={client_folder(tmp_path / 'c', PASSWORD)}", "docker", "push", image)
+        lab.docker("h1", "rmi", image)
+        assert log_in(cluster, ADDRESS, PASSWORD)[0] == 0
+
+        def require_refusal(reason: str) -> None:
+            for manager in ("h1", "h2", "h3"):  # Each has another release of the engine.
+                done = lab.sh(manager, *compose, "up", "--pull", "always", check=False)
+                assert (done.returncode, reason in done.stderr) == (1, True), done.stderr
+
+        try:
+            lab.sh("h1", *compose, "up", "--pull", "always", timeout_s=TIMEOUT_S)
+            set_password(tmp_path, NEXT_PASSWORD)
+            require_refusal("unauthorized: authentication required")
+            lab.sh("h1", "pyswarm", "logout", ADDRESS)
+            require_refusal("no basic auth credentials")
+        finally:
+            lab.sh("h1", "pyswarm", "logout", ADDRESS, check=False)
+            lab.sh("h1", *compose, "down", check=False)
+            lab.sh("h1", "pyswarm", "stack", "rm", "refused", check=False)

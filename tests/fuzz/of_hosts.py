@@ -16,6 +16,7 @@ from pyswarm.agent.host.listening import bound_sockets
 from pyswarm.agent.host.usage.kernel import Cgroup, KernelCounters
 from pyswarm.agent.volumes.backups.comparison.mappings import untimed_among
 from pyswarm.agent.volumes.drbd.events import resource_in
+from pyswarm.common.docker.registry_refusals import refusal_in
 from pyswarm.common.network.host_addresses import candidates, ip_objects, public_candidates
 from pyswarm.common.system.cgroups import parse_cgroups
 from pyswarm.common.system.memory_mappings import writable_mappings
@@ -166,6 +167,7 @@ def read_engine_error(data: bytes) -> None:
     """Reads the body of an error response as the agent and the gateway do. Both messages can be sent on."""
     message = error_text(_text(data))
     assert "\n" not in message
+    refusal_in(message)
     msgspec.msgpack.encode([message, str(_engine_error(500, data))])
 
 

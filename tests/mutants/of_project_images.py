@@ -29,4 +29,28 @@ MUTANTS: tuple[Mutant, ...] = (
         "None",
         f"{_TESTS}::test_the_image_outlasts_the_services",
     ),
+    safeguard(
+        "refused-pull-keeps-old-image",
+        "up --pull always fails if the registry refuses",
+        "ProjectImages._require_no_refusal",
+        "failure.refusal is not None",
+        "False",
+        f"{_TESTS}::test_pull_always_fails_before_any_change_if_the_registry_refuses",
+    ),
+    safeguard(
+        "refusal-fails-local-image",
+        "a registry's refusal does not fail a service whose image is in no registry",
+        "ProjectImages._require_no_refusal",
+        "not is_from_registry or ",
+        "",
+        f"{_TESTS}::test_other_failed_lookups_are_warnings_with_the_reason",
+    ),
+    safeguard(
+        "new-image-inherits-platforms",
+        "a service is not placed by the platforms of its former image",
+        "ImageResolver.put",
+        'placement.pop("Platforms", None)',
+        "pass",
+        "unit/cli/commands/test_images.py::test_another_image_does_not_inherit_the_platforms",
+    ),
 )

@@ -155,7 +155,7 @@ DIFFERENCES: dict[str, Difference] = {
     ),
     "failed-pull": Difference(
         "`up --pull always` or a `pull_policy` asks for a pull, but the registry does not answer or lacks the "
-        "tag. `up` prints a warning",
+        "tag, or it refuses a `pull_policy`'s pull. `up` prints a warning with the reason",
         "keeps its image, and up does not fail",
         "to get an error instead, run compose pull before up",
         affects=_without_notice,

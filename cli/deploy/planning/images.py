@@ -10,6 +10,8 @@ for each tag.
 4. The registry is asked for a tag that the project does not know, or whose recorded image is gone.
 5. The tag that ``--move-in`` has made for an image stays until a pull. The service returns to the original tag
    only if no registry offers that tag and a host has a newer image under it, as after a build or a load.
+6. ``--pull always`` fails if the registry refuses a lookup in a repository from which the service has its image.
+   Registries also refuse names that they do not know, so for any other image a refusal is only a warning.
 
 The leader chooses the image for a name without a digest. ``builds/pulling.py`` says when a registry's image
 replaces an image that the project builds.
@@ -31,19 +33,24 @@ from pyswarm.cli.composefile.convert.stack import IMAGE_LABEL
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.deploy.current.image_record import ImageRecord, RecordKey, change_images, load_images
 from pyswarm.cli.deploy.stack.service_request import ServiceRequest, image_of
-from pyswarm.cli.shared.errors import DaemonError
+from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import warn
 from pyswarm.cli.shared.units import parse_time
 from pyswarm.cli.specs.digests import ImageResolver
-from pyswarm.common.docker.image import with_tag, without_moved_in_suffix
+from pyswarm.common.docker.image import repository_of, with_tag, without_moved_in_suffix
 from pyswarm.common.docker.labels import ONE_OFF_LABEL
+from pyswarm.common.docker.registry_refusals import RegistryRefusal
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
-    from pyswarm.cli.api.types.specs import Platform, ServiceSpec, TaskSpec
+    from pyswarm.cli.api.types.specs import Platform, ServiceSpec
 
 #: The values of ``--resolve-image``. Services that ask the registry come first, so that the others follow.
 _POLICY_ORDER = ("always", "changed", "never")
+_REMEDIES = {
+    RegistryRefusal.ACCESS: "Correct the login for the registry",
+    RegistryRefusal.RATE_LIMIT: "Try again when the registry's rate limit allows it",
+}
 
 
 class TagImage(NamedTuple):
@@ -83,14 +90,20 @@ class ProjectImages:
     """Chooses the images for the services of one deployment. All methods raise CliError."""
 
     def __init__(
-        self, client: Client, project: Project, deployed: Mapping[str, Service], *, is_pull: bool
+        self,
+        client: Client,
+        project: Project,
+        deployed: Mapping[str, Service],
+        resolver: ImageResolver,
+        *,
+        is_pull: bool,
     ) -> None:
         """``deployed`` has the project's services by their names in the swarm. ``is_pull`` says that the command
         has ``--pull always``.
         """
         self._is_pull = is_pull
         self._client, self._project, self._deployed = client, project, deployed
-        self.resolver = ImageResolver(client)
+        self.resolver = resolver
         self.recorded = load_images(client, project.name)
         self._held = held_images(deployed.values())
         #: By tag, the images that this command has pulled, and those that ``--move-in`` keeps.
@@ -123,10 +136,12 @@ class ProjectImages:
             template["ForceUpdate"] = deployed["Spec"]["TaskTemplate"].get("ForceUpdate", 0)
         if (known := self._known_image(service, tag)) is not None:
             template["ContainerSpec"]["Image"] = known.name
-            if known.platforms:
-                template["Placement"] = {**(template.get("Placement") or {}), "Platforms": known.platforms}
+            if platforms := known.platforms or self._platforms_if_new(service, known):
+                template["Placement"] = {**(template.get("Placement") or {}), "Platforms": platforms}
         unresolved = []
         if known is None or service.policy == "always":
+            if self._is_pull and service.policy == "always":
+                self._require_no_refusal(service, tag, known)
             unresolved = self.resolver.put(template, tag, service.auth, ask=service.policy != "never")
             found = TagImage(tag, image_of(spec), _platforms(spec))
             if found.name != tag and self.resolver.find(tag, service.auth) is not None:
@@ -137,6 +152,34 @@ class ProjectImages:
         if known is not None and known.is_moved_in:
             template["ContainerSpec"]["Image"] = spec["Labels"][IMAGE_LABEL] = known.name
         return ServiceRequest(spec, service.auth, takes_new_build=True, unresolved=unresolved)
+
+    def _platforms_if_new(self, service: WantedService, known: TagImage) -> list[Platform]:
+        """Asks the registry for the platforms of an image that an earlier command has pulled for the service, and
+        returns them. Returns none for an image that the service runs already.
+        """
+        runs_image = self._same_image(service.spec["Name"], known.name) is not None
+        if runs_image or not known.has_digest or service.policy != "changed":
+            return []
+        return self.resolver.platforms(known.name, service.auth)
+
+    def _require_no_refusal(self, service: WantedService, tag: str, known: TagImage | None) -> None:
+        """Raises CliError if the pull of ``tag`` fails by rule 6. ``known`` is the image that the service would
+        get without a pull.
+        """
+        name = service.spec["Name"]
+        images = [] if known is None else [known.name]
+        if name in self._deployed:
+            images.append(image_of(self._deployed[name]["Spec"]))
+        is_from_registry = any("@" in image and repository_of(image) == repository_of(tag) for image in images)
+        # A digest in the Compose files needs no lookup to name the right image.
+        if not is_from_registry or "@" in tag:
+            return
+        failure = self.resolver.failure(tag, service.auth)
+        if failure is not None and failure.refusal is not None:
+            raise CliError(
+                f"cannot pull {tag} for {name}, so nothing was deployed: {failure.reason.rstrip('.')}. "
+                f"{_REMEDIES[failure.refusal]}, or leave out --pull always"
+            )
 
     def _known_image(self, service: WantedService, tag: str) -> TagImage | None:
         """Returns the image that the service gets without a pull, or None if the project has none for its tag."""
@@ -183,22 +226,19 @@ class ProjectImages:
         no host has an image of ``--move-in``, or the registry has the tag but no longer the digest.
         """
         tag, name = recorded.tag, recorded.name
-        template: TaskSpec = {"ContainerSpec": {"Image": name}}
         is_gone = False
         if recorded.is_moved_in:
             is_gone = (
                 self._host_images is not None and not self._host_images["Warnings"] and not self._tagged(name)
             )
-        elif service.policy == "changed":
-            self.resolver.put(template, name, service.auth, ask=True)
-            if self.resolver.find(name, service.auth) is None:
-                newest = self.resolver.find(tag, service.auth)
-                is_gone = newest is not None and f"{tag}@{newest['Descriptor']['digest']}" != name
+        elif service.policy == "changed" and self.resolver.find(name, service.auth) is None:
+            newest = self.resolver.find(tag, service.auth)
+            is_gone = newest is not None and f"{tag}@{newest['Descriptor']['digest']}" != name
         if is_gone:
             notice = DIFFERENCES["forgotten-image"].notice()
             self.notices.append(f"{service.spec['Name']}: {notice}")
             return None
-        return TagImage(tag, name, _platforms({"TaskTemplate": template}))
+        return recorded
 
     def _is_superseded(self, service: WantedService, pin: TagImage) -> bool:
         """Returns whether the service leaves the image that ``--move-in`` has tagged, by rule 5."""
@@ -235,8 +275,9 @@ def held_images(services: Iterable[Service]) -> dict[str, TagImage]:
     for service in sorted(services, key=lambda service: parse_time(service["UpdatedAt"])):
         image = _image_in(service["Spec"])
         if image is not None and ONE_OFF_LABEL not in service["Spec"]["Labels"]:
-            pulled = service.get("Pyswarm", {}).get("PulledImage")
-            held[service["Spec"]["Name"]] = image._replace(name=pulled or image.name)
+            pulled = service.get("Pyswarm", {}).get("PulledImage") or image.name
+            # The spec's platforms are those of the image that runs.
+            held[service["Spec"]["Name"]] = image if pulled == image.name else TagImage(image.tag, pulled)
     return held
 
 

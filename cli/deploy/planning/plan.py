@@ -60,6 +60,7 @@ from pyswarm.cli.deploy.storage.settings import VolumeChange, before_conversions
 from pyswarm.cli.deploy.traefik.routes import connect_others, with_routes
 from pyswarm.cli.deploy.waiting.health import awaits_former_ports, halted, is_complete_job
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.specs.digests import ImageResolver
 from pyswarm.cli.specs.file_references import references_in
 from pyswarm.cli.specs.mode import mode_of
 from pyswarm.cli.specs.registry_auth import registry_auth
@@ -173,9 +174,11 @@ class Planner:
         translation: Translation,
         choices: Choices,
         services: dict[str, Service] | None = None,
+        resolver: ImageResolver | None = None,
     ) -> None:
         """Chooses the hosts of the project's data, and prepares the request for each service. ``services`` are the
-        project's deployed services by name, if the caller has just listed them.
+        project's deployed services by name, if the caller has just listed them. The planners of one command share
+        a ``resolver``, so that a registry cannot refuse a later planner what it has given to the first.
         """
         self._client = client
         self._project = project
@@ -195,7 +198,9 @@ class Planner:
         require_one_writer((spec for spec in translation.stack.services if spec["Name"] not in skipped), present)
         stack, unrouted = with_routes(client, translation.stack)
         moved_in = project.moved_in or MovedIn({}, {}, (), is_finished=True)
-        self._images = ProjectImages(client, project, present, is_pull=choices.resolve_image == "always")
+        self._images = ProjectImages(
+            client, project, present, resolver or ImageResolver(client), is_pull=choices.resolve_image == "always"
+        )
         platforms_of = partial(self._private_platforms, _built_images(project, stack.services))
         self._stack, self._seeds, self._notices, self._recordings, self.had_choice_of_hosts = place_data(
             client, stack, translation.storage, present, skipped, moved_in.node_id, platforms_of

@@ -12,7 +12,7 @@ from support.compose_swarm import ComposeSwarm, compose_swarm
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.errors import Unsupported
-from pyswarm.cli.specs.digests import ImageResolver
+from pyswarm.cli.specs.digests import FailedLookup, ImageResolver
 
 UP_TO_DATE = "Project app is up to date"
 NOTHING = "Nothing to change in project app, but"
@@ -174,7 +174,9 @@ async def test_a_registry_that_does_not_answer_is_named(
     swarm: ComposeSwarm, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     answers = {"web:latest": {"Descriptor": {"digest": f"sha256:{'1' * 64}"}}}
-    monkeypatch.setattr(ImageResolver, "_look_up", lambda _self, image, _auth: answers.get(image))
+    monkeypatch.setattr(
+        ImageResolver, "_look_up", lambda _self, image, _auth: answers.get(image, FailedLookup("down"))
+    )
     swarm.write({"web": service(pull_policy="missing"), "local": service("local")})
     await swarm.compose("up", "-d")
     answers.clear()

@@ -14,7 +14,7 @@ from support.raft_cluster import eventually
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.errors import DaemonError
-from pyswarm.cli.specs.digests import ImageResolver
+from pyswarm.cli.specs.digests import FailedLookup, ImageResolver
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.runtime.clock import SystemClock
@@ -220,7 +220,7 @@ async def test_a_pulled_build_is_the_version_of_the_files_after_a_rollback(
     swarm: ComposeSwarm, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def look_up(_resolver: ImageResolver, image: str, _auth: str) -> Any:
-        return {"Descriptor": {"digest": f"sha256:{'a' * 64}"}} if image == "web:1" else None
+        return {"Descriptor": {"digest": f"sha256:{'a' * 64}"}} if image == "web:1" else FailedLookup("down")
 
     def write(image: str) -> None:
         update = {"monitor": "50ms", "failure_action": "rollback"}

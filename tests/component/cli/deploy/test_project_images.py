@@ -12,11 +12,12 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.compose import selection
 from pyswarm.cli.composefile.cluster.differences import DIFFERENCES
 from pyswarm.cli.deploy.move_in.plan.images import Pin, with_pins
-from pyswarm.cli.shared.errors import DaemonError
+from pyswarm.cli.shared.errors import DaemonError, NoAnswer
 
 TAG = "app:latest"
 MOVED_IN = f"{TAG}-moved-in-0123456789ab"
 SERVICE = {"image": "app"}
+DENIED = DaemonError(403, "errors:\ndenied: requested access to the resource is denied\nunauthorized: log in\n")
 
 
 def release(number: int) -> str:
@@ -30,6 +31,10 @@ class Project:
         self.world, self.releases = world, [1]
         #: The hosts' images: for each tag, the number of its build.
         self.host_images = {MOVED_IN: 1}
+        #: The error with which the engine answers each lookup, if any.
+        self.lookup_error: Exception | None = None
+        #: The architectures of the releases that are not for amd64 alone.
+        self.architectures: dict[str, list[str]] = {}
 
     def write(self, **services: dict[str, Any]) -> None:
         self.world.write_project(services, {})
@@ -75,10 +80,13 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Project
             return {"Images": images, "Warnings": []}
         if not path.startswith("/distribution/"):
             return request(client, method, path, *args, **kwargs)
+        if made.lookup_error is not None:
+            raise made.lookup_error
         for image in map(release, reversed(made.releases)):
             if path.split("/")[2] in (TAG, image):
-                platform = {"architecture": "amd64", "os": "linux"}
-                return {"Descriptor": {"digest": image.partition("@")[2]}, "Platforms": [platform]}
+                architectures = made.architectures.get(image, ["amd64"])
+                platforms = [{"architecture": architecture, "os": "linux"} for architecture in architectures]
+                return {"Descriptor": {"digest": image.partition("@")[2]}, "Platforms": platforms}
         raise DaemonError(404, "manifest unknown")
 
     monkeypatch.setattr(Client, "request", with_registry)
@@ -295,3 +303,50 @@ def test_run_does_not_build_while_the_service_runs_the_registrys_image(project: 
     project.releases.append(2)
     project.type("compose run -d web")
     assert project.images() == {"web": release(1), "run": release(1)}
+
+
+def test_pull_always_fails_before_any_change_if_the_registry_refuses(project: Project) -> None:
+    def require_refusal(reason: str) -> None:
+        before = list(project.world.store.view.services.values())
+        outcome = project.world.pyswarm("compose", "up", "-d", "--pull", "always")
+        assert not outcome.is_ok
+        assert "nothing was deployed" in outcome.output
+        assert reason in outcome.output
+        assert list(project.world.store.view.services.values()) == before
+
+    project.type("compose up -d")
+    project.write(web=SERVICE | {"command": "x"}, worker=SERVICE)
+    project.lookup_error = DaemonError(429, "toomanyrequests: wait")
+    require_refusal("toomanyrequests: wait. Try again")
+    project.lookup_error = DENIED
+    project.write(web={"image": "app:2"})
+    require_refusal("cannot pull app:2 for app_web")
+    project.write(web=SERVICE, worker=SERVICE)
+    project.type("compose down")
+    require_refusal("requested access to the resource is denied")
+
+
+def test_other_failed_lookups_are_warnings_with_the_reason(project: Project) -> None:
+    project.type("compose up -d")
+    for project.lookup_error in (NoAnswer(), DaemonError(404, "manifest unknown")):
+        reason = str(project.lookup_error) or "no answer within 5 s"
+        assert f"({reason}): the service stays" in project.type("compose up -d --pull always")
+    project.lookup_error = DENIED
+    project.write(web=SERVICE | {"pull_policy": "always"}, worker=SERVICE)
+    assert "access to the resource is denied" in project.type("compose up -d")
+    assert set(project.images().values()) == {release(1)}
+    # Docker Hub refuses a repository that it does not know. A digest needs no lookup.
+    project.write(web={"image": "local"}, worker={"image": release(1)})
+    project.type("compose up -d --pull always", "compose up -d --pull always")
+    assert project.images() == {"web": "local:latest", "worker": release(1)}
+
+
+@pytest.mark.parametrize("architectures", [["amd64", "arm64"], []])
+def test_a_pulled_image_gets_its_own_platforms(project: Project, architectures: list[str]) -> None:
+    project.type("compose up -d")
+    project.releases.append(2)
+    project.architectures[release(2)] = architectures
+    project.type("compose pull", "compose up -d")
+    for service in project.world.store.view.services.values():
+        assert [found.architecture for found in service.spec.task_template.placement.platforms] == architectures
+    assert "is up to date" in project.type("compose up -d --pull always")

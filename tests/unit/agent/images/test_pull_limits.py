@@ -18,7 +18,8 @@ NOBODY = RegistryAuth()
 
 
 @pytest.mark.parametrize(
-    "reason", ["toomanyrequests: pull rate limit", "unexpected status: 429 Too Many Requests"]
+    "reason",
+    ["toomanyrequests: wait", "error from registry: You have reached your unauthenticated pull rate limit"],
 )
 def test_a_rate_limit_is_asked_less_and_less_often(reason: str) -> None:
     limits, asked_s = PullLimits(), []

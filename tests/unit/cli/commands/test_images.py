@@ -47,6 +47,7 @@ def test_an_image_keeps_its_tag_if_no_registry_gives_its_digest(registries: Regi
     image, (warning,) = put(images, "app:1", "app")
     assert image == "app:latest"
     assert warning.startswith("image app:latest could not be accessed on a registry to record\nits digest.")
+    assert warning.endswith("\nReason: no such manifest")
     assert put(images, "app:1", "app@sha256:" + "0" * 64) == ("app@sha256:" + "0" * 64, [])
     assert registries.asked[0] == ("app:latest", "auth")
 
@@ -55,8 +56,27 @@ def test_an_image_keeps_its_known_digest_if_its_registry_does_not_answer(registr
     images = ImageResolver(Client("unix:///x"))
     image, (warning,) = put(images, "app:latest@sha256:old", "app")
     assert image == "app:latest@sha256:old"
-    assert warning.endswith("the service stays with the version it has")
+    assert warning.endswith("(no such manifest): the service stays with the version it has")
     assert put(images, "app:latest@sha256:old", "app:2")[0] == "app:2"
+
+
+@pytest.mark.parametrize(
+    ("image", "ask", "keeps_platforms"),
+    [
+        ("app", True, False),  # The answer names no platform.
+        ("app:unknown", True, False),
+        (f"app@sha256:{'0' * 64}", False, False),
+        ("old", True, True),  # The lookup fails, and the service keeps its image.
+    ],
+)
+def test_another_image_does_not_inherit_the_platforms(
+    registries: Registries, image: str, ask: bool, keeps_platforms: bool
+) -> None:
+    registries.answers["app:latest"] = KNOWN
+    placement = {"Constraints": ["node.role==worker"], "Platforms": [{"Architecture": "arm64", "OS": "linux"}]}
+    template = {"ContainerSpec": {"Image": "old:latest@sha256:old"}, "Placement": placement}
+    ImageResolver(Client("unix:///x")).put(template, image, "", ask=ask)
+    assert set(template["Placement"]) == ({"Constraints", "Platforms"} if keeps_platforms else {"Constraints"})
 
 
 def test_each_image_is_looked_up_once_and_a_silent_registry_is_not_asked_again(registries: Registries) -> None:

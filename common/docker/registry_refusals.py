@@ -1,0 +1,41 @@
+"""Recognizes a registry's refusal in the error with which Docker Engine answers a lookup or a pull. Pure.
+
+Only the error's text shows a refusal. The engine answers with status 500 for each refused pull, for a lookup
+without the credentials that the registry asks for, and, in Engine 26, for a refusal by a token server.
+"""
+
+import re
+from enum import Enum
+
+
+class RegistryRefusal(Enum):
+    """Why a registry has refused a request."""
+
+    #: Status 401 or 403. Docker Hub and others also give that answer for a repository that does not exist.
+    ACCESS = "access"
+    #: Status 429.
+    RATE_LIMIT = "rate_limit"
+
+
+#: All lookups, and the pulls of the classic image store, use the client in docker/distribution. That client begins
+#: an error with the registry's error code, or names the status if it cannot parse the body. Several errors have a
+#: line each, and the caller may have escaped the line ends or replaced them with spaces.
+_ERROR_START = r"(?:^|: |errors:(?:\s|\\u000a))"
+_ACCESS = re.compile(
+    rf"{_ERROR_START}(?:unauthorized|denied)(?![\w/.-])|error parsing HTTP 40[13] response"
+    r"|no basic auth credentials"
+)
+#: With containerd's image store, a pull's error has either the status line or only the registry's own sentence
+#: (``translateRegistryError`` in moby), such as "You have reached your unauthenticated pull rate limit".
+_RATE_LIMIT = re.compile(
+    rf"{_ERROR_START}toomanyrequests|error parsing HTTP 429 response|too many requests"
+    r"|error from registry: .*(?:rate limit|(?:rate|limit|quota) exceeded|retry-after)",
+    re.IGNORECASE,
+)
+
+
+def refusal_in(engine_error: str) -> RegistryRefusal | None:
+    """Returns the registry's refusal that the text of an engine's error reports, or None for any other error."""
+    if _RATE_LIMIT.search(engine_error):
+        return RegistryRefusal.RATE_LIMIT
+    return RegistryRefusal.ACCESS if _ACCESS.search(engine_error) else None
