@@ -142,13 +142,15 @@ async def loadable(
     yield bytes(2 * _BLOCK_BYTES)
 
 
-async def reference_to(descriptor: Mapping[str, Any]) -> AsyncIterator[bytes]:
-    """Yields a tar archive without layers or tags, which only refers to an image that containerd's image store has
-    already.
+async def reference_to(descriptor: Mapping[str, Any], new_manifest: bytes = b"") -> AsyncIterator[bytes]:
+    """Yields a tar archive without layers or tags, which only refers to an image whose parts containerd's image
+    store has already. ``new_manifest`` is the manifest that ``descriptor`` describes, if the store lacks it.
     """
     manifest = {field: descriptor[field] for field in ("mediaType", "digest", "size")}
     yield _tar_entry("oci-layout", b'{"imageLayoutVersion": "1.0.0"}')
     yield _tar_entry("index.json", json.dumps({"schemaVersion": 2, "manifests": [manifest]}).encode())
+    if new_manifest:
+        yield _tar_entry(f"blobs/{descriptor['digest'].replace(':', '/')}", new_manifest)
     yield bytes(2 * _BLOCK_BYTES)
 
 

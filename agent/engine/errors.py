@@ -3,6 +3,7 @@
 from typing import ClassVar
 
 from pyswarm.common.errors import FailedPrecondition, PyswarmError
+from pyswarm.common.types.image import INCOMPLETE_REMEDY
 
 
 class EngineError(PyswarmError):
@@ -44,6 +45,15 @@ class ImageGone(EngineError):
 
     def __init__(self, image: str) -> None:
         super().__init__(f"the image {image} was removed from this host; it is pulled again")
+
+
+class IncompleteImage(EngineError):
+    """The engine can run an image, but cannot export it, and no other image here has the missing layers."""
+
+    def __init__(self, image: str) -> None:
+        super().__init__(
+            f"the engine lacks layers of the image {image}, and cannot export it: {INCOMPLETE_REMEDY}"
+        )
 
 
 class PullQueued(EngineError):

@@ -5,13 +5,10 @@ registries.
 """
 
 import asyncio
-import http.client
 import json
 import math
 import re
 import shutil
-import socket
-import tarfile
 import time
 from collections.abc import (
     AsyncGenerator,
@@ -19,22 +16,23 @@ from collections.abc import (
     Callable,
     Collection,
     Container,
-    Generator,
     Iterator,
     Mapping,
     Sequence,
 )
-from contextlib import asynccontextmanager, suppress
+from contextlib import aclosing, asynccontextmanager, suppress
 from datetime import datetime
+from functools import partial
 from itertools import takewhile
 from pathlib import Path
-from typing import IO, Any, cast
-from urllib.parse import quote
+from typing import Any
 
 from pyswarm.agent.engine.archives import SavedLayer, parts_of, reference_to
 from pyswarm.agent.engine.client import EngineClient, EngineRefusal, error_text
-from pyswarm.agent.engine.errors import EngineError, EngineUnavailable
+from pyswarm.agent.engine.errors import EngineError, EngineUnavailable, IncompleteImage
+from pyswarm.agent.engine.exports import SAVE_IDLE_TIMEOUT_S, exported
 from pyswarm.agent.engine.imagestore import DiskSpace, LocalImage
+from pyswarm.agent.engine.manifests import ExportedManifest, ImageManifest, manifests_in
 from pyswarm.agent.engine.pulls import parse_progress
 from pyswarm.agent.engine.volumes import SIZES_TIMEOUT_S
 from pyswarm.common.docker.image import is_image_reference
@@ -51,13 +49,14 @@ from pyswarm.common.values.moments import parse_moment
 
 log = get_logger("engine")
 
-#: Some engines write the whole archive to their disk before they send its beginning.
-_SAVE_IDLE_TIMEOUT_S = 1800.0
 _LOAD_TIMEOUT_S = 24 * 3600.0
 MAX_REMEMBERED_IMAGES = 1000
 _REMOVE_TIMEOUT_S = 60.0
 #: How engines show images without a name.
 _NAMELESS = "<none>:<none>"
+#: The name under which the complete copies of incomplete images are reported as added. As they have no tag, the
+#: clean-up keeps the newest copy, whose layers complete the next build.
+_COMPLETED_NAME = "pyswarm-completed"
 _LOADED = re.compile(r"^Loaded image(?: ID)?: (\S+)", re.MULTILINE)
 #: Containerd's image store reports this as progress, not as an error, and keeps the image.
 _NOT_UNPACKED = re.compile(r"^Error unpacking image (\S+): (.*)", re.MULTILINE)
@@ -76,13 +75,14 @@ class LocalImages:
         #: The true content, by ID, of the images that this engine shows differently from the engine that they came
         #: from.
         self._assumed: dict[str, ImageContent] = {}
+        self._probing = asyncio.Lock()
 
     async def find(self, name: str, key: str = "") -> LocalImage | None:
         """Returns this host's image of that name, or None if there is no such image or the engine shows it without
         layers. With a ``key``, which is the digest of an image's platform, configuration and layers, it returns
         the image with that digest, whatever its name is by now.
         """
-        image = await self._named(name)
+        image = await self._named(name) or await self._incomplete(name)
         if not key or (image is not None and image.content.key == key):
             return image
         other = next((listed for listed in await self.every() if listed.key == key), None)
@@ -109,6 +109,29 @@ class LocalImages:
             return None
         return _image_of(shown, content)
 
+    async def _incomplete(self, name: str) -> LocalImage | None:
+        """Returns the image of that name if the engine hides its content because it lacks layers, as Engine 28
+        does; else None. The engine does show the content of a temporary image with the same configuration and no
+        layers.
+        """
+        if not await self.is_incomplete(name):
+            return None
+        async with self._probing:
+            shown = await self._inspect(name)
+            own = await self._manifest(shown["Id"]) if shown else None
+            if own is None or own.is_complete:
+                return None
+            probe = ImageManifest(own.manifest.config, ())
+            try:
+                await self._load_manifest(probe)
+                probed = await self._named(probe.image_id)
+            finally:
+                await self._remove(probe.image_id)
+        if probed is None:
+            return None
+        self.assume(shown["Id"], probed.content)
+        return _image_of(shown, probed.content)
+
     async def _inspect(self, name: str) -> Mapping[str, Any]:
         """Returns the engine's raw inspection of an image; empty if there is no such image."""
         if not is_image_reference(name):
@@ -125,7 +148,7 @@ class LocalImages:
     async def is_incomplete(self, name: str) -> bool:
         """Returns whether the engine lists an image of that name without a root file system.
 
-        This happens with containerd's image store, which does not pull a layer that it has unpacked already.
+        Engine 28 does that for an image that lacks layers (``manifests.py``).
         """
         shown = await self._inspect(name)
         return bool(shown) and not (shown.get("RootFS") or {}).get("Type")
@@ -264,7 +287,7 @@ class LocalImages:
         freed bytes. The engine keeps some cache, such as what a running build uses.
         """
         params = {"filters": json.dumps({"until": {f"{unused_for_h}h": True}})}
-        async with self._client.call("build_prune", timeout_s=_SAVE_IDLE_TIMEOUT_S):
+        async with self._client.call("build_prune", timeout_s=SAVE_IDLE_TIMEOUT_S):
             answer: Any = await self._client.docker._query_json("build/prune", method="POST", params=params)
         return int(answer.get("SpaceReclaimed") or 0)
 
@@ -309,26 +332,64 @@ class LocalImages:
     ) -> AsyncGenerator[SavedLayer | bytes, None]:
         """Has the engine save the image, and yields its configuration file and the layers whose digests are in
         ``wanted``. The layers pass through temporary files in ``folder``.
+
+        An image that lacks layers (``manifests.py``) is exported through a complete copy, which is made if the
+        engine has none. Raises IncompleteImage if no image has the missing layers.
         """
-        path = f"/v{'.'.join(map(str, self._client.api))}/images/{quote(image.id, safe='')}/get"
-        sock = await self._client.connect()
-        found = _parts(sock, path, image.content.layers, wanted, folder)
-        step: asyncio.Future[Any] | None = None
-        try:
-            while True:
-                step = asyncio.ensure_future(asyncio.to_thread(next, found, None))
-                part = await asyncio.shield(step)
-                if part is None:
+        read = partial(parts_of, layers=image.content.layers, wanted=wanted, folder=folder)
+        async with aclosing(self._ids_to_export(image)) as image_ids:
+            async for image_id in image_ids:
+                has_parts = False
+                async with aclosing(exported(self._client, image_id, read)) as parts:
+                    async for part in parts:
+                        has_parts = True
+                        yield part
+                if has_parts:
                     return
-                yield part
-        finally:
-            with suppress(OSError):
-                sock.shutdown(socket.SHUT_RDWR)
-            if step is not None:
-                # The thread ends now, because its socket was shut down.
-                await asyncio.gather(step, return_exceptions=True)
-            found.close()
-            sock.close()
+        raise IncompleteImage(image.names[0] if image.names else image.id)
+
+    async def _ids_to_export(self, image: LocalImage) -> AsyncGenerator[str, None]:
+        """Yields the IDs to try in turn for an image's export: its own, those of other images with the same
+        content, and that of a new copy on the layers of another image. That copy stays if the caller asks for no
+        further ID, so that its layers can complete the next build too.
+        """
+        yield image.id
+        others = [other for other in await self.every() if other.id != image.id]
+        for other in others:
+            if other.key == image.content.key:
+                yield other.id
+        if (copy := await self._manifest_of_copy(image, [other.id for other in others])) is not None:
+            await self._load_manifest(copy)
+            self.on_added(copy.image_id, _COMPLETED_NAME)
+            yield copy.image_id
+            await self._remove(copy.image_id)
+
+    async def _manifest_of_copy(self, image: LocalImage, other_ids: Sequence[str]) -> ImageManifest | None:
+        """Returns the manifest of an incomplete image with the layers that it shares with the most similar of the
+        other images which is complete. Returns None if no such image shares a layer.
+        """
+        own = await self._manifest(image.id)
+        if own is None or own.is_complete:
+            return None
+        shared = {}
+        for other_id in other_ids:
+            content = await self._content(other_id)
+            if content is not None and (count := _common_prefix_length(content.layers, image.content.layers)):
+                shared[other_id] = count
+        for other_id in sorted(shared, key=shared.__getitem__, reverse=True):
+            other = await self._manifest(other_id)
+            if other is not None and other.is_complete:
+                return own.manifest.on_layers_of(other.manifest, shared[other_id])
+        return None
+
+    async def _manifest(self, image_id: str) -> ExportedManifest | None:
+        """Returns an image's manifest, for which the engine has to export the image; None if it exports none."""
+        async with aclosing(exported(self._client, image_id, manifests_in)) as manifests:
+            return await anext(manifests, None)
+
+    async def _load_manifest(self, manifest: ImageManifest) -> None:
+        async with self._client.call("image_load", timeout_s=_REMOVE_TIMEOUT_S):
+            await self._load(manifest.archive())
 
     async def load(self, archive: AsyncIterator[bytes], name: str) -> LocalImage:
         """Loads an image archive into the engine, and returns the image. ``name`` is the tag in the archive, or
@@ -391,27 +452,6 @@ class LocalImages:
                     raise EngineRefusal(error_text(reason), 500)
                 output = (output + str(message.get("stream") or ""))[-MAX_ERROR_BYTES:]
         return output
-
-
-def _parts(
-    sock: socket.socket, path: str, layers: tuple[str, ...], wanted: Container[str], folder: Path
-) -> Generator[SavedLayer | bytes, None, None]:
-    """Requests a saved image from the engine at the other end of ``sock``, and yields the image's configuration
-    file and its ``wanted`` layers. Blocks.
-    """
-    sock.settimeout(_SAVE_IDLE_TIMEOUT_S)
-    connection = http.client.HTTPConnection("engine")
-    connection.sock = sock
-    try:
-        connection.request("GET", path)
-        answer = connection.getresponse()
-        if answer.status >= 400:
-            raise EngineRefusal(error_text(answer.read(MAX_ERROR_BYTES).decode(errors="replace")), answer.status)
-        yield from parts_of(cast(IO[bytes], answer), layers, wanted, folder)
-    except (http.client.HTTPException, tarfile.TarError, EOFError) as exc:
-        raise EngineUnavailable(f"the engine broke off while it saved an image: {exc}") from exc
-    except OSError as exc:
-        raise EngineError(f"an image cannot be read from the engine: {exc.strerror or exc}") from exc
 
 
 def _image_of(shown: Mapping[str, Any], content: ImageContent) -> LocalImage:

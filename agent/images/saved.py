@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from pyswarm.agent.engine import EngineError, EngineUnavailable, ImageStore, LocalImage
 from pyswarm.agent.engine.archives import ImageLayer, SavedLayer, loadable
+from pyswarm.agent.engine.errors import IncompleteImage
 from pyswarm.agent.images.owned import OwnedImages
 from pyswarm.agent.images.received import ReceivedImages
 from pyswarm.common.docker.image import source_tags_in
@@ -175,12 +176,14 @@ class SavedImages:
                     yield SavedLayer(digest, os.fstat(file.fileno()).st_size, file)
 
     async def _try_to_save(self, image: LocalImage) -> None:
-        """Saves an image. After a failure the host offers no room for a while, unless its engine was away."""
+        """Saves an image. After a failure the host offers no room for a while, unless its engine was away
+        or the fault is that image's alone.
+        """
         try:
             await self._save(image)
         except (PyswarmError, OSError) as exc:
             log.warning("cannot save an image", image=_name_of(image), reason=str(exc))
-            if not isinstance(exc, EngineUnavailable):
+            if not isinstance(exc, EngineUnavailable | IncompleteImage):
                 self._failed_until_s = self._clock.monotonic() + FAILED_FOR_S
 
     async def _save(self, image: LocalImage) -> None:

@@ -3,6 +3,9 @@
 from pyswarm.common.types.base import Object
 from pyswarm.common.types.service import RegistryAuth
 
+#: What to do about an image that an engine cannot export. BuildKit downloads the layers that a pull has skipped.
+INCOMPLETE_REMEDY = "install docker's buildx plugin, and build the image again, as with 'compose up --build'"
+
 
 class ImageQuery(Object, frozen=True):
     """Asks a node for its container image with this ``name`` or, if ``key`` is given, for its image whose content

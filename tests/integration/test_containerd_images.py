@@ -13,10 +13,12 @@ import pytest
 from support.dockerd import Dockerd
 from support.env import require_binary, require_root
 from support.fake_images import a_configuration, digest_of
+from support.image_registry import ADDRESS, PASSWORD, client_folder, image_registries
 from support.lab import Lab, LabFailure
 
 from pyswarm.agent.engine import DockerEngine, EngineError, ImageStore
-from pyswarm.agent.engine.archives import ImageLayer, loadable
+from pyswarm.agent.engine.archives import ImageLayer, SavedLayer, loadable
+from pyswarm.agent.engine.errors import IncompleteImage
 from pyswarm.common.types import ImageFilter
 
 pytestmark = pytest.mark.integration_docker
@@ -24,7 +26,7 @@ APP = "app:1"
 
 
 @pytest.fixture(scope="module")
-def host() -> Iterator[Dockerd]:
+def lab() -> Iterator[Lab]:
     require_root()
     require_binary("docker", "curl")
     with Lab("c8d") as lab:
@@ -34,7 +36,12 @@ def host() -> Iterator[Dockerd]:
             if re.search("Debian (release|archive)", str(exc)) and not os.environ.get("CI"):
                 pytest.skip(f"needs the engine of another Debian release: {exc}")
             raise
-        yield Dockerd(lab)
+        yield lab
+
+
+@pytest.fixture
+def host(lab: Lab) -> Dockerd:
+    return Dockerd(lab)
 
 
 @pytest.fixture
@@ -98,3 +105,64 @@ async def test_an_image_that_cannot_be_unpacked_does_not_stay(host: Dockerd, sto
     with full_disk(host), pytest.raises(EngineError, match=r"cannot be unpacked: .*no space left on device"):
         await store.load(archive, APP)
     assert {(i.id, i.names) for i in await store.all(ImageFilter())} == {(i.id, i.names) for i in before}
+
+
+async def exported_layers(store: ImageStore, name: str, folder: Path) -> tuple[bytes, dict[str, bytes]]:
+    """Returns the configuration of an image, and its layers by digest in their order."""
+    image = await store.find(name)
+    assert image is not None
+    configuration, layers = b"", {}
+    async for part in store.parts(image, image.content.layers, folder):
+        if isinstance(part, SavedLayer):
+            layers[part.digest] = part.file.read()
+        else:
+            configuration = part
+    return configuration, {digest: layers[digest] for digest in image.content.layers}
+
+
+async def test_a_build_on_a_base_whose_layers_the_pull_skipped_is_exported(
+    lab: Lab, host: Dockerd, store: ImageStore, tmp_path: Path
+) -> None:
+    base, added = f"{ADDRESS}/base:1", list[str]()
+    store.on_added = lambda image_id, _name: added.append(image_id)
+    docker = (
+        "env",
+        f"DOCKER_CONFIG={client_folder(tmp_path / 'client', PASSWORD)}",
+        "DOCKER_BUILDKIT=0",
+        "docker",
+    )
+
+    def build_classic(name: str, parent: str, word: str) -> None:
+        context = tmp_path / word
+        context.mkdir()
+        (context / "Dockerfile").write_text(f"FROM {parent}\nCOPY Dockerfile /{word}\n")
+        host.sh(*docker, "-H", host.url, "build", "-t", name, str(context))
+
+    with image_registries(lab, ["h1"], tmp_path):
+        build_classic(base, "scratch", "base")
+        configuration, layers = await exported_layers(store, base, tmp_path)
+        host.sh(*docker, "-H", host.url, "push", base)
+        host.docker("rmi", base)
+
+        async def read(layer: ImageLayer) -> AsyncIterator[bytes]:
+            yield layers[layer.digest]
+
+        sizes = [ImageLayer(digest, len(layer)) for digest, layer in layers.items()]
+        await store.load(loadable("copy:1", configuration, sizes, 0, read), "copy:1")
+        build_classic(APP, base, "first")
+    assert await store.is_incomplete(APP)
+    first = await exported_layers(store, APP, tmp_path)
+    assert len(first[1]) == len(layers) + 1
+    assert await exported_layers(store, APP, tmp_path) == first
+    assert len(added) == 1
+
+    # The complete copy of the first build has the layers for the second.
+    host.docker("rmi", "copy:1")
+    build_classic(APP, base, "second")
+    assert (await exported_layers(store, APP, tmp_path))[1].keys() > layers.keys()
+
+    host.docker("rmi", *added)
+    before = {image.id for image in await store.every()}
+    with pytest.raises(IncompleteImage, match="buildx"):
+        await exported_layers(store, APP, tmp_path)
+    assert {image.id for image in await store.every()} == before

@@ -145,4 +145,20 @@ MUTANTS: tuple[Mutant, ...] = (
         "built = set()",
         "unit/cli/deploy/test_builds.py::test_a_shared_image_is_built_once_and_never_taken_from_a_registry",
     ),
+    safeguard(
+        "incomplete-image-stays-on-its-host",
+        "a build leaves its host even if a pull has skipped the layers of its base",
+        "LocalImages._manifest_of_copy",
+        "other is not None and other.is_complete",
+        "False",
+        "test_containerd_images.py::test_a_build_on_a_base_whose_layers_the_pull_skipped_is_exported",
+    ),
+    safeguard(
+        "incomplete-image-stops-saving",
+        "an image that cannot be exported does not keep its host from saving others",
+        "SavedImages._try_to_save",
+        " | IncompleteImage",
+        "",
+        "test_saved_images.py::test_a_host_offers_neither_an_incomplete_copy_nor_room_after_a_failure",
+    ),
 )

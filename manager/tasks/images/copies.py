@@ -22,6 +22,7 @@ from pyswarm.common.docker.image import is_image_reference
 from pyswarm.common.docker.image_content import is_key
 from pyswarm.common.errors import NotFound, PyswarmError, Unavailable
 from pyswarm.common.types import ImageCopy, ImageOrder, ImageQuery, Node, Service, ServiceSpec
+from pyswarm.common.types.image import INCOMPLETE_REMEDY
 from pyswarm.manager.consensus.state import Store
 from pyswarm.manager.consensus.state.tables import Table
 from pyswarm.manager.nodes.queries import QueryBroker
@@ -373,7 +374,7 @@ class _Search:
             return ""
         return (
             f"the engine of {', '.join(hosts)} lacks parts of the image {self._name}, so it cannot pass it on; "
-            "pull or load the image on another host"
+            f"{INCOMPLETE_REMEDY}"
         )
 
 

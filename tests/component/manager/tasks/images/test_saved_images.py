@@ -9,6 +9,7 @@ from support.image_hosts import APP, BASE, OTHER, TOP, running
 from support.managers import eventually
 
 from pyswarm.agent.engine import EngineError
+from pyswarm.agent.engine.errors import IncompleteImage
 from pyswarm.agent.images import saved as saved_images
 from pyswarm.agent.images.saved import kept_free_bytes
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT
@@ -110,6 +111,9 @@ async def test_a_host_offers_neither_an_incomplete_copy_nor_room_after_a_failure
         engine.images.clear()
         await saved.keep([key])
         assert (saved.images, saved.room_bytes() > 0) == ({}, True)
+        engine.failure = IncompleteImage(APP)
+        await saved.keep([engine.add(APP, BASE)])
+        assert (saved.images, saved.room_bytes() > 0) == ({}, True), "other images can still be saved"
         engine.failure = EngineError("no space left on device")
         await saved.keep([engine.add(APP, BASE)])
         assert (saved.images, saved.room_bytes()) == ({}, 0)
