@@ -35,6 +35,8 @@ CONVERGENCE_TIMEOUT_S = 120.0
 HOSTS = 3
 #: A part that still fails is tried again, and fails again, within this time.
 _QUIET_S = 15.0
+#: The loops that start at their first use, so that a manager lacks them after a restart.
+_LOOPS_ON_DEMAND = frozenset({"engine-sockets.accept"})
 _MOST_WARNINGS = 30
 #: A round of this length meets each kind of fault, except for those whose calls are rare.
 _ALL_KINDS_WITHIN_S = 120.0
@@ -160,7 +162,7 @@ def _loops(swarm: InjectedSwarm) -> Loops:
 def _lasting_loops(swarm: InjectedSwarm) -> Loops:
     """Returns the loops that run at two moments, which leaves out kept work that ends."""
     first, second = _loops(swarm), _loops(swarm)
-    return {key: loops & second[key] for key, loops in first.items()}
+    return {key: (loops & second[key]) - _LOOPS_ON_DEMAND for key, loops in first.items()}
 
 
 def dead_loops(before: Loops, after: Loops) -> list[str]:
