@@ -90,9 +90,10 @@ class LoopDriver:
         event loop. ``work`` does one piece each time it is advanced, and yields a description of the next piece.
         """
         self._calls.bind()
+        # The thread starts first: if that fails, there is no work whose end ``stopped`` would wait for.
+        threading.Thread(target=self._run_thread, name="raft", daemon=True).start()
         self._ended = asyncio.get_running_loop().create_future()
         self._work = work
-        threading.Thread(target=self._run_thread, name="raft", daemon=True).start()
         self._calls.soon(self._advance)
 
     def wake(self) -> None:

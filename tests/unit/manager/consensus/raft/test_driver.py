@@ -5,6 +5,8 @@ import threading
 import time
 from collections.abc import Iterator
 
+import pytest
+
 from pyswarm.manager.consensus.raft.driver import FinishStep, LoopDriver, Next, Pause, TakeStep
 
 
@@ -116,3 +118,15 @@ async def test_the_driver_stops_if_its_work_fails() -> None:
         async with asyncio.timeout(5):
             await driver.stopped()
             assert str(await told) == "not foreseen"
+
+
+async def test_a_driver_whose_thread_cannot_start_is_not_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(_thread: threading.Thread) -> None:
+        raise RuntimeError("can't start new thread")
+
+    driver = LoopDriver()
+    with monkeypatch.context() as patch:
+        patch.setattr(threading.Thread, "start", refuse)
+        with pytest.raises(RuntimeError):
+            driver.start(Steps().work())
+    await asyncio.wait_for(driver.stopped(), 10)
