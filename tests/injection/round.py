@@ -12,7 +12,6 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
-from fnmatch import fnmatch
 from typing import Any
 
 import pytest
@@ -201,8 +200,6 @@ def _new_problems(swarm: InjectedSwarm, earlier: set[str], exits: list[LabIncide
         f"{problem['Title']} ({problem['Cause']})"
         for problem_id, problem in _problems(swarm).items()
         if problem_id not in earlier and crashes[problem_id] < MIN_CRASHES
-        # A failed copy of backups to a second host is tried again only after ten minutes.
-        if not fnmatch(problem_id, "backup/*/copy")
     ]
 
 

@@ -23,7 +23,7 @@ from pyswarm.common.types import Node, NodeRole
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.failures import FailedObject
-from pyswarm.common.types.operation import OperationState
+from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.consensus.state.isolation import Isolate, no_isolation
 from pyswarm.manager.resources.volume_records.dataset import is_gone
@@ -83,7 +83,7 @@ def due_batch(
 
     for uid, backups in records.by_volume(on_one_host(view, now)).items():
         with isolate(FailedObject("backups", uid)) as has_failed:
-            if has_failed or uid in used or has_just_failed(attempts.get(lock_of(uid)), now, RETRY_AFTER):
+            if has_failed or uid in used or _pauses(attempts.get(lock_of(uid)), backups, now):
                 continue
             has_second_copies = any(backup.copy_of for backup in _of_volume(view, uid))
             for sources in records.by_repository(backups).values():
@@ -93,6 +93,15 @@ def due_batch(
                 if batch is not None and batch.is_large not in busy_lanes:
                     return batch
     return None
+
+
+def _pauses(attempt: Operation | None, backups: Sequence[Backup], now: datetime) -> bool:
+    """Returns whether the copies of a volume's ``backups`` wait, because the last attempt has just failed. A later
+    manual backup ends the pause, as it shows that the hosts work again, and its user expects two copies.
+    """
+    if attempt is None or not has_just_failed(attempt, now, RETRY_AFTER):
+        return False
+    return not any(attempt.updated_at < backup.made_at <= now and not backup.is_scheduled for backup in backups)
 
 
 def _copy_due_at(backup: Backup, *, may_wait: bool) -> datetime:

@@ -200,6 +200,18 @@ def test_a_copy_that_fails_is_reported_and_goes_elsewhere(world: World) -> None:
     assert "are on one host only" not in world.pyswarm("status").output
 
 
+def test_a_manual_backup_ends_the_pause_after_a_failed_copy(world: World) -> None:
+    home = deployed(world)
+    backed_up(world, home, (1,))
+    failure = CopyResult(error="the store is full")
+    with mock.patch.object(Job, "backup_copy", lambda _job: failure):  # noqa: PT008  a mock has no type hints
+        world.wait(90)
+    assert "are on one host only" in world.pyswarm("status").output
+    backed_up(world, home, (1, 2))
+    world.wait(90)
+    assert len(holders(world, (1,))) == len(holders(world, (1, 2))) == 2
+
+
 def test_hosts_that_are_drained_together_can_all_be_removed(world: World) -> None:
     home = deployed(world)
     backup_id = backed_up(world, home, (1,))
