@@ -141,7 +141,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "segments-removed-in-any-order",
         "a power cut while segments are removed leaves no gap",
         "RaftJournal._drop_segments",
-        "count as damage.\n            self._disk.sync_dir(self._folder)\n",
+        "count as damage.\n                self._disk.sync_dir(self._folder)\n",
         "count as damage.\n",
         f"{SIM_DISK}::test_a_power_cut_loses_nothing_that_was_synced_and_the_folder_can_be_opened",
     ),

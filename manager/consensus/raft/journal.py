@@ -8,7 +8,8 @@
 """
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, overload
 
@@ -30,6 +31,15 @@ GENESIS_INDEX, GENESIS_TERM = 1, 0
 _NAME = re.compile(r"^journal-(\d{10})\.log$")
 #: A record to be written: kind, index, term, payload.
 JournalItem = tuple[int, int, int, bytes]
+
+
+@contextmanager
+def _fatal_on_error(path: Path) -> Iterator[None]:
+    """Turns an OSError of a change that cannot be repeated into RaftStorageError, also if the disk is full."""
+    try:
+        yield
+    except OSError as exc:
+        raise RaftStorageError(f"cannot write {path}: {exc.strerror}") from exc
 
 
 class _Segment:
@@ -368,7 +378,8 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
         except OSError as exc:
             if is_full(exc):
                 # The next ``sync`` writes all of it again; nobody relied on what is there now.
-                self._disk.truncate(self._fd, self._end)
+                with _fatal_on_error(self._segments[-1].path):
+                    self._disk.truncate(self._fd, self._end)
                 raise StorageFullError(str(exc)) from exc
             raise RaftStorageError(f"cannot write {self._segments[-1].path}: {exc.strerror}") from exc
         self._end += len(data)
@@ -445,10 +456,11 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
         The last segment always stays.
         """
         while len(self._segments) > 1 and (index is None or self._segments[0].max_index <= index):
-            self._disk.unlink(self._segments.pop(0).path)
-            # Each removal is synced before the next. A power cut may undo unsynced removals in any order, and a
-            # gap between segments would count as damage.
-            self._disk.sync_dir(self._folder)
+            with _fatal_on_error(self._folder):
+                self._disk.unlink(self._segments.pop(0).path)
+                # Each removal is synced before the next. A power cut may undo unsynced removals in any order, and
+                # a gap between segments would count as damage.
+                self._disk.sync_dir(self._folder)
 
     def install(self, snapshot: SnapshotInfo) -> None:
         """Restarts the log at a durable snapshot received from the leader. Later entries are kept if they continue

@@ -342,6 +342,26 @@ def test_installing_a_snapshot_that_the_log_continues_keeps_the_tail(tmp_path: P
     storage.close()
 
 
+def test_a_failed_cut_after_a_full_disk_is_an_error_of_the_storage(tmp_path: Path) -> None:
+    class Failing(Disk):
+        works = True
+
+        def sync(self, fd: int) -> None:
+            if not self.works:
+                raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+        def truncate(self, fd: int, size: int) -> None:
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    disk = Failing()
+    storage = opened(tmp_path, disk)
+    disk.works = False
+    storage.journal.add(entry(2), 2, 1)
+    with pytest.raises(RaftStorageError, match="Input/output error"):
+        storage.journal.sync()
+    storage.close()
+
+
 def test_a_full_disk_loses_nothing_and_goes_on_when_there_is_space(tmp_path: Path) -> None:
     class Full(Disk):
         room = True
