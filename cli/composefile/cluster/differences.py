@@ -209,7 +209,7 @@ DIFFERENCES: dict[str, Difference] = {
     ),
     "source-file-mode": Difference(
         "An entry in a service's `secrets` or `configs` (KIND) has no `mode`, and its source `file` is "
-        "executable or not world-readable",
+        "executable or not world-readable. A secret with `x-pyswarm-generate` gets no notice",
         "the file at {target} has the mode 0444, and not the {mode} of its source",
         "set mode, uid and gid in the service's {kind}",
     ),

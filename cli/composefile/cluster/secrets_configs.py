@@ -16,6 +16,8 @@ from pyswarm.common.docker.file_limits import SECRETS_FOLDER
 from pyswarm.common.docker.object_names import check_file_name
 
 KINDS = ("secrets", "configs")
+#: The key of a secret whose file ``up`` creates if it is missing.
+GENERATE_KEY = "x-pyswarm-generate"
 
 
 def references(service: Config) -> Config:
@@ -46,6 +48,11 @@ def target_of(kind: str, reference: Config) -> str:
     return posixpath.normpath(posixpath.join(folder, target))
 
 
+def is_generated(project: Project, secret: str) -> bool:
+    """Returns whether the secret with this name in the Compose file has ``x-pyswarm-generate``."""
+    return GENERATE_KEY in (project.position("secrets", secret).data or ())
+
+
 def declare_differences(project: Project, name: str, notices: Notices) -> None:
     """Adds a notice for each way in which a secret or config of the service ``name`` differs in its containers.
 
@@ -57,6 +64,9 @@ def declare_differences(project: Project, name: str, notices: Notices) -> None:
     for kind in KINDS:
         for reference in service.get(kind, ()):
             given, target = project.model[kind][reference["source"]], target_of(kind, reference)
+            if kind == "secrets" and is_generated(project, reference["source"]):
+                # The file's mode is pyswarm's choice, and says nothing about what the container needs.
+                continue
             if given.get("file"):
                 # A missing file is reported when its content is read.
                 with suppress(OSError):

@@ -15,6 +15,7 @@ from contextlib import contextmanager, suppress
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import filters_of, listed
+from pyswarm.cli.composefile.cluster.secrets_configs import GENERATE_KEY, is_generated
 from pyswarm.cli.composefile.convert.stack import FileObject
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.syntax.merge import Config
@@ -29,7 +30,6 @@ from pyswarm.common.system import strict_path
 from pyswarm.common.text import escaped
 from pyswarm.common.volumes.names import is_path, on_host
 
-_KEY = "x-pyswarm-generate"
 _PLACEHOLDER = "{password}"
 _PASSWORD_BYTES = 16
 #: The modification time that marks a password as unused. It is in 2001, which every file system can store.
@@ -57,11 +57,11 @@ def generate_secrets(client: Client, project: Project) -> None:
     if not missing and not unused:
         return
     deployed = _deployed_names(client)
-    templates = {key: project.position("secrets", key, _KEY).data for key in missing}
+    templates = {key: project.position("secrets", key, GENERATE_KEY).data for key in missing}
     for key, secret in missing.items():
         if "file" not in secret or not isinstance(templates[key], str) or _PLACEHOLDER not in templates[key]:
             message = f'it must be a text with "{_PLACEHOLDER}", in a secret that has a file'
-            raise project.error("secrets", key, _KEY, message=message)
+            raise project.error("secrets", key, GENERATE_KEY, message=message)
     problems = dict.fromkeys(missing, "is missing") | dict.fromkeys(unused, "was never deployed")
     for key, secret in (missing | unused).items():
         if secret["name"] in deployed:
@@ -120,9 +120,7 @@ def _deployed_names(client: Client) -> set[str]:
 def _generated(project: Project) -> dict[str, Config]:
     """Returns the project's secrets that have ``x-pyswarm-generate``, by their names in the Compose file."""
     declared = project.model.get("secrets", {})
-    return {
-        key: secret for key, secret in declared.items() if _KEY in (project.position("secrets", key).data or ())
-    }
+    return {key: secret for key, secret in declared.items() if is_generated(project, key)}
 
 
 def _unused(project: Project) -> dict[str, Config]:

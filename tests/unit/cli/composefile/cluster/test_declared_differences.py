@@ -29,6 +29,7 @@ def test_each_row_is_reported_and_each_report_has_a_row() -> None:
         ("cpu-period", "cpu_quota: 1000, cpu_period: 50000", "cpu_quota: 1000, cpu_period: 100000"),
         ("memory-reservation", RESERVES, f"{RESERVES}, mem_reservation: 8m"),
         ("source-file-mode", "secrets: [private]", "secrets: [public, {source: private, mode: 0400}]"),
+        ("source-file-mode", "secrets: [private]", "secrets: [generated]"),
         ("read-only-file", "configs: [text]", "configs: [text], read_only: true"),
         ("empty-config", "configs: [empty]", "configs: [text]"),
         ("file-owner", f"user: app, {OWNED}", f"user: '5:6', {OWNED}"),
@@ -45,7 +46,8 @@ def test_a_row_is_printed_only_for_the_affected_service(
     alias = "networks: {default: {aliases: [app-b-2]}}"
     services = f"a: {{image: x, {affected}}}, b: {{image: x, {alias}, {unaffected}}}"
     objects = (
-        "secrets: {public: {file: public}, private: {file: private}}\n"
+        "secrets: {public: {file: public}, private: {file: private},\n"
+        "  generated: {file: private, x-pyswarm-generate: '{password}'}}\n"
         "configs: {text: {content: text}, empty: {content: ''}}"
     )
 
