@@ -36,6 +36,7 @@ from pyswarm.manager.monitoring.status.slots import (
 from pyswarm.manager.monitoring.status.wording import sentence
 from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
 from pyswarm.manager.tasks.orchestrator.details import ended_unasked
+from pyswarm.manager.tasks.orchestrator.dirty import has_other_build
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
 from pyswarm.manager.tasks.orchestrator.past_failures import deleted_failures
 from pyswarm.manager.tasks.orchestrator.why import why_no_node, why_slot
@@ -355,7 +356,7 @@ def _update_problem(view: View, service: Service, now: datetime) -> Problem | No
     failed = _last_failed(
         task
         for task in view.tasks.by_service(service.id)
-        if task.created_at <= update.started_at and without_volumes(task.spec) != service.spec.task_template
+        if task.created_at <= update.started_at and not _has_present_version(service, task)
     ) or _deleted_crash(view, service, update.started_at)
     if failed is None:
         tasks = command_line("pyswarm service ps --no-trunc", name)
@@ -365,6 +366,12 @@ def _update_problem(view: View, service: Service, now: datetime) -> Problem | No
         explanation = explanation._replace(what=f"was rolled back: the new version {explanation.what}")
     explanation = explanation._replace(cause=f"{explanation.cause} The previous version runs.")
     return _problem(service, explanation, update.started_at, failed, Severity.WARNING)
+
+
+def _has_present_version(service: Service, task: Task) -> bool:
+    """Returns whether the task has the service's present spec, build of the image and published ports."""
+    is_same_spec = without_volumes(task.spec) == service.spec.task_template
+    return is_same_spec and not has_other_build(service, task) and task.ports == service.endpoint.ports
 
 
 def _deleted_crash(view: View, service: Service, rolled_back_at: datetime) -> Task | None:
@@ -400,7 +407,7 @@ def _halted_problem(view: View, service: Service, update: UpdateStatus) -> Probl
     if service.previous_spec is not None:
         commands.append(command_line("pyswarm service rollback", name))
     tasks = view.tasks.by_service(service.id)
-    failed = _last_failed(task for task in tasks if without_volumes(task.spec) == service.spec.task_template)
+    failed = _last_failed(task for task in tasks if _has_present_version(service, task))
     if failed is None:
         explanation = _explain_update(what, update, "Start the update again, or undo it.", tuple(commands))
     else:

@@ -1,6 +1,7 @@
 """When a service has a problem of its own, and what the status says of it."""
 
 import shlex
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
@@ -19,7 +20,7 @@ from support.status_world import (
     view_of,
 )
 
-from pyswarm.common.types import Domain, Endpoint, HealthConfig, TaskState, TaskStatus, UpdateStatus
+from pyswarm.common.types import Domain, Endpoint, HealthConfig, PortConfig, TaskState, TaskStatus, UpdateStatus
 from pyswarm.common.types.service import GlobalService, ServiceMode
 from pyswarm.common.types.status import Severity
 from pyswarm.manager.monitoring.status.report import MAX_PROBLEMS
@@ -168,6 +169,17 @@ def test_only_an_automatic_rollback_is_a_warning_and_only_for_a_day() -> None:
     assert [*titles(status)] == ["Service web was rolled back: the new version cannot get its image"]
     assert not status_of(replace(WEB, update_status=done, previous_spec=WEB.spec), *tasks).problems
     assert not status_of(replace(WEB, update_status=replace(done, started_at=ago(DAY_S + 1))), *tasks).problems
+
+
+@pytest.mark.parametrize("new", [{"image_key": "new"}, {"ports": (PortConfig(target_port=80),)}])
+def test_a_rollback_has_its_cause_if_only_the_build_or_a_port_was_new(new: dict[str, Any]) -> None:
+    built = replace(WEB.spec, pyswarm=replace(WEB.spec.pyswarm, image_key="old"))
+    web = replace(WEB, spec=built, update_status=UpdateStatus(state="rollback_completed", started_at=ago(60)))
+    old = replace(failed(web, age_s=65, err="No such image: app"), image_key="old")
+    serving = replace(running(web), image_key="old")
+    assert [*titles(status_of(web, serving, old))] == ["Service web was rolled back"]
+    status = status_of(web, serving, replace(old, **new))
+    assert [*titles(status)] == ["Service web was rolled back: the new version cannot get its image"]
 
 
 @pytest.mark.parametrize("state", ["rollback_started", "rollback_paused", "rollback_completed"])
