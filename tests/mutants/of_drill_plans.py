@@ -46,6 +46,14 @@ MUTANTS: tuple[Mutant, ...] = (
         _DRILLS,
     ),
     safeguard(
+        "upload-interrupts-a-drill",
+        "the first deployment of a project's directory does not interrupt a drill",
+        "is_recovery",
+        " and not is_upload",
+        "",
+        f"{_DRILLS}::test_the_upload_of_a_new_directory_is_no_restore_for_a_drill",
+    ),
+    safeguard(
         "drills-of-all-stacks-are-listed",
         "a user who is limited to stacks does not get the log of another stack's drill",
         "DrillControl.listed",

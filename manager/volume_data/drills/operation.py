@@ -17,7 +17,7 @@ from pyswarm.common.types.backup import Backup, ReadOrder
 from pyswarm.common.types.backup_store import RepositoryAccess
 from pyswarm.common.types.drill import DrillResult
 from pyswarm.common.types.drill_order import DrillData, DrillOrder, DrillReport
-from pyswarm.common.types.operation import RECOVERY_KINDS, Operation, OperationSpec, OperationState
+from pyswarm.common.types.operation import Operation, OperationSpec, OperationState
 from pyswarm.common.values.sizes import human_size
 from pyswarm.manager.access.registries import with_login
 from pyswarm.manager.consensus.state import Transaction, View
@@ -48,7 +48,7 @@ def obstacle(view: View, *, is_scheduled: bool) -> Operation | None:
     """
     for op in steps.unfinished(view):
         gives_way = op.spec.is_preemptible or op.state is OperationState.ABORTING
-        if op.spec.kind in RECOVERY_KINDS or (op.spec.kind == DRILL and (is_scheduled or not gives_way)):
+        if steps.is_recovery(op.spec) or (op.spec.kind == DRILL and (is_scheduled or not gives_way)):
             return op
     return None
 

@@ -16,6 +16,7 @@ from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.decoding import UNREADABLE_DATA
+from pyswarm.common.docker.labels import SOURCE_LABEL
 from pyswarm.common.errors import FailedPrecondition, LimitReached
 from pyswarm.common.ids import new_id
 from pyswarm.common.types import Node
@@ -108,7 +109,7 @@ def begin(
     way unless it is of ``beside_kind``, and a drill gives way to a failover or a restore. Raises LimitReached if
     ``MAX_RUNNING`` operations are unfinished.
     """
-    if spec.kind in RECOVERY_KINDS:
+    if is_recovery(spec):
         interrupt_drills(tx, "a failover or a restore")
     for volume_id in spec.volumes:
         while preempt and (other := running_on(tx.view, volume_id)) is not None:
@@ -127,6 +128,14 @@ def begin(
     )
     tx.create(op)
     return tx.view.operations.find(op.id)
+
+
+def is_recovery(spec: OperationSpec) -> bool:
+    """Returns whether an operation is a failover or a restore of data. The upload with which ``compose up`` fills
+    the new volume of a project's directory has the kind ``restore`` too, but recovers nothing.
+    """
+    is_upload = spec.kind == "restore" and SOURCE_LABEL in spec.labels
+    return spec.kind in RECOVERY_KINDS and not is_upload
 
 
 def interrupt_drills(tx: Transaction, cause: str) -> None:

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from pyswarm.common.compatibility import features
+from pyswarm.common.docker.labels import SOURCE_LABEL
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition
 from pyswarm.common.ids import new_id
 from pyswarm.common.text import one_line
@@ -94,7 +95,11 @@ def begin(
     volume = volume if replaces else as_restored(tx.view, volume, backup)
     data = _Data(repository=repository, volume=volume, backup=backup, sender=sender, replaces=replaces)
     locked = (volume.id, replaces) if replaces else (volume.id,)
-    about = OperationSpec(kind=records.RESTORE, name=name, labels=records.stack_label(spec.labels), volumes=locked)
+    labels = records.stack_label(spec.labels)
+    if sender is not None and SOURCE_LABEL in spec.labels:
+        # The label tells the upload of a project's directory from a recovery.
+        labels = {**labels, SOURCE_LABEL: spec.labels[SOURCE_LABEL]}
+    about = OperationSpec(kind=records.RESTORE, name=name, labels=labels, volumes=locked)
     step = _SETTING_ASIDE if replaces and given_up_on(tx.view, node.id, spec.name) else _RESTORING
     return steps.begin(tx, about, data, step, stops=(volume.id,), preempt=bool(replaces))
 

@@ -15,7 +15,8 @@ from support.simulated.world import World, simulated_swarm
 from pyswarm.cli.tasks.progress import operation as progress
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT, format_of
-from pyswarm.common.types import TaskState, User
+from pyswarm.common.docker.labels import SOURCE_LABEL
+from pyswarm.common.types import TaskState, User, VolumeSpec
 from pyswarm.common.types.drill_order import (
     CopyReport,
     DrillCause,
@@ -24,8 +25,11 @@ from pyswarm.common.types.drill_order import (
     DrillReport,
     DrillService,
 )
-from pyswarm.common.types.operation import Operation, OperationState
+from pyswarm.common.types.operation import Operation, OperationState, StreamEnd
 from pyswarm.common.types.usage import Usage
+from pyswarm.common.types.volume import VolumeSettings
+from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.volume_data.backups.restoring import restore
 from pyswarm.manager.volume_data.drills.loop import DrillLoop
 from pyswarm.manager.volume_data.drills.metrics import drill_metrics
 from pyswarm.manager.volume_data.operations import steps
@@ -422,6 +426,23 @@ def test_a_restore_interrupts_a_drill_which_leaves_no_result(world: World, hosts
     ok(world, "compose", "restore", "--force")
     assert [op.error for op in drills(world)] == ["it was interrupted by a failover or a restore"]
     assert (drills(world)[0].state.ended, len(world.store.view.drills)) == (True, 0)
+
+
+def test_the_upload_of_a_new_directory_is_no_restore_for_a_drill(world: World, hosts: DrillHosts) -> None:
+    def with_upload(labels: dict[str, str]) -> View:
+        # The transaction is not committed, as simulated hosts cannot receive an archive.
+        tx = Transaction(world.store.view, drills(world)[0].created_at, world.store.can_store)
+        node, spec = next(iter(tx.view.nodes.values())), VolumeSpec(name="other_uploads", labels=labels)
+        restore.begin(tx, StreamEnd(), spec, VolumeSettings(), node)
+        return tx.view
+
+    backed_up(world, db=DB)
+    leave_running(world, hosts)
+    (drill,) = drills(world)
+    view = with_upload({SOURCE_LABEL: "./uploads"})
+    assert view.operations.find(drill.id) == drill
+    assert [op for op in steps.unfinished(view) if steps.is_recovery(op.spec)] == []
+    assert with_upload({}).operations.find(drill.id).error == "it was interrupted by a failover or a restore"
 
 
 def test_ctrl_c_cancels_the_drill(world: World, hosts: DrillHosts) -> None:
