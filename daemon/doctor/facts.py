@@ -121,6 +121,7 @@ class DoctorFacts(msgspec.Struct, frozen=True, kw_only=True):
     firewall_chains: tuple[BaseChain, ...] = ()
     #: Whether the table ``filter`` has rules of nft's that keep iptables from reading it.
     is_filter_unreadable: bool = False
+    engine_uses_nftables: bool = False
     #: Why the rules of iptables and nftables cannot be read.
     firewall_error: str = ""
     #: The ports that ``firewall-cmd --list-ports`` shows, such as ``2377-2380/tcp``; None unless firewalld runs.

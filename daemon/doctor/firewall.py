@@ -52,7 +52,9 @@ def blocked_containers(facts: DoctorFacts) -> Iterator[BlockedTraffic]:
     if facts.role and facts.daemon_runs:
         yield from local_blocks(facts.firewall_chains, replicates=facts.replicates)
     if not facts.engine.error:
-        yield from forward_blocks(facts.firewall_chains, facts.interfaces)
+        yield from forward_blocks(
+            facts.firewall_chains, facts.interfaces, engine_uses_nftables=facts.engine_uses_nftables
+        )
 
 
 def fails_at_boot(facts: DoctorFacts) -> bool:

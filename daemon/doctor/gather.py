@@ -146,6 +146,7 @@ async def facts_of_host(run_dir: str, config: str, managers: Sequence[str]) -> D
         clock_is_kept=clock_is_kept(),
         firewall_chains=tuple(firewalls.chains),
         is_filter_unreadable=firewalls.is_unreadable,
+        engine_uses_nftables=firewalls.engine_uses_nftables,
         firewall_error="; ".join(firewalls.errors),
         firewalld_ports=firewalld_ports(),
         saves_routed_table=_saves_routed_table(),

@@ -47,6 +47,8 @@ class Firewalls:
     errors: list[str] = field(default_factory=list)
     #: Whether iptables cannot read its table ``filter``.
     is_unreadable: bool = False
+    #: Whether the Docker Engine keeps its rules in an nftables table of its own, and so has none in iptables.
+    engine_uses_nftables: bool = False
 
     @contextmanager
     def attempt(self) -> Iterator[None]:
@@ -77,6 +79,7 @@ def read_firewalls(*, with_sets: bool = False) -> Firewalls:
     listed = set()
     with found.attempt(), Nft() as nft:
         listed = from_nftables.filter_chains(nft.run("list chains"))
+    found.engine_uses_nftables = ("ip", enginetable.TABLE, enginetable.FORWARD) in listed
     native = set()
     for family, table, name in sorted(listed):
         if not is_firewall_table(table):

@@ -27,17 +27,14 @@ from pyswarm.common.system.programs import run_blocking
 from pyswarm.common.text import one_line
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.firewall.iptables_text import lines_of
-from pyswarm.overlay.types.names import DEVICE, ENCRYPTED_DEVICE, ENTRY_MARK, ORIGIN_MARK
+from pyswarm.overlay.firewall.rules import MESH_ENTRY_RULE
+from pyswarm.overlay.types.names import DEVICE, ENCRYPTED_DEVICE
 
 CHAIN = "DOCKER-USER"
 #: The chain that jumps to DOCKER-USER.
 ENTRANCE = "FORWARD"
 _JUMP = f"-j {CHAIN}"
-RULES = (
-    f"-i {DEVICE} -j ACCEPT",
-    f"-o {DEVICE} -j ACCEPT",
-    f"-m connmark --mark {ENTRY_MARK:#x}/{ENTRY_MARK | ORIGIN_MARK:#x} -j ACCEPT",
-)
+RULES = (f"-i {DEVICE} -j ACCEPT", f"-o {DEVICE} -j ACCEPT", MESH_ENTRY_RULE)
 #: The rules for a host that has the encrypted device.
 _ALL_RULES = (*RULES, f"-i {ENCRYPTED_DEVICE} -j ACCEPT", f"-o {ENCRYPTED_DEVICE} -j ACCEPT")
 _END = f"-A {CHAIN} -j RETURN"

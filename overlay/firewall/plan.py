@@ -14,7 +14,17 @@ from collections.abc import Iterator, Sequence
 from typing import Literal, NamedTuple
 
 from pyswarm.common.drbd.replication_network import REPLICATION_PORTS
-from pyswarm.overlay.firewall.rules import BaseChain, Hook, Packet, Rule, RuleAction, address, drops, may_drop
+from pyswarm.overlay.firewall.rules import (
+    MESH_ENTRY_RULE,
+    BaseChain,
+    Hook,
+    Packet,
+    Rule,
+    RuleAction,
+    address,
+    drops,
+    may_drop,
+)
 from pyswarm.overlay.types import names
 from pyswarm.overlay.types.network import EGRESS_DEVICE, RESOLVER_ADDR, RESOLVER_PORT, bridge_name
 from pyswarm.overlay.types.proxy import PROXY_UID
@@ -231,13 +241,15 @@ def _is_blocked(chain: BaseChain, opening: Opening) -> bool:
     return "docker_gwbridge" not in devices and any(drops(chain, packet) for packet in packets or [opening.packet])
 
 
-def forward_blocks(chains: Sequence[BaseChain], interfaces: Sequence[str]) -> Iterator[BlockedTraffic]:
+def forward_blocks(
+    chains: Sequence[BaseChain], interfaces: Sequence[str], *, engine_uses_nftables: bool = False
+) -> Iterator[BlockedTraffic]:
     """Yields a description, with a remedy, for each forward chain of a firewall that certainly drops containers'
     egress traffic, or connections to published ports, through the host's ``interfaces``. ``is_fault`` is true only
     if both are dropped.
 
     A FORWARD chain whose table has the chain DOCKER is skipped, as the Docker Engine adds the necessary rules
-    there.
+    there. An engine that has switched to nftables adds none, but leaves that chain and the policy DROP behind.
     """
     outside, inside = tuple(interfaces), (EGRESS_DEVICE,)
     packets: dict[str, Packet] = {
@@ -245,23 +257,35 @@ def forward_blocks(chains: Sequence[BaseChain], interfaces: Sequence[str]) -> It
         "connections to published ports": {**_NEW, "iif": outside, "oif": inside, "state": ("new", "dnat")},
     }
     for chain in chains:
-        # Where the engine has its own chains, it adds the rules that each new bridge needs.
-        if chain.hook != "forward" or _has_engine_rules(chain):
+        if chain.hook != "forward" or (_has_engine_rules(chain) and not engine_uses_nftables):
             continue
-        if blocked := [purpose for purpose, packet in packets.items() if drops(chain, packet)]:
+        judged = _without_mesh_rule(chain) if engine_uses_nftables else chain
+        if blocked := [purpose for purpose, packet in packets.items() if drops(judged, packet)]:
             # The guard's table and the engine's rules still decide what may enter these bridges.
             commands = [
                 _accept_command(chain, f'{direction}ifname "{prefix}*"', f"-{direction} {prefix}+")
                 for prefix in CONTAINER_BRIDGES
                 for direction in "io"
             ]
-            yield BlockedTraffic(
-                f"{chain} drops {' and '.join(blocked)}", _remedy(chain, commands), len(blocked) == len(packets)
-            )
+            text = f"{chain} drops {' and '.join(blocked)}"
+            if _has_engine_rules(chain):
+                text += ", since the Docker Engine has switched to nftables"
+            yield BlockedTraffic(text, _remedy(chain, commands), len(blocked) == len(packets))
 
 
 def _has_engine_rules(chain: BaseChain) -> bool:
     return chain.name == "FORWARD" and "DOCKER" in chain.chains
+
+
+def _without_mesh_rule(chain: BaseChain) -> BaseChain:
+    """Returns the chain without the rule that pyswarm has added for the routing mesh while the engine used
+    iptables. That rule depends on a connection's mark, so no drop would be certain behind it.
+    """
+    chains = {
+        name: tuple(rule for rule in rules if rule.label != MESH_ENTRY_RULE)
+        for name, rules in chain.chains.items()
+    }
+    return chain._replace(chains=chains)
 
 
 class RequiredPort(NamedTuple):

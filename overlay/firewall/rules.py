@@ -10,6 +10,10 @@ from functools import cache
 from ipaddress import IPv4Address, IPv4Network
 from typing import Literal, NamedTuple
 
+from pyswarm.overlay.types.names import ENTRY_MARK, ORIGIN_MARK
+
+#: The iptables rule that accepts the connections which have entered the routing mesh on this host.
+MESH_ENTRY_RULE = f"-m connmark --mark {ENTRY_MARK:#x}/{ENTRY_MARK | ORIGIN_MARK:#x} -j ACCEPT"
 #: ``unknown`` is for matches that are not understood; no packet has it.
 Field = Literal[
     "family", "iif", "oif", "saddr", "daddr", "daddr_type", "packet_type", "protocol", "sport", "dport",

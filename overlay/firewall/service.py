@@ -77,7 +77,9 @@ class HostFirewall:
                 log.warning("cannot let containers through the host's firewall", reasons=found.errors)
             blocks = (
                 *plan.local_blocks(found.chains, replicates=replicates),
-                *plan.forward_blocks(found.chains, outer_interfaces()),
+                *plan.forward_blocks(
+                    found.chains, outer_interfaces(), engine_uses_nftables=found.engine_uses_nftables
+                ),
             )
             if found.is_unreadable:
                 blocks += (plan.UNREADABLE_FILTER,)

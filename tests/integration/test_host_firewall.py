@@ -18,6 +18,7 @@ from pyswarm.daemon.doctor.facts import DoctorFacts, ManagerFacts
 from pyswarm.overlay.enginerules.saved import make_readable
 from pyswarm.overlay.firewall import plan
 from pyswarm.overlay.firewall.host import change_firewalls, read_firewalls
+from pyswarm.overlay.firewall.iptables import keep_user_chain
 from pyswarm.overlay.firewall.service import HostFirewall
 from pyswarm.overlay.linux.netns import entered
 from pyswarm.overlay.types.network import RESOLVER_ADDR
@@ -74,9 +75,8 @@ def within(space: Space, work: Callable[[], Any]) -> Any:
 def doctor(space: Space, **facts: Any) -> list[HostProblem]:
     found = within(space, lambda: read_firewalls(with_sets=True))
     assert not found.errors
-    return diagnose(
-        DoctorFacts(firewall_chains=tuple(found.chains), is_filter_unreadable=found.is_unreadable, **facts)
-    )
+    facts |= {"is_filter_unreadable": found.is_unreadable, "engine_uses_nftables": found.engine_uses_nftables}
+    return diagnose(DoctorFacts(firewall_chains=tuple(found.chains), **facts))
 
 
 def faults_for_status(space: Space) -> tuple[str, ...]:
@@ -264,6 +264,25 @@ def test_the_manuals_ruleset_and_doctors_remedy_cover_the_engines_networks(
     load(host, "nft flush ruleset; nft -f -", re.findall(r"^table inet.*?^}\n", page, re.DOTALL | re.MULTILINE)[0])
     assert forwards(7000)
     assert "ipv6-icmp accept" in host.sh("nft", "list", "chain", "inet", "host", "input")
+
+
+def test_the_policy_that_an_engine_leaves_when_it_switches_to_nftables_is_reported(
+    router: tuple[Space, Callable[[int], bool]],
+) -> None:
+    host, forwards = router
+    load(host, "iptables -N DOCKER; iptables -P FORWARD DROP")
+    within(host, lambda: keep_user_chain(True))
+    assert (doctor(host, interfaces=("eth0",)), faults_for_status(host)) == ([], ())
+
+    chain = "chain filter-FORWARD { type filter hook forward priority 0; }"
+    load(host, "nft -f -", f"table ip docker-bridges {{ {chain}; }}")
+    assert not forwards(7000)
+    (fault,) = faults_for_status(host)
+    assert fault.startswith("the chain FORWARD of iptables drops containers' connections to the outside")
+    assert fault.endswith("since the Docker Engine has switched to nftables")
+    follow(host, *doctor(host, interfaces=("eth0",)))
+    assert forwards(7000)
+    assert (doctor(host, interfaces=("eth0",)), faults_for_status(host)) == ([], ())
 
 
 ADMINS = """
