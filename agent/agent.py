@@ -60,6 +60,7 @@ from pyswarm.agent.volumes.replication.jobs import VolumeReplicator
 from pyswarm.agent.volumes.stores import Repositories
 from pyswarm.agent.volumes.sync.jobs import SyncJobs
 from pyswarm.common.backupstores.disk import DiskStore
+from pyswarm.common.causes import NodeCause
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.errors import NodeConflict, PyswarmError, Unavailable
@@ -569,9 +570,11 @@ class Agent:
         description = with_format(self._host.added_to(self._engine_monitor.description), NEWEST_FORMAT)
         description = with_public_addrs(with_credentials(description, self._credentials), self._host.public_addrs)
         engine_error = description.engine_error or self.disk_error
+        is_about_disk = bool(self.disk_error) and not description.engine_error
         return msgspec.structs.replace(
             description,
             engine_error=engine_error,
+            noted_engine_cause=NodeCause.DISK_NOT_WRITABLE if is_about_disk else None,
             role_error=self._role_error,
             volume_space=self._volume_monitor.space,
             wireguard_key=self._wireguard_key,

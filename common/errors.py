@@ -3,12 +3,20 @@
 The message of an error should be one line for the person who typed the command: what was wrong and what is
 allowed. ``http_status`` is the status with which the API answers, and follows Docker's where Docker has the same
 error. ``code`` is sent in gRPC trailers, so that the receiver can rebuild most of these errors with their class.
+An error's causes (``causes_of``) are sent beside its code.
 """
 
-from typing import ClassVar
+import errno
+from collections.abc import Iterable
+from typing import ClassVar, Self
+
+from pyswarm.common import older_texts
+from pyswarm.common.causes import ErrorCause
 
 #: The HTTP response header with an error's ``code``; Docker's body has only the text.
 ERROR_HEADER = "Pyswarm-Error"
+#: The HTTP response header with an error's causes.
+CAUSES_HEADER = "Pyswarm-Causes"
 
 
 class PyswarmError(Exception):
@@ -17,6 +25,48 @@ class PyswarmError(Exception):
     http_status: ClassVar[int] = 500
     code: ClassVar[str] = "internal"
     retryable: ClassVar[bool] = False
+    #: The causes that were given for this error itself. Decide by ``causes_of``.
+    noted_causes: tuple[ErrorCause, ...] = ()
+    #: The name of the service that has the port or the address which a refused spec needs. It is not sent.
+    holder: str = ""
+
+    def __init__(self, message: str = "", *causes: ErrorCause) -> None:
+        super().__init__(message)
+        self.noted_causes += causes
+
+    def held_by(self, service_name: str) -> Self:
+        """Sets the error's ``holder``, and returns the error."""
+        self.holder = service_name
+        return self
+
+    def because(self, *causes: ErrorCause) -> Self:
+        """Adds causes to the error, and returns the error."""
+        self.noted_causes += causes
+        return self
+
+
+def causes_of(error: BaseException) -> tuple[ErrorCause, ...]:
+    """Returns the causes of an error. An error that was raised from another error, and quotes it, has the causes
+    of that error too.
+    """
+    found = error.noted_causes if isinstance(error, PyswarmError) else ()
+    if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
+        found = (ErrorCause.NO_ROOM,)
+    inner = error.__cause__
+    if inner not in (None, error) and (getattr(inner, "strerror", None) or str(inner)) in str(error):
+        found += causes_of(inner)
+    return tuple(dict.fromkeys(found))
+
+
+def encode_causes(causes: Iterable[ErrorCause]) -> str:
+    """Returns causes as one text, for a header or a field of a message."""
+    return ",".join(causes)
+
+
+def decode_causes(encoded: str, message: str) -> tuple[ErrorCause, ...]:
+    """Returns the causes that another process has sent with an error, or else those of the error's message."""
+    sent = dict.fromkeys(ErrorCause(value) for value in encoded.split(",") if value)
+    return tuple(sent) or older_texts.error_causes(message)
 
 
 class InvalidArgument(PyswarmError):
@@ -51,6 +101,15 @@ class FailedPrecondition(PyswarmError):
 
     http_status = 400
     code = "failed_precondition"
+
+
+class Refusal(FailedPrecondition):
+    """A failed precondition whose obstacle and remedy a caller may show separately."""
+
+    def __init__(self, obstacle: str, remedy: str) -> None:
+        super().__init__(f"{obstacle}: {remedy}")
+        self.obstacle = obstacle
+        self.remedy = remedy
 
 
 class LeftBehind(FailedPrecondition):
@@ -109,7 +168,7 @@ class VolumeInUse(InUse):
 
 
 class UpdateOutOfSequence(PyswarmError):
-    """The object changed since the caller read it. Docker answers 500 here, and clients match the text."""
+    """The object changed since the caller read it. Docker answers 500 here, and its clients match the text."""
 
     code = "update_out_of_sequence"
 
@@ -255,8 +314,8 @@ _BY_CODE: dict[str, type[PyswarmError]] = {
 }
 
 
-def error_from_code(code: str, message: str) -> PyswarmError:
-    """Rebuilds an error that another process has sent as its ``code`` and message. For a code that ``_BY_CODE``
-    lacks, returns a plain ``PyswarmError``.
+def error_from_code(code: str, message: str, encoded_causes: str = "") -> PyswarmError:
+    """Rebuilds an error that another process has sent as its ``code``, message and causes. For a code that
+    ``_BY_CODE`` lacks, returns a plain ``PyswarmError``.
     """
-    return _BY_CODE.get(code, PyswarmError)(message)
+    return _BY_CODE.get(code, PyswarmError)(message).because(*decode_causes(encoded_causes, message))

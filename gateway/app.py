@@ -6,8 +6,9 @@ from collections.abc import Awaitable, Callable
 
 from aiohttp import web
 
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.docker.raw_errors import SERVER
-from pyswarm.common.errors import Leaderless, PermissionDenied, PyswarmError
+from pyswarm.common.errors import Leaderless, PermissionDenied, PyswarmError, causes_of
 from pyswarm.common.runtime.http_runner import HttpLimits, HttpRunner
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.quotas import CONNECTIONS, EVENT_WATCHERS, REQUESTS, Quota
@@ -162,9 +163,9 @@ async def _errors(request: web.Request, handler: Handler) -> web.StreamResponse:
         text = f"{exc} On this host: {node_info.error}." if node_info.error else str(exc)
         return error_response(exc.http_status, text, exc.code)
     except PyswarmError as exc:
-        return error_response(exc.http_status, str(exc), exc.code)
+        return error_response(exc.http_status, str(exc), exc.code, causes_of(exc))
     except web.HTTPNotFound:
-        return error_response(404, "page not found")
+        return error_response(404, "page not found", causes=[ErrorCause.UNKNOWN_ROUTE])
     except web.HTTPException as exc:
         return error_response(exc.status, exc.text or exc.reason)
     except (ConnectionError, TimeoutError) as exc:
@@ -242,5 +243,5 @@ class _Router:
             return await found.handler(request)
         # Anything that the cluster does not serve goes to the engine.
         if path.split("/")[1] not in _ENGINE_PATHS:
-            return error_response(404, "page not found")
+            return error_response(404, "page not found", causes=[ErrorCause.UNKNOWN_ROUTE])
         return await backend.forward(request)

@@ -3,14 +3,15 @@ Docker Engine, the type ``Route``, and helpers for JSON responses and query para
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
 from contextlib import asynccontextmanager
 from typing import Any, Literal, NamedTuple, TypeVar
 
 import msgspec
 from aiohttp import web
 
-from pyswarm.common.errors import ERROR_HEADER, InvalidArgument, PyswarmError
+from pyswarm.common.causes import ErrorCause
+from pyswarm.common.errors import CAUSES_HEADER, ERROR_HEADER, InvalidArgument, PyswarmError, encode_causes
 from pyswarm.common.nodes.control import NodeControl, NodeInfo
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock, SystemClock
@@ -165,13 +166,15 @@ def json_response(value: Any, status: int = 200) -> web.Response:
     return web.Response(body=encode(value) + b"\n", status=status, content_type="application/json")
 
 
-def error_response(status: int, message: str, code: str = "") -> web.Response:
-    """Returns an error response in Docker's JSON format. The error's ``code`` (``common.errors``), if given, is
-    added in a header.
+def error_response(status: int, message: str, code: str = "", causes: Sequence[ErrorCause] = ()) -> web.Response:
+    """Returns an error response in Docker's JSON format. The error's ``code`` (``common.errors``) and its
+    causes, if given, are added in headers.
     """
     response = json_response({"message": message}, status)
     if code:
         response.headers[ERROR_HEADER] = code
+    if causes:
+        response.headers[CAUSES_HEADER] = encode_causes(causes)
     return response
 
 

@@ -49,6 +49,16 @@ class EngineErrorResponse(PyswarmError):
         super().__init__(message)
         self.http_status = status  # type: ignore[misc]
 
+    @property
+    def is_about_certificate(self) -> bool:
+        """Whether the engine has not accepted the certificate of a server, such as a registry."""
+        return "x509: " in str(self)
+
+
+def is_bridge_warning(warning: str) -> bool:
+    """Returns whether a warning in an engine's ``/info`` says that packets on bridges bypass iptables."""
+    return warning.startswith("WARNING: bridge-nf-call-")
+
 
 class EngineProxy:
     """Forwards clients' requests, and sends the gateway's own requests, to Docker Engines.

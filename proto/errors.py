@@ -1,5 +1,5 @@
-"""Sends errors over gRPC: a status code for gRPC itself, the text as details, and the error's ``code`` in the
-trailing metadata, from which the caller chooses the class to raise.
+"""Sends errors over gRPC: a status code for gRPC itself, the text as details, and the error's ``code`` and
+causes in the trailing metadata. The caller chooses the class to raise by the code.
 """
 
 from collections.abc import AsyncIterator
@@ -9,6 +9,7 @@ from typing import Any, NoReturn
 import grpc
 import grpc.aio
 
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.errors import (
     AlreadyExists,
     FailedPrecondition,
@@ -22,6 +23,8 @@ from pyswarm.common.errors import (
     PyswarmError,
     Unavailable,
     UpdateOutOfSequence,
+    causes_of,
+    encode_causes,
     error_from_code,
 )
 from pyswarm.common.runtime.log import get_logger
@@ -29,6 +32,7 @@ from pyswarm.common.runtime.log import get_logger
 log = get_logger("rpc")
 
 ERROR_KEY = "pyswarm-error"
+CAUSES_KEY = "pyswarm-causes"
 LEADER_KEY = "pyswarm-leader"
 #: gRPC reports this in place of a stream's status if a write comes just as the stream ends (grpc/grpc#36066).
 _FAILED_WRITE = "Internal error from Core"
@@ -85,6 +89,8 @@ async def abort_with(context: "grpc.aio.ServicerContext[Any, Any]", exc: BaseExc
         raise AssertionError("abort returned")
     status = next((code for cls, code in _STATUS if isinstance(exc, cls)), grpc.StatusCode.UNKNOWN)
     trailing: tuple[tuple[str, str], ...] = ((ERROR_KEY, exc.code),)
+    if causes := causes_of(exc):
+        trailing += ((CAUSES_KEY, encode_causes(causes)),)
     if isinstance(exc, NotLeader):
         trailing += ((LEADER_KEY, exc.leader_addr),)
     await context.abort(status, str(exc).encode()[:MAX_DETAILS_BYTES].decode(errors="ignore"), trailing)
@@ -120,16 +126,18 @@ def error_from_rpc(exc: grpc.aio.AioRpcError, addr: str = "") -> PyswarmError:
     if code == SessionInvalid.code:
         return SessionInvalid(text)
     if code is not None:
-        return error_from_code(code, text)
+        return error_from_code(code, text, trailing.get(CAUSES_KEY, ""))
     where = f" at {addr}" if addr else ""
     if exc.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
         return Unavailable(f"the manager{where} did not answer in time")
     if exc.code() is grpc.StatusCode.RESOURCE_EXHAUSTED and "larger than max" in text:
         return InvalidArgument(f"the manager{where} does not accept a request as large as this one: {text}")
     if exc.code() is grpc.StatusCode.UNIMPLEMENTED:
-        return FailedPrecondition(f"the manager{where} has an older release of pyswarm, which cannot do this")
+        return FailedPrecondition(
+            f"the manager{where} has an older release of pyswarm, which cannot do this", ErrorCause.RELEASE_TOO_OLD
+        )
     if exc.code() is grpc.StatusCode.UNAVAILABLE or text == _FAILED_WRITE:
-        return Unavailable(f"cannot reach the manager{where}: {_reason(text)}")
+        return Unavailable(f"cannot reach the manager{where}: {_reason(text)}", ErrorCause.NO_ANSWER)
     return PyswarmError(f"the call to the manager{where} failed: {exc.code().name}: {text}")
 
 
@@ -168,8 +176,9 @@ def _reason(details: str) -> str:
     return details.rpartition("last error: ")[2] or "no connection"
 
 
-def role_refusal(role: str, method: str) -> str:
-    """Returns the error message for a node whose ``role`` may not call ``method``. The method's name is given
-    without its service.
+def role_refusal(role: str, method: str) -> PermissionDenied:
+    """Returns the error for a node whose ``role`` may not call ``method``. The method's name is given without its
+    service.
     """
-    return f"a {role} may not call {method}"
+    error = PermissionDenied(f"a {role} may not call {method}")
+    return error.because(ErrorCause.CALLER_IS_WORKER) if role == "worker" else error

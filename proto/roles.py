@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 import grpc
 import grpc.aio
 
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.errors import NodeRemoved, PermissionDenied, PyswarmError, Unavailable
 from pyswarm.common.runtime.clock import Clock, SystemClock
 from pyswarm.common.security.tls import PeerIdentity, peer_identity
@@ -73,7 +74,7 @@ ROLES: dict[str, frozenset[str]] = {
 
 #: The beginning of the error for a caller whose node this manager's store does not have. It is the same in every
 #: release.
-UNKNOWN_CALLER = "this manager does not know node"
+_UNKNOWN_CALLER = "this manager does not know node"
 #: The methods that a manager serves to managers that it does not know. Its store may be behind, and catches up by
 #: Raft.
 _OF_UNKNOWN_MANAGERS = frozenset({"/pyswarm.v1.Raft/Stream", "/pyswarm.v1.Raft/Join", "/pyswarm.v1.Raft/Leave"})
@@ -175,11 +176,14 @@ class RoleInterceptor(_Interceptor):
         known_as = self._role_of(peer.node_id)
         for role in (peer.role, known_as or peer.role):
             if role not in ROLES.get(method, frozenset()):
-                raise PermissionDenied(role_refusal(role, method.rpartition("/")[2]))
+                raise role_refusal(role, method.rpartition("/")[2])
         if known_as is None and ROLES[method] == _MANAGERS and method not in _OF_UNKNOWN_MANAGERS:
-            raise Unavailable(f"{UNKNOWN_CALLER} {peer.node_id} yet, or no longer")
+            raise Unavailable(f"{_UNKNOWN_CALLER} {peer.node_id} yet, or no longer", ErrorCause.UNKNOWN_CALLER)
         if self._may_be_removed(method, peer):
-            raise Unavailable(f"{UNKNOWN_CALLER} {peer.node_id} to be a member until it has heard from a leader")
+            raise Unavailable(
+                f"{_UNKNOWN_CALLER} {peer.node_id} to be a member until it has heard from a leader",
+                ErrorCause.UNKNOWN_CALLER,
+            )
 
     def _may_be_removed(self, method: str, peer: PeerIdentity) -> bool:
         """Returns whether a call must be refused for now, because this manager's copy of the swarm's state may be

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 import grpc.aio
 
-from pyswarm.common.errors import PyswarmError, Unavailable, error_from_code
+from pyswarm.common.errors import PyswarmError, Unavailable, causes_of, encode_causes, error_from_code
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.text import one_line
 from pyswarm.common.types.operation import StreamEnd
@@ -35,11 +35,12 @@ class Frame(NamedTuple):
     end: bool = False
     failure: str = ""
     failure_code: str = ""
+    failure_causes: str = ""
 
 
 def frame_of(message: pb.GivenData | pb.ReturnedData) -> Frame:
     """Converts a protobuf message of either direction of a byte stream to a ``Frame``."""
-    return Frame(message.data, message.end, message.failure, message.failure_code)
+    return Frame(message.data, message.end, message.failure, message.failure_code, message.failure_causes)
 
 
 def failure_frame(error: BaseException) -> Frame:
@@ -48,7 +49,8 @@ def failure_frame(error: BaseException) -> Frame:
     """
     if not isinstance(error, PyswarmError):
         return Frame(failure="the other end of the transfer has failed", failure_code=Unavailable.code)
-    return Frame(failure=str(error), failure_code=Unavailable.code if error.retryable else error.code)
+    code = Unavailable.code if error.retryable else error.code
+    return Frame(failure=str(error), failure_code=code, failure_causes=encode_causes(causes_of(error)))
 
 
 class ByteStream:
@@ -127,7 +129,8 @@ class ByteStream:
         try:
             async for frame in frames:
                 if frame.failure:
-                    self.abort(error_from_code(frame.failure_code, one_line(frame.failure, _MAX_ERROR_CHARS)))
+                    text = one_line(frame.failure, _MAX_ERROR_CHARS)
+                    self.abort(error_from_code(frame.failure_code, text, frame.failure_causes))
                     return
                 if is_complete or self._error is not None:
                     continue

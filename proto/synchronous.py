@@ -9,6 +9,7 @@ from typing import Any
 import grpc
 import msgspec
 
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import NodeRemoved, Unavailable
 from pyswarm.common.security.tls import TLSIdentity
@@ -58,7 +59,7 @@ class SynchronousClient:
                         while (state := channel.get_state(try_to_connect=True)) in _CONNECTING:
                             await channel.wait_for_state_change(state)
                 except TimeoutError as exc:
-                    raise Unavailable(f"the manager at {addr} does not answer") from exc
+                    raise Unavailable(f"the manager at {addr} does not answer", ErrorCause.NO_ANSWER) from exc
                 stub: Any = synchronous_pb2_grpc.SynchronousVolumesStub(channel)
                 return await getattr(stub, method)(request, timeout=CALL_TIMEOUT_S)
 

@@ -36,7 +36,7 @@ class CopiedData:
         #: The restored directory or file of each volume or path that has a backup, by its name.
         self._restored: dict[str, Path] = {}
         #: Why each failed restore has failed, by the name of the volume or path.
-        self.errors: dict[str, str] = {}
+        self.errors: dict[str, DrillFailed] = {}
 
     async def restore(self, repositories: Repositories, progress: Callable[[int, int], None]) -> None:
         """Restores all backups, and reports the restored and the total bytes. A failure goes into ``errors``."""
@@ -56,7 +56,7 @@ class CopiedData:
                     await self._read(repositories, order, target, partial(on_progress, size_bytes))
                     self._restored[copied.name] = _checked(target, order, is_file=copied.is_file)
             except DrillFailed as exc:
-                self.errors[copied.name] = str(exc)
+                self.errors[copied.name] = exc
             done_bytes += size_bytes
             progress(done_bytes, total_bytes)
 
@@ -65,7 +65,7 @@ class CopiedData:
         if self.errors:
             first, *others = self.errors
             more = f"; nor can that of {', '.join(others)}" if others else ""
-            raise DrillFailed(DrillCause.RESTORE, self.errors[first] + more)
+            raise DrillFailed(DrillCause.RESTORE, f"{self.errors[first]}{more}") from self.errors[first]
 
     async def _read(
         self, repositories: Repositories, order: ReadOrder, target: Path, progress: Callable[[int, int], None]

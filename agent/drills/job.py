@@ -27,6 +27,7 @@ from pyswarm.agent.tasks.expand import expanded
 from pyswarm.agent.volumes.jobs import Job, Jobs
 from pyswarm.agent.volumes.local.store import VolumeStore
 from pyswarm.agent.volumes.stores import Repositories
+from pyswarm.common.errors import causes_of
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, uninterrupted, until_first_ends
 from pyswarm.common.runtime.clock import Clock
@@ -120,7 +121,7 @@ class Drills:
                 self._require_disk(self._directory, room.restored_bytes(job.request.data))
                 await self._with_disks_watched(self._carry_out(job, drill))
             except DrillFailed as exc:
-                report = replace(drill.report(), cause=exc.cause, error=str(exc))
+                report = replace(drill.report(), cause=exc.cause, error=str(exc), noted_causes=causes_of(exc))
                 if exc.cause is DrillCause.RESTORE:
                     unrestored = tuple(drill.data.errors)
                     report = replace(report, failed_data=unrestored[0], unrestored=unrestored)

@@ -2,8 +2,12 @@
 
 from typing import ClassVar
 
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.errors import FailedPrecondition, PyswarmError
 from pyswarm.common.types.image import INCOMPLETE_REMEDY
+
+#: The words with which engines and registries refuse a pull that lacks credentials.
+_SIGNS_OF_NO_ACCESS = ("pull access denied", "unauthorized", "no basic auth credentials")
 
 
 class EngineError(PyswarmError):
@@ -33,6 +37,9 @@ class NoSuchImage(EngineError):
     def __init__(self, image: str, reason: str = "") -> None:
         super().__init__(f"No such image: {image}: {reason}" if reason else f"No such image: {image}")
         self.reason = reason
+        self.because(ErrorCause.NO_IMAGE)
+        if any(sign in reason.lower() for sign in _SIGNS_OF_NO_ACCESS):
+            self.because(ErrorCause.NO_ACCESS)
 
 
 class ImageGone(EngineError):

@@ -17,6 +17,7 @@ from typing import cast
 from pyswarm.agent.engine import pause_guard
 from pyswarm.agent.engine.client import EngineClient
 from pyswarm.agent.engine.volumes import EngineVolumes
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.docker.host_paths import why_left_out
 from pyswarm.common.docker.recorded_paths import is_within
 from pyswarm.common.errors import FailedPrecondition
@@ -97,7 +98,9 @@ class EnginePauses:
             # A container that a user has paused stays paused.
             running = [container for container, is_paused in before.items() if not is_paused]
             if running and not max_s:
-                raise PauseTooShort(f"a container writes to volume {names}, and no pause is allowed")
+                raise PauseTooShort(
+                    f"a container writes to volume {names}, and no pause is allowed", ErrorCause.NO_PAUSE
+                )
             try:
                 async with self._guarded(running, max_s, too_long), asyncio.timeout(max_s if running else None):
                     yield

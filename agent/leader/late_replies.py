@@ -7,6 +7,7 @@ from typing import Any, NoReturn, TypeVar
 
 import grpc.aio
 
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.errors import NotLeader, Unavailable
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends
 from pyswarm.common.runtime.clock import Clock
@@ -56,7 +57,7 @@ async def _until_lost(addr: str, clock: Clock) -> NoReturn:
     """Probes the manager at ``addr`` at intervals, and raises Unavailable when it accepts no TCP connection."""
     while await tcp_probe(addr, PROBE_TIMEOUT_S) is TcpProbeResult.CONNECTED:
         await clock.sleep(PROBE_PAUSE_S)
-    raise Unavailable(f"the manager at {addr} does not answer")
+    raise Unavailable(f"the manager at {addr} does not answer", ErrorCause.NO_ANSWER)
 
 
 async def _until_deposed(addr: str, other: str, identity: TLSIdentity, clock: Clock) -> NoReturn:

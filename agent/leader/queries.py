@@ -7,7 +7,7 @@ import grpc.aio
 
 from pyswarm.agent.leaderstreams import keep_listening
 from pyswarm.agent.queryhandlers import QueryHandlers
-from pyswarm.common.errors import InvalidArgument, PyswarmError, Unavailable
+from pyswarm.common.errors import InvalidArgument, PyswarmError, Unavailable, causes_of, encode_causes
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
@@ -98,7 +98,9 @@ class QueryFeed:
         except PyswarmError as exc:
             # Error classes that only agents have are sent as "unavailable" or as a plain error.
             code = Unavailable.code if exc.retryable else exc.code
-            return pb.QueryAnswer(id=query.id, error=str(exc), error_code=code)
+            return pb.QueryAnswer(
+                id=query.id, error=str(exc), error_code=code, error_causes=encode_causes(causes_of(exc))
+            )
         except Exception as exc:  # noqa: BLE001 - the boundary: every failure becomes an answer
             FAILURES.report(f"agent.query-{query.kind}", exc)
             return pb.QueryAnswer(id=query.id, error="internal error of the agent", error_code=PyswarmError.code)

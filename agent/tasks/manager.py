@@ -214,7 +214,9 @@ class TaskManager(TaskDriver):
         # The error may quote a config that is not UTF-8, and such text could be neither stored nor reported.
         reason = escaped(str(exc))
         log.info("task failed", task=self.task.id, state=self.state.value, reason=reason)
-        self.set_status(transitions.failed(self.record.status, reason, self.now()))
+        self.set_status(
+            transitions.failed(self.record.status, reason, self.now(), *transitions.causes_of_failure(exc))
+        )
 
     async def _kill(self) -> None:
         """Kills a container that somebody else has started although its task must not run.

@@ -23,6 +23,7 @@ from pyswarm.agent.tasks.sidecars import NetworkState
 from pyswarm.agent.tasks.traits import traits_of
 from pyswarm.agent.tasks.transitions import UNHEALTHY, StepKind, TaskStep
 from pyswarm.agent.tasks.watches.disk_limit import EVICTION_GRACE_S, DiskLimit
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Task, TaskState, TaskStatus
 
@@ -180,7 +181,7 @@ class ContainerSteps:
             except (EngineUnavailable, NoSuchContainer, NoSuchNetwork):
                 raise
             except EngineError as exc:
-                raise EngineError(f"starting container failed: {exc}") from exc
+                raise EngineError(f"starting container failed: {exc}", ErrorCause.START_FAILED) from exc
             finally:
                 self.is_starting = False
         await self._observer.update_status(container)

@@ -31,8 +31,10 @@ from enum import StrEnum
 import msgspec
 
 from pyswarm.agent.engine import ContainerInfo
+from pyswarm.common.causes import Caused, ErrorCause, TaskCause, caused
+from pyswarm.common.errors import PyswarmError, causes_of
 from pyswarm.common.services.start_times import SLOW_START_S
-from pyswarm.common.services.start_waits import AWAITS_HEALTH, AWAITS_PORT, NOT_HEALTHY, NOT_LISTENING
+from pyswarm.common.services.task_texts import NOTE, TASK_PREFIX, quoted_health_output, split_note
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import ContainerStatus, TaskState, TaskStatus
 from pyswarm.common.values.sizes import human_bytes
@@ -46,18 +48,17 @@ _MESSAGES = {
     TaskState.COMPLETE: "finished",
     TaskState.SHUTDOWN: "shutdown",
 }
-#: The separator between a status message and the note that is appended to it.
-NOTE = "; "
 #: The engine's names for a container's health.
 STARTING = "starting"
 HEALTHY = "healthy"
 UNHEALTHY = "unhealthy"
 _UNHEALTHY = "dockerexec: unhealthy container"
 _OUT_OF_MEMORY = "the container was out of memory"
-_EVICTED = "evicted"
-_PAUSED = "the container is paused"
-_DISCONNECTED = "it was disconnected from network "
-_EXITED = "its process has ended, and the engine has not said why yet"
+_CAUSES_OF_ERRORS = {
+    ErrorCause.NO_IMAGE: TaskCause.NO_IMAGE,
+    ErrorCause.NO_ACCESS: TaskCause.NO_ACCESS,
+    ErrorCause.START_FAILED: TaskCause.START_FAILED,
+}
 _ADVANCES = {
     TaskState.ACCEPTED: TaskState.PREPARING,
     TaskState.READY: TaskState.STARTING,
@@ -203,8 +204,8 @@ def _note_of(status: TaskStatus) -> str:
     """Returns the remark that was appended to a task's status message, such as where its image came from, with the
     separator ``"; "`` before it; empty if there is no remark.
     """
-    _, separator, note = status.message.partition(NOTE)
-    return separator + note
+    note = split_note(status.message)[1]
+    return NOTE + note if note else ""
 
 
 def _with_pause(status: TaskStatus, now: datetime, *, paused: bool) -> TaskStatus:
@@ -213,39 +214,45 @@ def _with_pause(status: TaskStatus, now: datetime, *, paused: bool) -> TaskStatu
     """
     if status.state is not TaskState.RUNNING or status.is_paused == paused:
         return status
-    message = TaskStatus.PAUSED if paused else _MESSAGES[TaskState.RUNNING]
+    status = msgspec.structs.replace(status, timestamp=now)
+    if not paused:
+        return status.with_message(_MESSAGES[TaskState.RUNNING] + _note_of(status)).with_error("")
     # Docker's client lists a task's error, but not its message.
-    error = _PAUSED if paused else ""
-    return msgspec.structs.replace(status, timestamp=now, message=message + _note_of(status), err=error)
+    return status.with_message(f"paused{_note_of(status)}", TaskCause.PAUSED).with_error("the container is paused")
 
 
 def noted(status: TaskStatus, note: str) -> TaskStatus:
     """Returns the status with ``note`` appended to its message, in place of an earlier note. The note is carried
     over to the task's later states, unless a failure replaces the whole message.
     """
-    return msgspec.structs.replace(status, message=f"{status.message.partition(NOTE)[0]}{NOTE}{note}")
+    message = f"{split_note(status.message)[0]}{NOTE}{note}"
+    return msgspec.structs.replace(status, message=message, noted_causes=status.causes)
 
 
 def awaiting_port(status: TaskStatus, port: str, container: ContainerInfo, *, is_overdue: bool) -> TaskStatus:
     """Returns the status of a starting task whose container does not listen on the described ``port`` yet."""
-    return msgspec.structs.replace(
-        status,
-        message=AWAITS_PORT + port + _note_of(status),
-        err=NOT_LISTENING + port if is_overdue else "",
-        container_status=_container_status(container),
+    status = status.with_message(
+        f"waiting for it to listen on port {port}{_note_of(status)}", TaskCause.AWAITS_PORT
     )
+    status = msgspec.structs.replace(status, container_status=_container_status(container))
+    if not is_overdue:
+        return status.with_error("")
+    return status.with_error(f"does not listen on port {port}", TaskCause.NOT_LISTENING)
 
 
 def awaiting_health(status: TaskStatus, container: ContainerInfo) -> TaskStatus:
     """Returns the status of a task that is starting slowly, with the last output of its health check. The status
     has an error once the engine calls the container unhealthy.
     """
-    message, error = _MESSAGES[TaskState.STARTING], NOT_HEALTHY
+    error = "not healthy yet"
     if container.complaint:
-        output = excerpt(container.complaint).replace(NOTE, ", ")
-        message, error = f'{AWAITS_HEALTH}"{output}"', f'{error}: the health check printed "{output}"'
-    return msgspec.structs.replace(
-        status, message=message + _note_of(status), err=error if container.health == UNHEALTHY else ""
+        printed = quoted_health_output(excerpt(container.complaint).replace(NOTE, ", "))
+        status = status.with_message(f"waiting, as {printed}{_note_of(status)}", TaskCause.AWAITS_HEALTH)
+        error = f"{error}: {printed}"
+    else:
+        status = status.with_message(_MESSAGES[TaskState.STARTING] + _note_of(status))
+    return (
+        status.with_error(error, TaskCause.NOT_HEALTHY) if container.health == UNHEALTHY else status.with_error("")
     )
 
 
@@ -262,7 +269,7 @@ def awaiting_network(status: TaskStatus, owner: str) -> TaskStatus:
     with a message that it waits for that service to be healthy.
     """
     message = f"waiting for {owner}, whose network it uses, to be healthy{_note_of(status)}"
-    return msgspec.structs.replace(status, message=message)
+    return status.with_message(message, TaskCause.AWAITS_NETWORK)
 
 
 def attached(status: TaskStatus, container: ContainerInfo, now: datetime) -> TaskStatus:
@@ -270,25 +277,32 @@ def attached(status: TaskStatus, container: ContainerInfo, now: datetime) -> Tas
     network, with the container's ID and current name. The message says whether the container is stopped.
     """
     seen = ContainerStatus(container_id=container.id, name=container.name)
-    message = TaskStatus.STOPPED if container.started and not container.running else _MESSAGES[TaskState.RUNNING]
-    return msgspec.structs.replace(entered(status, TaskState.RUNNING, now), container_status=seen, message=message)
+    status = msgspec.structs.replace(entered(status, TaskState.RUNNING, now), container_status=seen)
+    if container.started and not container.running:
+        return status.with_message("stopped", TaskCause.STOPPED)
+    return status.with_message(_MESSAGES[TaskState.RUNNING])
 
 
-def failed(status: TaskStatus, error: str, now: datetime, *, detail: str = "") -> TaskStatus:
-    """Returns the status of a task that has failed with ``error``: REJECTED before it has reached STARTING, and
-    FAILED from then on. ``detail`` replaces the message. A task that has ended already keeps its status.
+def failed(
+    status: TaskStatus, error: str, now: datetime, *causes: TaskCause, detail: str | Caused[TaskCause] = ""
+) -> TaskStatus:
+    """Returns the status of a task that has failed with ``error``, which has these causes: REJECTED before it has
+    reached STARTING, and FAILED from then on. ``detail`` replaces the message. A task that has ended already keeps
+    its status.
     """
     if status.state.ended:
         return status
-    has_started = status.state.rank >= TaskState.STARTING.rank
-    return msgspec.structs.replace(
-        status,
-        timestamp=now,
-        state=TaskState.FAILED if has_started else TaskState.REJECTED,
-        message=detail or _with_pause(status, now, paused=False).message,
-        err=error,
-        port_status=(),
+    state = TaskState.FAILED if status.state.rank >= TaskState.STARTING.rank else TaskState.REJECTED
+    message, cause = caused(detail)
+    status = (
+        status.with_message(message, *filter(None, [cause])) if message else _with_pause(status, now, paused=False)
     )
+    return msgspec.structs.replace(status.with_error(error, *causes), timestamp=now, state=state, port_status=())
+
+
+def causes_of_failure(error: PyswarmError) -> list[TaskCause]:
+    """Returns the causes that a task's status gets from the error that ends the task."""
+    return [_CAUSES_OF_ERRORS[cause] for cause in causes_of(error) if cause in _CAUSES_OF_ERRORS]
 
 
 def may_be_outdated(status: TaskStatus, listed: ContainerInfo | None) -> bool:
@@ -335,8 +349,8 @@ def disconnected(status: TaskStatus, networks: Sequence[str], now: datetime) -> 
     """
     if status.unhealthy or status.state.ended:
         return status
-    error = _DISCONNECTED + ", ".join(networks)
-    return msgspec.structs.replace(status, timestamp=now, unhealthy=True, err=error)
+    error = f"it was disconnected from network {', '.join(networks)}"
+    return msgspec.structs.replace(status.with_error(error, TaskCause.DISCONNECTED), timestamp=now, unhealthy=True)
 
 
 def exited(status: TaskStatus, now: datetime) -> TaskStatus:
@@ -345,19 +359,19 @@ def exited(status: TaskStatus, now: datetime) -> TaskStatus:
     """
     if status.unhealthy or status.state is not TaskState.RUNNING:
         return status
-    return msgspec.structs.replace(
-        _with_pause(status, now, paused=False), timestamp=now, unhealthy=True, err=_EXITED
-    )
+    error = "its process has ended, and the engine has not said why yet"
+    status = _with_pause(status, now, paused=False).with_error(error, TaskCause.EXIT_UNREPORTED)
+    return msgspec.structs.replace(status, timestamp=now, unhealthy=True)
 
 
 def has_exited(status: TaskStatus) -> bool:
     """Returns whether ``exited`` has marked the status."""
-    return status.err == _EXITED
+    return TaskCause.EXIT_UNREPORTED in status.causes
 
 
 def without_exit_mark(status: TaskStatus) -> TaskStatus:
     """Returns the status without the mark of ``exited``, which must not influence how the task ends."""
-    return msgspec.structs.replace(status, unhealthy=False, err="") if has_exited(status) else status
+    return msgspec.structs.replace(status.with_error(""), unhealthy=False) if has_exited(status) else status
 
 
 def finished(status: TaskStatus, container: ContainerInfo, now: datetime) -> TaskStatus:
@@ -365,22 +379,37 @@ def finished(status: TaskStatus, container: ContainerInfo, now: datetime) -> Tas
     or disconnected from a network. The status is COMPLETE after a clean exit of a container that was neither, and
     otherwise FAILED with the reason.
     """
-    if status.err.startswith(_DISCONNECTED):
-        ended = failed(status, status.err, now, detail=TaskStatus.INTERRUPTED + status.err)
+    if TaskCause.DISCONNECTED in status.causes:
+        ended = failed(status, status.err, now, TaskCause.DISCONNECTED, detail=_interruption(status.err))
         return msgspec.structs.replace(ended, container_status=_container_status(container))
     unhealthy = status.unhealthy or container.health == UNHEALTHY
     if container.exit_code == 0 and not container.error and not unhealthy:
         return entered(status, TaskState.COMPLETE, now, container)
-    error = container.error or f"task: non-zero exit ({container.exit_code})"
+    error, causes = _exit_error(container)
     if unhealthy:
         error = f"{error}: {_UNHEALTHY}" if container.exit_code else _UNHEALTHY
+        causes.append(TaskCause.UNHEALTHY)
     detail = ""
     if container.oom_killed:
         error, detail = f"{error}: {_OUT_OF_MEMORY}", f"killed: {_OUT_OF_MEMORY}"
+        causes.append(TaskCause.OUT_OF_MEMORY)
     if unhealthy and container.complaint:
-        error = f'{error}: the health check printed "{excerpt(container.complaint)}"'
-    ended = failed(status, error, now, detail=detail)
+        error = f"{error}: {quoted_health_output(excerpt(container.complaint))}"
+    ended = failed(status, error, now, *causes, detail=detail)
     return msgspec.structs.replace(ended, container_status=_container_status(container))
+
+
+def _exit_error(container: ContainerInfo) -> tuple[str, list[TaskCause]]:
+    """Returns the engine's error for an ended container, or else the error for its exit code, and the causes of
+    that error. The error is empty after a clean exit.
+    """
+    if container.error or not container.exit_code:
+        return container.error, []
+    return f"{TASK_PREFIX}non-zero exit ({container.exit_code})", [TaskCause.NON_ZERO_EXIT]
+
+
+def _interruption(reason: str) -> Caused[TaskCause]:
+    return Caused(f"interrupted: {reason}", TaskCause.INTERRUPTED)
 
 
 def needs_cause(status: TaskStatus, container: ContainerInfo) -> bool:
@@ -396,20 +425,20 @@ def interrupted(status: TaskStatus, container: ContainerInfo, cause: str, now: d
     """Returns the status of a task whose container a user or the engine has stopped. The task has failed, whatever
     its exit code.
     """
-    error = container.error or (f"task: non-zero exit ({container.exit_code})" if container.exit_code else cause)
-    ended = failed(status, error, now, detail=TaskStatus.INTERRUPTED + cause)
+    error, causes = _exit_error(container)
+    ended = failed(status, error or cause, now, *causes, detail=_interruption(cause))
     return msgspec.structs.replace(ended, container_status=_container_status(container))
 
 
 def evicted(status: TaskStatus, used_bytes: int, limit_bytes: int, now: datetime) -> TaskStatus:
     """Returns the failed status of a task whose container was stopped for exceeding its disk limit."""
-    error = f"{_EVICTED}: {human_bytes(used_bytes)} on disk exceeds --limit-disk {human_bytes(limit_bytes)}"
-    return failed(status, error, now, detail=_EVICTED)
+    error = f"evicted: {human_bytes(used_bytes)} on disk exceeds --limit-disk {human_bytes(limit_bytes)}"
+    return failed(status, error, now, TaskCause.EVICTED, detail="evicted")
 
 
 def was_evicted(status: TaskStatus) -> bool:
     """Returns whether the task failed because it exceeded its disk limit."""
-    return status.message == _EVICTED
+    return TaskCause.EVICTED in status.causes
 
 
 def stopped(status: TaskStatus, container: ContainerInfo | None, now: datetime) -> TaskStatus:

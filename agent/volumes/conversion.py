@@ -14,7 +14,8 @@ from pyswarm.agent.volumes.local.deletion_plan import Part, Why
 from pyswarm.agent.volumes.local.directories import flush, used_bytes
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.local.marks import Mark
-from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound, VolumeInUse
+from pyswarm.common.causes import ErrorCause
+from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound, VolumeInUse, causes_of
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends
 from pyswarm.common.system.programs import ISOLATED, ProgramFailed, require_program, run_program
 from pyswarm.common.types import VolumeInfo
@@ -66,7 +67,7 @@ class Conversions:
         try:
             await until_first_ends(rsync, self._show_progress(job, order.name, total))
         except ProgramFailed as exc:
-            if "No space left" in str(exc):
+            if ErrorCause.NO_ROOM in causes_of(exc):
                 raise _too_small(order, total) from exc
             raise
         # After a power cut the next step is repeated, not this one.

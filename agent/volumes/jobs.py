@@ -15,14 +15,15 @@ from typing import Any, Generic
 import msgspec
 
 from pyswarm.agent.queryhandlers import QueryHandlers
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.decoding import UNREADABLE_DATA
-from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PyswarmError, Unavailable
+from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PyswarmError, Unavailable, causes_of
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, wait_at_most
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.tls import TLSIdentity
-from pyswarm.common.types.operation import HAS_LATER_ORDER, JobOrder, NodeJobStatus, StreamEnd
+from pyswarm.common.types.operation import JobOrder, NodeJobStatus, StreamEnd
 from pyswarm.proto import queries
 from pyswarm.proto.jobs import NOTHING, JobKind, Request, Result
 from pyswarm.proto.streams import ByteStream, connect_peer
@@ -159,7 +160,7 @@ class Jobs:
         """
         started = self._started.get(order.key)
         if started is not None and started.sequence > order.sequence:
-            raise Unavailable(HAS_LATER_ORDER)
+            raise Unavailable("this node has a later order for the operation", ErrorCause.LATER_ORDER)
         if started is None or started.sequence < order.sequence:
             started = self._start(order, started)
         started.asked_s = self._clock.monotonic()
@@ -203,18 +204,22 @@ def _end(started: _Started, work: asyncio.Task[NodeJobStatus]) -> None:
 async def _outcome(action: str, handler: _Work, job: Job[Any]) -> NodeJobStatus:
     """Runs a job's handler, and returns the final status with its result or its error."""
     result, error, code = b"", "", ""
+    causes: tuple[ErrorCause, ...] = ()
     try:
         result = await handler(job)
     except PyswarmError as exc:
         log.info("a job has failed", action=action, operation=job.operation_id, reason=str(exc))
         error, code = str(exc), Unavailable.code if exc.retryable else exc.code
+        causes = causes_of(exc)
     except OSError as exc:
         log.warning("a job has failed", action=action, operation=job.operation_id, reason=str(exc))
-        error, code = str(exc), FailedPrecondition.code
+        error, code, causes = str(exc), FailedPrecondition.code, causes_of(exc)
     except Exception as exc:  # noqa: BLE001 - the boundary: every failure becomes the job's outcome
         FAILURES.report(f"agent.job-{action}", exc)
         error, code = "internal error of the agent", PyswarmError.code
-    return msgspec.structs.replace(job.status(), ended=True, result=result, error=error, error_code=code)
+    return msgspec.structs.replace(
+        job.status(), ended=True, result=result, error=error, error_code=code, noted_causes=causes
+    )
 
 
 async def _nothing(job: Job[None]) -> None:

@@ -7,7 +7,8 @@ from pathlib import Path
 
 from support.env import wait_until
 
-from pyswarm.manager.volume_data.operations.move import FINISHING
+from pyswarm.common.causes import Stage
+from pyswarm.manager.volume_data.operations.stages import words_of
 from volumebench.figure import Figure
 from volumebench.rig import BTRFS, PLAIN, TIMEOUT_S, Rig, flush
 
@@ -35,7 +36,7 @@ def _last_round_of_move(rig: Rig, name: str) -> Figure:
     """
     task, directory = rig.task(name), rig.directory(name)
     operation_id = rig.begin_move(name, task.node)
-    rig.wait_step(operation_id, FINISHING)
+    rig.wait_step(operation_id, words_of(Stage.FINISHING))
     changed_bytes, before = _change_pages(directory), _link_bytes(rig, task.node)
     rig.kill(task)
     rig.pyswarm("operation", "wait", "--quiet", operation_id)

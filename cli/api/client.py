@@ -7,6 +7,7 @@ import socket
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
 from urllib.parse import quote, urlencode
 
@@ -26,10 +27,18 @@ from pyswarm.cli.api.http import (
     WriteBody,
 )
 from pyswarm.cli.api.resend import ChangeRequest, CheckOf, Resender
-from pyswarm.cli.api.unsupported import is_swarm_too_old, is_unknown_route
 from pyswarm.cli.shared.errors import CliError, DaemonError, NoAnswer, NoDaemon, NotPyswarm, Unsupported
 from pyswarm.cli.shared.interruption import CHANGES
-from pyswarm.common.errors import ERROR_HEADER, Leaderless, NotAManager, SwarmLocked
+from pyswarm.common.causes import ErrorCause
+from pyswarm.common.errors import (
+    CAUSES_HEADER,
+    ERROR_HEADER,
+    FailedPrecondition,
+    Leaderless,
+    NotAManager,
+    SwarmLocked,
+    decode_causes,
+)
 from pyswarm.common.text import one_line
 
 if TYPE_CHECKING:
@@ -282,18 +291,20 @@ class Client:
     def _error_of(self, reply: HttpReply, message: str) -> DaemonError:
         """Returns the error to raise for a reply of pyswarm whose status is 400 or above."""
         code = reply.headers.get(ERROR_HEADER.lower(), "")
-        if is_unknown_route(reply.status, message, code):
+        causes = decode_causes(reply.headers.get(CAUSES_HEADER.lower(), ""), message)
+        # Every other 404 means that an object is missing.
+        if reply.status == HTTPStatus.NOT_FOUND and not code and ErrorCause.UNKNOWN_ROUTE in causes:
             release = reply.headers["server"].split()[0].replace("/", " ")
             return Unsupported(
                 f"{release} at {self.host} does not support this command: upgrade that host, for example with "
                 "'pyswarm swarm upgrade'"
             )
-        if is_swarm_too_old(message, code):
+        if code == FailedPrecondition.code and ErrorCause.RELEASE_TOO_OLD in causes:
             return Unsupported(message, code)
         if code == SwarmLocked.code:
             # The API has Docker's text, which names Docker's command.
             message = f"the swarm is locked at {self.host}: run 'pyswarm swarm unlock' on that manager"
-        return DaemonError(reply.status, message, code)
+        return DaemonError(reply.status, message, code, causes)
 
     def _not_pyswarm_error(self, name: str) -> NotPyswarm:
         """Returns the error which says that the server ``name`` answers instead of pyswarm, with a remedy."""

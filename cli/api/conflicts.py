@@ -4,6 +4,7 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from pyswarm.cli.shared.errors import DaemonError
+from pyswarm.common.errors import UpdateOutOfSequence
 
 T = TypeVar("T")
 
@@ -20,6 +21,6 @@ def retry_on_conflict(read_and_update: Callable[[], T]) -> T:
         try:
             return read_and_update()
         except DaemonError as exc:
-            if "out of sequence" not in str(exc):
+            if exc.code != UpdateOutOfSequence.code:
                 raise
     return read_and_update()

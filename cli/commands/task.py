@@ -15,6 +15,7 @@ from pyswarm.cli.shared.units import ago
 from pyswarm.cli.tasks.running import node_names
 from pyswarm.cli.tasks.states import extras_of, slot_of
 from pyswarm.cli.tasks.table import history_lines
+from pyswarm.common.services.task_texts import split_note
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Task
@@ -57,7 +58,7 @@ def pretty_task(task: Task, services: dict[str, str], nodes: dict[str, str], now
         ("Desired State", task["DesiredState"].capitalize()),
         ("Current State", f"{status['State'].capitalize()} {since}"),
         ("Error", status.get("Err", "")),
-        ("Note", status.get("Message", "").partition("; ")[2]),
+        ("Note", split_note(status.get("Message", ""))[1]),
         ("Waits For", extras.get("WaitingFor", "")),
         ("Container", (status.get("ContainerStatus") or {}).get("ContainerID", "")),
         ("Spec Version", str(extras.get("SpecVersion", ""))),

@@ -52,7 +52,7 @@ class Doctor:
         broken = [line for line in findings if line.startswith("broken: ")]
         if code and not broken:
             raise CliError(" ".join(lines[-2:]))
-        if not all(any(f" at {addr} " in line for addr in down_addrs) for line in broken):
+        if not all(any(addr in line.split() for addr in down_addrs) for line in broken):
             raise CliError("doctor found something broken")
 
 

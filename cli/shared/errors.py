@@ -1,7 +1,9 @@
 """Errors that end a command, with one line on stderr and an exit code."""
 
+from collections.abc import Collection
 from http import HTTPStatus
 
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.text import escaped
 
 
@@ -27,13 +29,14 @@ class UsageError(CliError):
 class DaemonError(CliError):
     """The daemon has answered with an error, whose text is shown after "Error response from daemon: ". ``status``
     is the HTTP status. ``code`` is the error's kind from ``common.errors``, such as ``failed_precondition``, or
-    empty if the daemon has sent none.
+    empty if the daemon has sent none. ``causes`` say what the text says beyond that.
     """
 
     prefix = "Error response from daemon: "
 
-    def __init__(self, status: int, message: str, code: str = "") -> None:
+    def __init__(self, status: int, message: str, code: str = "", causes: Collection[ErrorCause] = ()) -> None:
         super().__init__(message)
+        self.causes = causes
         self.status = status
         self.code = code
 
@@ -46,6 +49,16 @@ class Unsupported(DaemonError):
 
     def __init__(self, message: str, code: str = "") -> None:
         super().__init__(HTTPStatus.NOT_IMPLEMENTED, message, code)
+
+
+class StackRefused(CliError):
+    """The managers would refuse a part of a stack. ``holder`` names the service that has a port or an address
+    which that part needs, if that is the reason.
+    """
+
+    def __init__(self, message: str, holder: str) -> None:
+        super().__init__(message)
+        self.holder = holder
 
 
 class NoDaemon(CliError):

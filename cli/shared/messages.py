@@ -100,16 +100,21 @@ def warn_last(warnings: Iterable[str]) -> None:
     add_warnings(warnings, is_last=True)
 
 
-def will_warn_of(*words: str) -> bool:
-    """Returns whether one of the warnings for the last lines has all these words."""
+def will_warn_of(*names: str) -> bool:
+    """Returns whether one of the warnings for the last lines has all these names, such as that of a service."""
     with _messages() as messages:
-        return any(set(words) <= set(warning.split()) for warning in messages.warnings)
+        return any(_names_all(warning, names) for warning in messages.warnings)
 
 
-def withdraw_warnings(start: str) -> None:
-    """Drops the warnings for the last lines that begin with ``start``, because later events have outdated them."""
+def withdraw_warnings(*names: str) -> None:
+    """Drops the warnings for the last lines that have all these names, because later events have outdated them."""
     with _messages() as messages:
-        messages.warnings = [line for line in messages.warnings if not line.startswith(f"WARNING: {start}")]
+        messages.warnings = [line for line in messages.warnings if not _names_all(line, names)]
+
+
+def _names_all(warning: str, names: Iterable[str]) -> bool:
+    # The managers' warnings are plain texts, as in Docker's API, so only the names in them tell what they concern.
+    return set(names) <= set(warning.split())
 
 
 @contextmanager

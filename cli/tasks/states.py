@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from pyswarm.common.services.start_waits import AWAITS_PORT
-from pyswarm.common.services.stop_reasons import NOT_RESTARTED
+from pyswarm.cli.api.causes import has_stop_cause, task_causes
+from pyswarm.common.causes import OVERDUE_CAUSES, DecisionCause, TaskCause
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service, Task, TaskExtras
@@ -110,7 +110,7 @@ def has_process(task: Task) -> bool:
 
 def is_paused(task: Task) -> bool:
     """Returns whether the task's container is paused, for which Docker's API has no task state."""
-    return is_running(task) and task["Status"].get("Message", "").startswith("paused")
+    return is_running(task) and TaskCause.PAUSED in task_causes(task)
 
 
 def has_ended(task: Task) -> bool:
@@ -124,7 +124,7 @@ def exit_code_of(task: Task) -> int | None:
     failed.
     """
     state, code = state_of(task), task["Status"].get("ContainerStatus", {}).get("ExitCode")
-    never_ran = state == "failed" and task["Status"].get("Err", "").startswith("starting container failed")
+    never_ran = state == "failed" and TaskCause.START_FAILED in task_causes(task)
     return code if state in ("complete", "failed", "shutdown") and not never_ran else None
 
 
@@ -139,11 +139,10 @@ def has_failed(task: Task) -> bool:
 
 
 def reason_to_stay_ended(task: Task) -> str:
-    """Returns the managers' reason for refusing to restart a task that has ended, such as its service's restart
-    condition. Returns "" if there is no such refusal, for example for a task that was replaced or told to stop.
+    """Returns the stop reason of an ended task that the managers refuse to restart, which says why. Returns "" if
+    there is no such refusal, for example for a task that was replaced or told to stop.
     """
-    reason = extras_of(task).get("StopReason", "")
-    return reason.removeprefix(NOT_RESTARTED) if reason.startswith(NOT_RESTARTED) else ""
+    return extras_of(task)["StopReason"] if has_stop_cause(task, DecisionCause.NOT_RESTARTED) else ""
 
 
 # --- waiting
@@ -158,7 +157,12 @@ def is_starting(task: Task) -> bool:
 
 def awaits_port(task: Task) -> bool:
     """Returns whether the task's container runs, and its node waits for it to listen."""
-    return state_of(task) == "starting" and task["Status"].get("Message", "").startswith(AWAITS_PORT)
+    return state_of(task) == "starting" and TaskCause.AWAITS_PORT in task_causes(task)
+
+
+def is_overdue(task: Task) -> bool:
+    """Returns whether the task's container runs, and should have been ready by now."""
+    return bool(task_causes(task) & OVERDUE_CAUSES)
 
 
 def waits_for(task: Task) -> str:

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from pyswarm.cli.api.causes import node_cause
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.node_names import node_display_name
 from pyswarm.cli.parsing.base import together
@@ -16,7 +17,7 @@ from pyswarm.cli.shared.output import Row, emit, list_rows, natural, truncated_i
 from pyswarm.cli.shared.units import ago, parse_time
 from pyswarm.cli.specs.ports import host_ports
 from pyswarm.cli.tasks.states import extras_of, has_ended, is_paused, obstacle_of, slot_of, state_of
-from pyswarm.common.nodes.disk_error import DISK_NOT_WRITABLE
+from pyswarm.common.causes import NodeCause
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node, Task
@@ -61,7 +62,7 @@ def disk_not_writable(node: Node) -> bool:
     """Returns whether the node reports that its disk is not writable. It then starts no tasks, because it cannot
     save their state.
     """
-    return node["Status"].get("Message", "").startswith(DISK_NOT_WRITABLE)
+    return node_cause(node) is NodeCause.DISK_NOT_WRITABLE
 
 
 def history_lines(task: Task) -> list[str]:

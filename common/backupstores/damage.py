@@ -3,12 +3,11 @@ Pure.
 """
 
 from pyswarm.common.backupstores.requests import StoreRequest
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.errors import FailedPrecondition
 
-_DAMAGED_FILE = "a file of the backups is"
-#: The phrases that indicate damage: that of ``DamagedFile``, and those of restic 0.14 to 0.18.
+#: The phrases with which restic 0.14 to 0.18 reports damage.
 _SIGNS = (
-    _DAMAGED_FILE,
     "ciphertext verification failed",
     "repository contains errors",
     "not found in repository",
@@ -24,13 +23,15 @@ class DamagedFile(FailedPrecondition):
     as it was written.
     """
 
+    noted_causes = (ErrorCause.DAMAGE,)
+
     def __init__(self, request: StoreRequest, state: str) -> None:
         path = f"{request.type}/{request.name[:12]}".removesuffix("/")
-        super().__init__(f"{_DAMAGED_FILE} {state}: {path}")
+        super().__init__(f"a file of the backups is {state}: {path}")
 
 
 def tells_of_damage(error: str) -> bool:
-    """Returns whether an error message, or restic's output, has one of the known phrases that indicate a corrupt
+    """Returns whether restic's output has one of the known phrases that indicate a corrupt
     or missing file of a repository. restic's complaint about a wrong password counts too.
     """
     return any(sign in error for sign in _SIGNS)

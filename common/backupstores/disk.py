@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.errors import FailedPrecondition, NotFound
 from pyswarm.common.system import strict_path
 from pyswarm.common.system.durable import make_directory_durably, sync_folder
@@ -96,6 +97,7 @@ class DiskStore:
                 raise NotFound(f"{self._name} has no {missing}") from exc
             if exc.errno in (errno.ENOSPC, errno.EDQUOT):
                 raise FailedPrecondition(
-                    f"{self._name} is full: free space there, remove backups, or add an S3 store"
+                    f"{self._name} is full: free space there, remove backups, or add an S3 store",
+                    ErrorCause.NO_ROOM,
                 ) from exc
             raise FailedPrecondition(f"cannot use {self._name}: {exc.strerror}") from exc

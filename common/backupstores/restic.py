@@ -9,6 +9,8 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
+from pyswarm.common.backupstores.damage import tells_of_damage
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.system.programs import MAX_ERROR_CHARS, Confinement, Program, ProgramFailed, started
 from pyswarm.common.text import one_line
 
@@ -55,8 +57,8 @@ class Restic:
             for line in exc.stderr.splitlines():
                 if "Fatal: " in line and "There were" not in line:
                     reason = one_line(line.replace("Fatal: ", "restic: ", 1), MAX_ERROR_CHARS)
-                    raise ProgramFailed(reason, exc.exit_code, exc.stderr) from None
-            raise
+                    raise _with_damage(ProgramFailed(reason, exc.exit_code, exc.stderr)) from None
+            raise _with_damage(exc) from None
 
     async def run(self, *arguments: str, cwd: Path | None = None, launcher: Sequence[str] = ()) -> bytes:
         """Runs a command to its end and returns its output. Raises ProgramFailed."""
@@ -102,3 +104,8 @@ class Restic:
                 has_option = _STUCK_OPTION.encode() in await restic.stdout.read()
             self._release_options = [f"{_STUCK_OPTION}=24h"] if has_option else []
         return self._release_options
+
+
+def _with_damage(error: ProgramFailed) -> ProgramFailed:
+    """Returns an error of restic, with that cause if its message reports damage."""
+    return error.because(ErrorCause.DAMAGE) if tells_of_damage(str(error)) else error

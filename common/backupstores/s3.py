@@ -21,6 +21,7 @@ from minio.lifecycleconfig import Rule
 
 from pyswarm.common.backupstores.s3_connections import MAX_OBJECT_BYTES, PIECE_BYTES, S3Connections
 from pyswarm.common.backupstores.s3_settings import REGION, default_region, parse_s3_url
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound, PyswarmError, Unavailable
 from pyswarm.common.runtime.limited_response import ResponseTooLarge
 from pyswarm.common.text import excerpt
@@ -233,7 +234,9 @@ class S3Store:
             case InvalidResponseError() if exc._code in _PASSING_STATUSES:  # the page of a load balancer
                 return self._refusal(exc._code, "", "")
             case MinioException() | ParseError():
-                return Unavailable(f"{self._name} does not answer as an S3 server does: check its URL")
+                return Unavailable(
+                    f"{self._name} does not answer as an S3 server does: check its URL", ErrorCause.NO_ANSWER
+                )
             case urllib3.exceptions.HTTPError() | OSError():
                 return self._connection_failure(exc)
         return FailedPrecondition(f"cannot use {self._name}: {excerpt(str(exc))}")
@@ -242,7 +245,9 @@ class S3Store:
         """Returns the error to raise for an error response of the S3 server."""
         detail = excerpt(": ".join(filter(None, (code or f"HTTP status {status}", message))))
         if code in _FULL or status == _INSUFFICIENT_STORAGE:
-            return FailedPrecondition(f"{self._name} is full: raise its quota or remove backups ({detail})")
+            return FailedPrecondition(
+                f"{self._name} is full: raise its quota or remove backups ({detail})", ErrorCause.NO_ROOM
+            )
         if code in _WRONG_KEY:
             return FailedPrecondition(f"{self._name} refuses the S3 key: check it and its rights ({detail})")
         if code == "NoSuchBucket":
@@ -269,10 +274,13 @@ class S3Store:
             host = self._location.endpoint
             return Unavailable(
                 f"cannot reach {self._name}: {reason}; if {host} is the bucket, put the server before it, as in "
-                f"s3://s3.REGION.amazonaws.com/{host}"
+                f"s3://s3.REGION.amazonaws.com/{host}",
+                ErrorCause.NO_ANSWER,
             )
         if isinstance(exc, urllib3.exceptions.TimeoutError) or isinstance(cause, TimeoutError):
-            return Unavailable(f"cannot reach {self._name}: {reason}")  # urllib3 counts refused connections too
+            return Unavailable(
+                f"cannot reach {self._name}: {reason}", ErrorCause.NO_ANSWER
+            )  # urllib3 counts refused connections too
         return _Interrupted(f"the connection to {self._name} broke: {reason}")
 
 

@@ -182,3 +182,5 @@ FIXED_ADDRESSES: Final = 8
 
 #: Nodes report what fails in pyswarm's own processes.
 REPORTED_FAILURES: Final = 9
+#: Messages are stored with their causes. Earlier releases decide by the words.
+CAUSES: Final = 9

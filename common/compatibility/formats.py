@@ -20,6 +20,7 @@ from typing import Annotated, Any, TypeVar, get_args, get_origin, get_type_hints
 
 import msgspec
 
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.compatibility import features
 from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL, PROJECT_LABEL, SCHEDULE_LABEL
 from pyswarm.common.docker.object_names import MAX_SERVICE_NAME_CHARS
@@ -87,6 +88,36 @@ def _format_finder(kind: type[msgspec.Struct]) -> Callable[[Any], int] | None:
     return read
 
 
+def without_causes(obj: T) -> T:
+    """Returns the object without the causes of its texts, as releases up to 0.8 would store it."""
+    causes, parts = _fields_with_causes(type(obj))
+    changes = {name: default for name, default in causes if getattr(obj, name) != default}
+    for name in parts:
+        part = getattr(obj, name)
+        if not part:
+            continue
+        bare = tuple(map(without_causes, part)) if isinstance(part, tuple) else without_causes(part)
+        if bare != part:
+            changes[name] = bare
+    return msgspec.structs.replace(obj, **changes) if changes else obj
+
+
+@cache
+def _fields_with_causes(kind: type[msgspec.Struct]) -> tuple[list[tuple[str, Any]], list[str]]:
+    """Returns the names and defaults of a type's fields that are causes, and the names of the fields whose nested
+    objects can have causes.
+    """
+    causes, parts = [], []
+    hints = get_type_hints(kind, include_extras=True)
+    for field in msgspec.structs.fields(kind):
+        hint = hints[field.name]
+        if any(isinstance(mark, Since) and mark.is_cause for mark in getattr(hint, "__metadata__", ())):
+            causes.append((field.name, field.default))
+        elif any(any(_fields_with_causes(part)) for part in _structs_in(hint)):
+            parts.append(field.name)
+    return causes, parts
+
+
 def _structs_in(hint: Any) -> list[type[msgspec.Struct]]:
     """Returns the struct types that occur in a field's type hint, for example inside an optional type or a
     tuple.
@@ -127,7 +158,9 @@ def decode_spec(data: bytes, kind: type[T], newest: int) -> T:
     bytes name a format above ``newest``, and msgspec.DecodeError for invalid data.
     """
     if is_marked(data) and int.from_bytes(data[1:2]) > newest:
-        raise FailedPrecondition("this manager's release of pyswarm cannot do that: upgrade it")
+        raise FailedPrecondition(
+            "this manager's release of pyswarm cannot do that: upgrade it", ErrorCause.RELEASE_TOO_OLD
+        )
     return msgspec.msgpack.decode(spec_part(data), type=kind)
 
 

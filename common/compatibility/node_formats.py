@@ -12,6 +12,7 @@ from collections.abc import Container, Iterable, Iterator
 
 from msgspec.structs import replace
 
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.secrets_configs import FileKey, file_keys, key_of
@@ -49,7 +50,8 @@ def require_format(nodes: Iterable[Node], number: int, feature: str) -> None:
     known = (node for node in nodes if node.status.state is not NodeState.UNKNOWN)
     if old := sorted(n.display_name for n in known if read_by(n.description) < number):
         raise FailedPrecondition(
-            f"{feature} needs a newer release of pyswarm on every node: upgrade or remove {abridged(old)}"
+            f"{feature} needs a newer release of pyswarm on every node: upgrade or remove {abridged(old)}",
+            ErrorCause.RELEASE_TOO_OLD,
         )
 
 

@@ -10,7 +10,15 @@ from typing import Any
 import msgspec
 
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.gotemplate import GoStruct, RenderResult, StepBudget, TemplateError, execute, parse
+from pyswarm.common.gotemplate import (
+    GoStruct,
+    RenderResult,
+    StepBudget,
+    TemplateError,
+    UnknownField,
+    execute,
+    parse,
+)
 from pyswarm.common.gotemplate.budget import PARSED_CHARS_PER_STEP
 from pyswarm.common.gotemplate.parse import TemplateBlock
 from pyswarm.common.text import MAX_EXCERPT_CHARS, excerpt, one_line
@@ -177,6 +185,6 @@ def filled(text: str, values: TemplateValues, where: str, budget: StepBudget | N
     try:
         return _render(text, values, budget or StepBudget())
     except TemplateError as exc:
-        hint = f"; there are {', '.join(FIELDS)}" if "evaluate field" in str(exc) else ""
+        hint = f"; there are {', '.join(FIELDS)}" if isinstance(exc, UnknownField) else ""
         reason = one_line(str(exc), 2 * MAX_EXCERPT_CHARS) + hint
         raise InvalidArgument(f"invalid template {excerpt(text.strip())} in {where}: {reason}") from exc

@@ -5,8 +5,17 @@ predefines, and ``budget`` limits the work.
 """
 
 from pyswarm.common.gotemplate.budget import StepBudget
-from pyswarm.common.gotemplate.execute import GoStruct, RenderResult, execute
+from pyswarm.common.gotemplate.execute import GoStruct, RenderResult, UnknownField, execute
 from pyswarm.common.gotemplate.lex import TemplateError
 from pyswarm.common.gotemplate.parse import parse, parse_once
 
-__all__ = ["GoStruct", "RenderResult", "StepBudget", "TemplateError", "execute", "parse", "parse_once"]
+__all__ = [
+    "GoStruct",
+    "RenderResult",
+    "StepBudget",
+    "TemplateError",
+    "UnknownField",
+    "execute",
+    "parse",
+    "parse_once",
+]

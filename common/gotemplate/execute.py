@@ -15,6 +15,10 @@ MAX_CHARS = 1_000_000
 MAX_VARIABLES = 100
 
 
+class UnknownField(TemplateError):
+    """A template names a field that its value does not have."""
+
+
 class GoStruct:
     """A template value that behaves like a struct in Go: asking for a field that it does not have is an error.
     ``path`` is where it lies in the data, such as ``.Node``.
@@ -237,7 +241,7 @@ class _Run:
     def _field(self, value: Any, name: str) -> Any:
         if isinstance(value, GoStruct):
             if name not in value.fields:
-                raise TemplateError(f"can't evaluate field {name} in {value.path or 'the template'}")
+                raise UnknownField(f"can't evaluate field {name} in {value.path or 'the template'}")
             found = value.fields[name]
             if not isinstance(found, GoStruct):
                 self.read.add(f"{value.path}.{name}")
@@ -248,7 +252,7 @@ class _Run:
                     return None
                 raise TemplateError(f'map has no entry for key "{name}"')
             return value[name]
-        raise TemplateError(f"can't evaluate field {name} in type {type_name(value)}")
+        raise UnknownField(f"can't evaluate field {name} in type {type_name(value)}")
 
     def _shown(self, value: Any) -> str:
         self._read_whole(value)

@@ -49,3 +49,8 @@ def shared_title(title: str, subjects: Sequence[ProblemSubject]) -> str:
 def _renamed(text: str, name: str, new_name: str) -> str:
     """Returns the text with ``name`` replaced wherever it is not a part of a longer name or path."""
     return re.sub(rf"(?<![\w.-]){re.escape(name)}(?![\w/-])", lambda _: new_name, text) if name else text
+
+
+def operation_title(kind: str, name: str) -> str:
+    """Returns an operation's name, such as ``move of h1/data``. The API's ``WaitsFor`` names an operation so."""
+    return f"{kind} of {name}"

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import cast
 
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.system.priority import without_priority
 from pyswarm.common.text import one_line
@@ -50,6 +51,8 @@ _MAX_LINE_BYTES = 1024 * 1024
 #: How much is kept of the start and of the end of a long standard error. The start has the first failure, and the
 #: end has the reason for giving up.
 _ERROR_START_BYTES, _ERROR_END_BYTES = 16 * 1024, 8 * 1024
+#: How programs print ENOSPC and EDQUOT, in lower case.
+_SIGNS_OF_NO_ROOM = ("no space left", "quota exceeded")
 
 
 class ProgramMissing(FailedPrecondition):
@@ -68,6 +71,8 @@ class ProgramFailed(FailedPrecondition):
         super().__init__(message)
         self.exit_code = exit_code
         self.stderr = stderr
+        if any(sign in message.lower() for sign in _SIGNS_OF_NO_ROOM):
+            self.because(ErrorCause.NO_ROOM)
 
 
 class RunFailed(OSError):

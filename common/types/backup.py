@@ -8,6 +8,7 @@ from typing import Annotated
 
 import msgspec
 
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.types.backup_store import Repository, RepositoryGrant
 from pyswarm.common.types.base import EPOCH, Object, Since, Version
 from pyswarm.common.types.operation import StreamEnd
@@ -216,6 +217,8 @@ class BackupResult(Object, frozen=True):
     #: of release 0.6.
     read_bytes: _Bytes = 0
     duration_s: Annotated[float, msgspec.Meta(ge=0, le=10**9)] = 0.0
+    #: What ``error`` says.
+    noted_causes: tuple[ErrorCause, ...] = ()
     #: The node's last snapshots before this one that are still in the repository, oldest first. The result of an
     #: interrupted job never reaches the leader, which learns of that job's snapshot here.
     earlier: Annotated[tuple[SavedSnapshot, ...], msgspec.Meta(max_length=MAX_SAVED_SNAPSHOTS)] = ()
@@ -270,6 +273,8 @@ class BackupSetResult(Object, frozen=True):
     errors: dict[str, str] = {}
     #: The volumes whose error is that their new files exceed their limit.
     outgrown: tuple[str, ...] = ()
+    #: What each of the ``errors`` says.
+    noted_causes: dict[str, tuple[ErrorCause, ...]] = {}
 
 
 class ReadOrder(Object, frozen=True):
@@ -361,6 +366,7 @@ class CopyResult(Object, frozen=True):
     snapshot_ids: dict[str, str] = {}
     #: Why the other snapshots were not copied.
     error: str = ""
+    noted_causes: tuple[ErrorCause, ...] = ()
 
 
 class PruneOrder(Object, frozen=True):

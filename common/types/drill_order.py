@@ -3,6 +3,7 @@
 import enum
 from typing import Annotated
 
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.types.backup import ReadOrder
 from pyswarm.common.types.base import Object, Since
 from pyswarm.common.types.files import Config, Secret
@@ -143,3 +144,5 @@ class DrillReport(Object, frozen=True):
     failed_data: str = ""
     #: The names of all ``DrillData`` whose restore has failed. Release 0.7 stops at the first, and lists none.
     unrestored: Annotated[tuple[str, ...], Since(8)] = ()
+    #: What ``error`` says, for the drill's operation.
+    noted_causes: Annotated[tuple[ErrorCause, ...], Since(9, is_cause=True)] = ()

@@ -6,6 +6,8 @@ from enum import StrEnum
 from ipaddress import IPv4Network
 from typing import Annotated
 
+from pyswarm.common import older_texts
+from pyswarm.common.causes import Caused, NodeCause, caused
 from pyswarm.common.types.base import EPOCH, Object, Since, Version
 from pyswarm.common.types.failures import Failure
 from pyswarm.common.types.network import network_of
@@ -222,14 +224,18 @@ class NodeDescription(Object, frozen=True):
     shares: Annotated[dict[str, str], Since(5)] = {}
     #: What fails in pyswarm's own processes on this host.
     failures: Annotated[tuple[Failure, ...], Since(9)] = ()
+    noted_engine_cause: Annotated[NodeCause | None, Since(9, is_cause=True)] = None
+    noted_refused_key: Annotated[str, Since(9, is_cause=True)] = ""
 
+    @property
+    def engine_cause(self) -> NodeCause | None:
+        """What ``engine_error`` says."""
+        return self.noted_engine_cause or older_texts.node_cause(self.engine_error)
 
-#: The message of a former manager that is down because the swarm was restored without it.
-RESTORED_MESSAGE = "it was a manager before the swarm was restored"
-#: The message of a worker that has not been seen since the swarm was restored from a backup store.
-RECOVERED_MESSAGE = "it has not been seen since the swarm was restored"
-#: The message of a node that is disconnected because it is silent.
-SUSPECT_MESSAGE = "no heartbeats; waiting, as its host may only be slow"
+    @property
+    def refused_key(self) -> str:
+        """The WireGuard key that ``wireguard_error`` calls a copy of another node's key, if it does."""
+        return self.noted_refused_key or older_texts.refused_wireguard_key(self.wireguard_error)
 
 
 class NodeStatus(Object, frozen=True):
@@ -243,6 +249,12 @@ class NodeStatus(Object, frozen=True):
     #: Whether the node is down only because its engine is. The agent is heard, and the rest of the node goes on
     #: working.
     engineless: bool = False
+    noted_cause: Annotated[NodeCause | None, Since(9, is_cause=True)] = None
+
+    @property
+    def cause(self) -> NodeCause | None:
+        """What the message says."""
+        return self.noted_cause or older_texts.node_cause(self.message)
 
     @property
     def is_away(self) -> bool:
@@ -252,14 +264,19 @@ class NodeStatus(Object, frozen=True):
     @property
     def is_suspect(self) -> bool:
         """Whether the agent is silent, and it is not known yet whether its host is slow or lost."""
-        return self.state is NodeState.DISCONNECTED and self.message == SUSPECT_MESSAGE
+        return self.state is NodeState.DISCONNECTED and self.cause is NodeCause.SUSPECT
 
-    def turned(self, state: NodeState, message: str, at: datetime, *, engineless: bool = False) -> "NodeStatus":
+    def turned(
+        self, state: NodeState, message: str | Caused[NodeCause], at: datetime, *, engineless: bool = False
+    ) -> "NodeStatus":
         """Returns a copy of the status with the given state and message. ``since`` changes to ``at`` only if the
         state changes.
         """
         since = self.since if state is self.state else at
-        return NodeStatus(state=state, message=message, addr=self.addr, since=since, engineless=engineless)
+        text, cause = caused(message)
+        return NodeStatus(
+            state=state, message=text, addr=self.addr, since=since, engineless=engineless, noted_cause=cause
+        )
 
 
 class ManagerStatus(Object, frozen=True):

@@ -7,6 +7,7 @@ from typing import Annotated, Literal, Self
 
 from msgspec.structs import replace
 
+from pyswarm.common import older_texts
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.types.base import EPOCH, Object, Since
 from pyswarm.common.types.status import Severity
@@ -36,6 +37,7 @@ class NotifyTarget(Object, frozen=True):
     #: Why messages to this URL, which an earlier release has accepted, may not keep arriving, and what to write
     #: instead.
     flaw: Annotated[str, Since(7)] = ""
+    noted_loss: Annotated[bool, Since(9, is_cause=True)] = False
 
     @property
     def scheme(self) -> str:
@@ -47,7 +49,7 @@ class NotifyTarget(Object, frozen=True):
         """Whether this notification URL's ``error`` says that a message could not be delivered and will not be
         sent again.
         """
-        return self.error.startswith(GIVEN_UP)
+        return self.noted_loss or older_texts.is_lost_message(self.error)
 
     def __repr__(self) -> str:
         return f"NotifyTarget(name={self.name!r})"
@@ -179,7 +181,7 @@ class Notifications(Object, frozen=True):
                 queue.append(replace(entry, targets=waiting))
         return replace(self, queue=tuple(queue))
 
-    def with_result(self, target: NotifyTarget, error: str, now: datetime) -> Self:
+    def with_result(self, target: NotifyTarget, error: str, now: datetime, *, is_loss: bool = False) -> Self:
         """Returns a copy that records that a target fails with ``error``, or that it works if ``error`` is empty.
         Nothing changes if the target has another URL by now.
         """
@@ -187,7 +189,7 @@ class Notifications(Object, frozen=True):
         for stored in self.targets:
             if (stored.name, stored.url) == (target.name, target.url):
                 failing_since = (stored.failing_since or now) if error else None
-                targets.append(replace(stored, error=error, failing_since=failing_since))
+                targets.append(replace(stored, error=error, noted_loss=is_loss, failing_since=failing_since))
             else:
                 targets.append(stored)
         return replace(self, targets=tuple(targets))
@@ -206,7 +208,7 @@ class Notifications(Object, frozen=True):
         """Returns a copy of this state in which the target's error says that a notification could not be delivered
         to it for ``reason``, and will not be sent again.
         """
-        return self.with_result(target, "", now).with_result(target, f"{GIVEN_UP}: {reason}", now)
+        return self.with_result(target, "", now).with_result(target, f"{GIVEN_UP}: {reason}", now, is_loss=True)
 
     def without_old_losses(self, now: datetime) -> Self:
         """Returns a copy of this state without the targets' errors which say that a notification was dropped

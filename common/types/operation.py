@@ -6,6 +6,8 @@ import enum
 from datetime import datetime
 from typing import Annotated
 
+from pyswarm.common import older_texts
+from pyswarm.common.causes import ErrorCause, Stage
 from pyswarm.common.types.base import EPOCH, Object, Since, Version
 
 #: The kinds of operations that bring back lost data, or give a volume the data of a backup.
@@ -79,6 +81,18 @@ class Operation(Object, frozen=True):
     warnings: tuple[str, ...] = ()
     #: Why the operation has failed; empty if it was cancelled.
     error: str = ""
+    noted_causes: Annotated[tuple[ErrorCause, ...], Since(9, is_cause=True)] = ()
+    noted_stage: Annotated[Stage | None, Since(9, is_cause=True)] = None
+
+    @property
+    def stage(self) -> Stage | None:
+        """What ``step`` says."""
+        return self.noted_stage or older_texts.stage(self.step)
+
+    @property
+    def causes(self) -> tuple[ErrorCause, ...]:
+        """What ``error`` says."""
+        return self.noted_causes or older_texts.error_causes(self.error)
 
 
 class OperationProgress(Object, frozen=True, omit_defaults=False):
@@ -115,10 +129,6 @@ class StreamEnd(Object, frozen=True):
     peer: str = ""
 
 
-#: A node's answer to an order with a lower sequence than its job has. Leaders recognize the text, so it must stay.
-HAS_LATER_ORDER = "this node has a later order for the operation"
-
-
 class JobOrder(Object, frozen=True):
     """The leader's order for a node to run a job and to report its progress. A job is the node's part in work on
     volumes, usually in one step of a long operation such as a backup or a move.
@@ -147,7 +157,13 @@ class NodeJobStatus(Object, frozen=True):
     error: str = ""
     #: The ``code`` of the ``PyswarmError``.
     error_code: str = ""
+    noted_causes: tuple[ErrorCause, ...] = ()
     done_bytes: int = 0
     total_bytes: int = 0
     #: What the job is waiting for, in words for the user that follow "waiting for".
     waits_for: str = ""
+
+    @property
+    def causes(self) -> tuple[ErrorCause, ...]:
+        """What ``error`` says."""
+        return self.noted_causes or older_texts.error_causes(self.error)

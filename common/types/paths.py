@@ -4,6 +4,7 @@ A swarm of 1,000 hosts has a million pairs but only a few kinds of path. So each
 one byte: the kind's position in that list, counted from 1, or 0 if there is no result.
 """
 
+from pyswarm.common import older_texts
 from pyswarm.common.types.base import Object
 from pyswarm.common.types.conntrack import ConntrackUsage
 
@@ -17,6 +18,12 @@ class PathKind(Object, frozen=True, omit_defaults=False):
 
     transports: tuple[str, ...] = ()
     error: str = ""
+    noted_failing: tuple[str, ...] = ()
+
+    @property
+    def failing(self) -> tuple[str, ...]:
+        """The transports that ``error`` names. It need name none if all of them fail."""
+        return self.noted_failing or older_texts.failing_transports(self.error, self.transports)
 
 
 class HostNetwork(Object, frozen=True):

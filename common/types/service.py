@@ -5,6 +5,8 @@ from typing import Annotated
 
 import msgspec
 
+from pyswarm.common import older_texts
+from pyswarm.common.causes import UpdateFacts
 from pyswarm.common.types.base import EPOCH, Object, Since, Version
 from pyswarm.common.types.container import ContainerSpec, Driver, HostOptions
 from pyswarm.common.types.domain import Domain, DomainOptions, DomainTarget
@@ -354,6 +356,12 @@ class UpdateStatus(Object, frozen=True):
     started_at: datetime | None = None
     completed_at: datetime | None = None
     message: str = ""
+    noted_facts: Annotated[UpdateFacts | None, Since(9, is_cause=True)] = None
+
+    @property
+    def facts(self) -> UpdateFacts:
+        """What the message says."""
+        return self.noted_facts or older_texts.update_facts(self.state, self.message)
 
 
 class ScheduleStatus(Object, frozen=True):

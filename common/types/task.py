@@ -2,8 +2,12 @@
 
 from datetime import datetime
 from enum import StrEnum
-from typing import Annotated, ClassVar, Final
+from typing import Annotated, Final
 
+from msgspec.structs import replace
+
+from pyswarm.common import older_texts
+from pyswarm.common.causes import MESSAGE_CAUSES, Caused, DecisionCause, TaskCause, caused
 from pyswarm.common.types.base import EPOCH, Object, Since, Version
 from pyswarm.common.types.container import Driver
 from pyswarm.common.types.domain import Domain, DomainTarget
@@ -81,14 +85,10 @@ class ContainerTraits(Object, frozen=True):
 
 
 class TaskStatus(Object, frozen=True):
-    """The last observed status of a task. ``message`` is for people; ``err`` is why the task waits or failed."""
+    """The last observed status of a task. ``message`` is for people; ``err`` is why the task waits or failed.
 
-    # These begin a message. Unlike new fields, they are stored by managers of every release and shown by Docker's
-    # clients.
-    PAUSED: ClassVar[str] = "paused"
-    #: For a user's standalone container, which keeps its address while it is stopped.
-    STOPPED: ClassVar[str] = "stopped"
-    INTERRUPTED: ClassVar[str] = "interrupted: "
+    Change these texts with ``with_message`` and ``with_error``, which also replace their causes.
+    """
 
     timestamp: datetime = EPOCH
     state: TaskState = TaskState.NEW
@@ -115,6 +115,22 @@ class TaskStatus(Object, frozen=True):
     declared_paths: Annotated[tuple[str, ...] | None, Since(6)] = None
     #: Whether the task of a Compose project was ever seen to listen on one of its service's ports.
     has_listened: Annotated[bool, Since(8)] = False
+    noted_causes: Annotated[tuple[TaskCause, ...], Since(9, is_cause=True)] = ()
+
+    @property
+    def causes(self) -> tuple[TaskCause, ...]:
+        """What the message and the error say."""
+        return self.noted_causes or older_texts.task_causes(self.message, self.err)
+
+    def with_message(self, message: str, *causes: TaskCause) -> "TaskStatus":
+        """Returns the status with another message, and with that message's causes."""
+        of_error = (cause for cause in self.causes if cause not in MESSAGE_CAUSES)
+        return replace(self, message=message, noted_causes=(*causes, *of_error))
+
+    def with_error(self, error: str, *causes: TaskCause) -> "TaskStatus":
+        """Returns the status with another error, and with that error's causes."""
+        of_message = (cause for cause in self.causes if cause in MESSAGE_CAUSES)
+        return replace(self, err=error, noted_causes=(*of_message, *causes))
 
     @property
     def has_process(self) -> bool:
@@ -127,7 +143,7 @@ class TaskStatus(Object, frozen=True):
     @property
     def is_paused(self) -> bool:
         """Whether the task's container is paused."""
-        return self.state is TaskState.RUNNING and self.message.startswith(self.PAUSED)
+        return self.state is TaskState.RUNNING and TaskCause.PAUSED in self.causes
 
     @property
     def can_serve(self) -> bool:
@@ -139,14 +155,14 @@ class TaskStatus(Object, frozen=True):
         """Whether the standalone container that this task stands for is stopped. Such a task runs nothing, and
         only holds the address of a user's container on an overlay network.
         """
-        return self.state is TaskState.RUNNING and self.message.startswith(self.STOPPED)
+        return self.state is TaskState.RUNNING and TaskCause.STOPPED in self.causes
 
     @property
     def was_interrupted(self) -> bool:
         """Whether the task failed because a user or the engine stopped its container, or because the container was
         disconnected from one of its networks.
         """
-        return self.state is TaskState.FAILED and self.message.startswith(self.INTERRUPTED)
+        return self.state is TaskState.FAILED and TaskCause.INTERRUPTED in self.causes
 
 
 class TaskNetwork(Object, frozen=True):
@@ -172,6 +188,13 @@ class TaskEvent(Object, frozen=True):
     detail: str = ""
     #: The service's ``spec_version`` at that time.
     spec_version: int = 0
+    #: Set only for a placement, as the task itself has the causes of its creation and of its stop.
+    noted_cause: Annotated[DecisionCause | None, Since(9, is_cause=True)] = None
+
+    @property
+    def cause(self) -> DecisionCause | None:
+        """What ``why`` says."""
+        return self.noted_cause or older_texts.decision_cause(self.why)
 
 
 class PastFailure(Object, frozen=True):
@@ -207,7 +230,7 @@ class Task(Object, frozen=True):
     ports: tuple[PortConfig, ...] = ()
     #: The network on which the routing mesh reached its service when the task was created, if any.
     mesh_network_id: str = ""
-    #: Why the task was created.
+    #: Why the task was created: words, or a keyword (``scale``, ``restart``, ``update`` or ``rebalance``).
     reason: str = ""
     #: Why the task was told to end.
     stop_reason: str = ""
@@ -249,6 +272,23 @@ class Task(Object, frozen=True):
     may_start_slowly: Annotated[bool, Since(8)] = False
     #: The last tasks of its slot that have failed in a row before it, the newest first.
     past_failures: Annotated[tuple[PastFailure, ...], Since(8)] = ()
+    noted_cause: Annotated[DecisionCause | None, Since(9, is_cause=True)] = None
+    noted_stop_cause: Annotated[DecisionCause | None, Since(9, is_cause=True)] = None
+
+    @property
+    def cause(self) -> DecisionCause | None:
+        """What ``reason`` says, unless it is one of the keywords, such as ``restart``."""
+        return self.noted_cause or older_texts.decision_cause(self.reason)
+
+    @property
+    def stop_cause(self) -> DecisionCause | None:
+        """What ``stop_reason`` says."""
+        return self.noted_stop_cause or older_texts.decision_cause(self.stop_reason)
+
+    def with_stop_reason(self, reason: str | Caused[DecisionCause]) -> "Task":
+        """Returns the task with another stop reason, and with that reason's cause."""
+        text, cause = caused(reason)
+        return replace(self, stop_reason=text, noted_stop_cause=cause)
 
     @property
     def network_task_id(self) -> str:

@@ -15,6 +15,7 @@ from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.x509.oid import NameOID
 
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.election_times import LONGEST_ELECTION_S
 from pyswarm.common.errors import (
@@ -125,7 +126,8 @@ class JoinPort:
             if status == 404 and refusal is None and feature:
                 raise FailedPrecondition(
                     f"{feature} needs a newer release of pyswarm on every node: "
-                    f"upgrade the manager at {endpoint.rpartition(':')[0]}"
+                    f"upgrade the manager at {endpoint.rpartition(':')[0]}",
+                    ErrorCause.RELEASE_TOO_OLD,
                 )
             waiting = refusal is not None and refusal.code in ("not_leader", "unavailable", "outcome_unknown")
             if refusal is None or not waiting or asyncio.get_running_loop().time() > deadline:

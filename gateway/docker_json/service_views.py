@@ -6,6 +6,7 @@ import msgspec
 from msgspec.structs import replace
 
 from pyswarm.common.docker.secret_versions import file_of, number_of, split_name
+from pyswarm.common.services.update_messages import facts_json
 from pyswarm.common.types import (
     SECOND_NS,
     ContainerSpec,
@@ -197,6 +198,8 @@ def service(obj: Service, status: Json | None = None, defaults: bool = False) ->
         view["PreviousSpec"] = service_spec(obj.previous_spec, defaults)
     if obj.update_status is not None:
         view["UpdateStatus"] = plain(obj.update_status)
+        if facts := facts_json(obj.update_status.facts):
+            view["UpdateStatus"][EXTRAS] = facts
     # Clients tell jobs from services by this field.
     if obj.job_status is not None:
         view["JobStatus"] = {
@@ -303,6 +306,8 @@ def _task_status(obj: TaskStatus) -> Json:
     }
     if obj.err:
         status["Err"] = obj.err
+    if causes := obj.causes:
+        status[EXTRAS] = {"Causes": [cause.value for cause in causes]}
     if obj.container_status is not None:
         container = obj.container_status
         status["ContainerStatus"] = {
@@ -321,6 +326,7 @@ def _explanation(obj: Task) -> Json:
     for name, text in (
         ("Reason", obj.reason),
         ("StopReason", obj.stop_reason),
+        ("StopCause", obj.stop_cause and obj.stop_cause.value),
         ("WaitingFor", obj.waiting_for),
     ):
         if text:

@@ -11,6 +11,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import asdict, replace
 
+from pyswarm.common.compatibility.formats import without_causes
 from pyswarm.common.docker.encrypted_option import ENCRYPTED_OPTION, asks_encryption
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.nodes.public_addrs import is_public_addr, public_addrs
@@ -46,8 +47,10 @@ _NO_HISTORY = FileHistory()
 
 
 def plain(obj: Object) -> Json:
-    """Returns the fields of ``obj`` that differ from their defaults, as JSON with Docker's field names."""
-    return msgspec.to_builtins(obj)  # type: ignore[no-any-return]
+    """Returns the fields of ``obj`` that differ from their defaults, as JSON with Docker's field names. The
+    causes of texts are left out, because they are not always stored.
+    """
+    return msgspec.to_builtins(without_causes(obj))  # type: ignore[no-any-return]
 
 
 def extras(obj: Object) -> Json:
@@ -259,6 +262,8 @@ def node(obj: Node, tls_info: Json) -> Json:
     message = obj.status.message or "; ".join(filter(None, (description.engine_error, description.role_error)))
     if message:
         view["Status"]["Message"] = message
+    if cause := obj.status.cause if obj.status.message else description.engine_cause:
+        view["Status"][EXTRAS] = {"Cause": cause.value}
     if addrs := public_addrs(obj):
         view["Description"]["PublicAddrs"] = addrs  # not in Docker's API
     if obj.data_path_addr:

@@ -78,7 +78,7 @@ async def _verify_credentials(backend: Backend, registry: str, given: _Credentia
     except TimeoutError as exc:
         raise Unavailable(f"the registry {registry} has not answered for {ANSWER_LIMIT_S:g} s") from exc
     except EngineErrorResponse as exc:
-        if "x509: " not in str(exc):
+        if not exc.is_about_certificate:
             raise
         advice = f"every host needs the registry's CA in /etc/docker/certs.d/{registry}/ca.crt"
         raise EngineErrorResponse(exc.http_status, f"{exc}; {advice}") from exc

@@ -61,7 +61,10 @@ async def check(request: web.Request) -> web.Response:
         services=[encode_spec(spec) for spec in services],
     )
     reply = await control.call(calls.CHECK_STACK, asked)
-    return json_response({"Kind": reply.kind, "Name": reply.name, "Message": reply.error} if reply.kind else {})
+    refusal = {"Kind": reply.kind, "Name": reply.name, "Message": reply.error}
+    if reply.holder:
+        refusal["Holder"] = reply.holder
+    return json_response(refusal if reply.kind else {})
 
 
 async def compare(request: web.Request) -> web.Response:

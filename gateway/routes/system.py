@@ -18,6 +18,7 @@ from pyswarm.gateway import versions
 from pyswarm.gateway.backend import ASKED, BACKEND, OFFERED, Backend, Route, flag, json_response
 from pyswarm.gateway.docker_json import views
 from pyswarm.gateway.docker_json.certificates import ShownCertificates
+from pyswarm.gateway.engine import is_bridge_warning
 from pyswarm.gateway.versions import Api
 
 #: How long ``/info`` waits for each attempt to read the cluster; a second attempt reads this manager's own copy of
@@ -29,7 +30,6 @@ _TWO_MANAGERS = (
 #: The sysctls for filtering bridged traffic, which exist if the kernel module is loaded. A node then turns them
 #: off globally, and on for each bridge that is not an overlay's. The engine does not know that, and warns.
 BRIDGE_SETTINGS = Path("/proc/sys/net/bridge")
-_BRIDGE_WARNING = "WARNING: bridge-nf-call-"
 
 
 async def ping(request: web.Request) -> web.Response:
@@ -88,7 +88,7 @@ async def info(request: web.Request) -> web.Response:
         _engine_info(backend, node, request[ASKED]), _swarm_info(backend, node, stale=flag(request, "stale"))
     )
     if node.local_state != "inactive" and BRIDGE_SETTINGS.exists():
-        engine["Warnings"] = [w for w in engine.get("Warnings") or () if not w.startswith(_BRIDGE_WARNING)] or None
+        engine["Warnings"] = [w for w in engine.get("Warnings") or () if not is_bridge_warning(w)] or None
     if swarm.get("Managers") == 2:
         engine["Warnings"] = [*(engine.get("Warnings") or []), _TWO_MANAGERS]
     return json_response({**engine, "Swarm": swarm})

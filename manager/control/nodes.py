@@ -79,6 +79,10 @@ class RaftMembers(Protocol):
         """Returns a message that says why there is no leader now."""
         ...
 
+    def why_no_leader(self) -> str:
+        """Returns the reason in that message alone."""
+        ...
+
 
 class _DataOnNode(NamedTuple):
     """The data that becomes unreachable if a node is removed. The texts are lists for messages, and may be

@@ -2,11 +2,11 @@
 
 from typing import TypeVar
 
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.compatibility.formats import decode_spec
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.types import Object
-from pyswarm.manager.consensus.leading.forward import UNREADABLE
 from pyswarm.manager.consensus.state.entry import SCHEMA
 
 S = TypeVar("S", bound=Object)
@@ -19,4 +19,4 @@ def decoded(data: bytes, kind: type[S]) -> S:
     try:
         return decode_spec(data, kind, SCHEMA)
     except UNREADABLE_DATA as exc:
-        raise InvalidArgument(f"{UNREADABLE}: {exc}") from exc
+        raise InvalidArgument(f"the spec cannot be read: {exc}", ErrorCause.UNREADABLE_SPEC) from exc

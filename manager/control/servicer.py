@@ -128,6 +128,7 @@ class ControlServicer:
         self._has_replayed = has_replayed
         self._replay_deadline_s = clock.monotonic() + REPLAY_TIMEOUT_S
         no_leader = managers.no_leader if managers is not None else lambda: NO_LEADER
+        why_no_leader = managers.why_no_leader if managers is not None else no_leader
         self._leader = LeaderCalls(raft, identity, clock, no_leader)
         self._node_id = identity.node_id
         self._trail = AuditTrail(store, clock)
@@ -177,7 +178,7 @@ class ControlServicer:
             ServiceControl(store, clock, queries, mounted, image_copies),
             ServiceLifecycle(store, clock, queries),
             StackComparison(store, raft, image_copies),
-            StatusControl(store, raft, self._leader, status, queries),
+            StatusControl(store, raft, self._leader, status, queries, why_no_leader),
             trash,
             UndeleteControl(store, clock, queries, trash, volumes),
             UnsentData(store, raft, queries),

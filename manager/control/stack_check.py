@@ -66,6 +66,8 @@ class StackRefusal(NamedTuple):
     kind: str
     name: str
     error: str
+    #: The service that has a port or an address which this part needs.
+    holder: str = ""
 
 
 class StackCheck:
@@ -133,7 +135,7 @@ class StackCheck:
             except PyswarmError as exc:
                 if exc.retryable:
                     raise  # another manager leads by now, or will
-                return StackRefusal(kind, name, str(exc))
+                return StackRefusal(kind, name, str(exc), exc.holder)
         known = callers_view(self._store.view).services
         refused = await self._mounted.refused((spec, known.by_name(spec.name)) for spec in services)
         return StackRefusal("service", refused[0].name, str(refused[1])) if refused else None

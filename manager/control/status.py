@@ -3,6 +3,7 @@ diagnostic reports.
 """
 
 import asyncio
+from collections.abc import Callable
 from functools import partial
 
 from pyswarm.common.errors import FailedPrecondition, Leaderless, NotLeader, PermissionDenied, PyswarmError
@@ -10,7 +11,7 @@ from pyswarm.common.nodes import host_report
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.manager.access.users import require_caller
 from pyswarm.manager.access.users.advice import advice_for_user
-from pyswarm.manager.consensus.leading.forward import NO_LEADER, LeaderCalls
+from pyswarm.manager.consensus.leading.forward import LeaderCalls
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store
 from pyswarm.manager.control.handler_table import HandlerContext, handles
@@ -36,12 +37,14 @@ class StatusControl:
         leader: LeaderCalls,
         status: StatusCollector,
         queries: QueryBroker,
+        why_no_leader: Callable[[], str],
     ) -> None:
         self._store = store
         self._raft = raft
         self._leader = leader
         self._status = status
         self._queries = queries
+        self._why_no_leader = why_no_leader
 
     @handles(calls.GET_HOST_REPORT)
     async def host_report(self, request: pb.HostReportRequest, _context: HandlerContext) -> pb.HostReport:
@@ -81,6 +84,6 @@ class StatusControl:
             # That is the error of a leader whose release does not know the call.
             cause, is_outdated = str(exc), isinstance(exc, FailedPrecondition)
         if not self._status.has_leader():
-            cause = self._leader.no_leader().removesuffix(f". {NO_LEADER}").removeprefix("no leader: ")
+            cause = self._why_no_leader()
         status = await self._status.stale(caller, cause, is_outdated=is_outdated)
         return object_reply(advice_for_user(caller, status))

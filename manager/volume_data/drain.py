@@ -10,6 +10,7 @@ from collections.abc import Sequence
 import msgspec
 from msgspec.structs import replace
 
+from pyswarm.common.causes import Stage
 from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import Node, NodeAvailability, Volume
@@ -161,7 +162,7 @@ def _another_target(view: View, group: Group, failed: Operation, tried: Sequence
     error.
     """
     error = _failure_of(failed)
-    if not failed.error or failed.step != move.PREPARING:
+    if not failed.error or failed.stage is not Stage.PREPARING_TARGET:
         raise error
     try:
         return best_target(view, group, tried)

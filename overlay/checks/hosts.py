@@ -121,7 +121,7 @@ def probed_paths(results: Iterable[ProbeResult], state: OverlayState) -> ProbedP
     kinds: dict[PathKind, int] = {}
     for result in results:
         if (node := state.nodes.get(result.node_id)) is not None and node.mesh_index:
-            kind = PathKind(tuple(probe.name for probe in result.transports), result.error)
+            kind = _kind_of(result)
             to[node.mesh_index] = kind_number(kinds, kind)
     return ProbedPaths(tuple(kinds), bytes(to))
 
@@ -198,3 +198,9 @@ def oversized(networks: Iterable[LocalNetwork], underlay: Underlay, transports: 
                 "recreate the network"
             )
             yield Finding("mtu", FAILED, text, network.name, repaired=False)
+
+
+def _kind_of(result: ProbeResult) -> PathKind:
+    names = tuple(probe.name for probe in result.transports)
+    failing = tuple(probe.name for probe in result.transports if not probe.ok)
+    return PathKind(names, result.error, failing if failing != names else ())

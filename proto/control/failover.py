@@ -7,6 +7,7 @@ from collections.abc import Sequence
 import grpc
 import grpc.aio
 
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.errors import (
     ONLY_A_WORKER,
     NotAManager,
@@ -14,13 +15,14 @@ from pyswarm.common.errors import (
     PermissionDenied,
     PyswarmError,
     Unavailable,
+    causes_of,
 )
 from pyswarm.common.runtime.clock import Clock, SystemClock
 from pyswarm.common.security.origin import origin_metadata
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.proto.control.calls import Call, Reply, Request
 from pyswarm.proto.control.streams import control_calls
-from pyswarm.proto.errors import answered, error_from_rpc, role_refusal, was_never_sent
+from pyswarm.proto.errors import answered, error_from_rpc, was_never_sent
 from pyswarm.proto.multiplex.caller import ServiceCalls
 
 #: How long a call is retried at most while no manager can be reached. The time is meant to be enough for the
@@ -71,7 +73,7 @@ class ManagerCalls:
                     )
                     return reply
                 except grpc.aio.AioRpcError as exc:
-                    failure = _for_user(error_from_rpc(exc, addr), call.name)
+                    failure = _for_user(error_from_rpc(exc, addr))
                     if answered(exc) or (call.fails_over and exc.code() is grpc.StatusCode.DEADLINE_EXCEEDED):
                         raise failure from exc
                     if not was_never_sent(exc) and not call.fails_over:
@@ -89,10 +91,10 @@ class ManagerCalls:
         return calls
 
 
-def _for_user(error: PyswarmError, method: str) -> PyswarmError:
-    """Returns NotAManager if ``error`` says that a worker may not call ``method``, and otherwise ``error`` itself.
+def _for_user(error: PyswarmError) -> PyswarmError:
+    """Returns NotAManager if ``error`` says that a worker may not make the call, and otherwise ``error`` itself.
     Such a refusal means that this node was demoted and does not know it yet.
     """
-    if isinstance(error, PermissionDenied) and str(error) == role_refusal("worker", method):
+    if isinstance(error, PermissionDenied) and ErrorCause.CALLER_IS_WORKER in causes_of(error):
         return NotAManager(ONLY_A_WORKER)
     return error

@@ -281,14 +281,16 @@ class CheckStackRequest(_message.Message):
     def __init__(self, removed: _Optional[_Iterable[str]] = ..., networks: _Optional[_Iterable[bytes]] = ..., services: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class CheckStackReply(_message.Message):
-    __slots__ = ("kind", "name", "error")
+    __slots__ = ("kind", "name", "error", "holder")
     KIND_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
+    HOLDER_FIELD_NUMBER: _ClassVar[int]
     kind: str
     name: str
     error: str
-    def __init__(self, kind: _Optional[str] = ..., name: _Optional[str] = ..., error: _Optional[str] = ...) -> None: ...
+    holder: str
+    def __init__(self, kind: _Optional[str] = ..., name: _Optional[str] = ..., error: _Optional[str] = ..., holder: _Optional[str] = ...) -> None: ...
 
 class FindHostsRequest(_message.Message):
     __slots__ = ("query",)

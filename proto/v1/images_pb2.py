@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1dpyswarm/proto/v1/images.proto\x12\npyswarm.v1\"C\n\x14\x44\x65scribeImageRequest\x12\r\n\x05image\x18\x01 \x01(\t\x12\x0f\n\x07task_id\x18\x02 \x01(\t\x12\x0b\n\x03key\x18\x03 \x01(\t\"\x17\n\x08ImageKey\x12\x0b\n\x03key\x18\x01 \x01(\t\".\n\x0e\x44\x65scribedLayer\x12\x0e\n\x06\x64igest\x18\x01 \x01(\t\x12\x0c\n\x04size\x18\x02 \x01(\x04\"\x7f\n\x10ImageDescription\x12\x0c\n\x04\x62usy\x18\x01 \x01(\x08\x12\x0b\n\x03key\x18\x02 \x01(\t\x12\x15\n\rconfiguration\x18\x03 \x01(\x0c\x12*\n\x06layers\x18\x04 \x03(\x0b\x32\x1a.pyswarm.v1.DescribedLayer\x12\r\n\x05giver\x18\x05 \x01(\t\"?\n\x10ReadLayerRequest\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x0e\n\x06\x64igest\x18\x02 \x01(\t\x12\x0e\n\x06offset\x18\x03 \x01(\x04\"\x19\n\tLayerData\x12\x0c\n\x04\x64\x61ta\x18\x01 \x01(\x0c\"\xc6\x01\n\tGivenData\x12\x10\n\x08order_id\x18\x01 \x01(\t\x12\x0f\n\x07\x63ontent\x18\x02 \x01(\x0c\x12\r\n\x05layer\x18\x03 \x01(\t\x12\x0c\n\x04\x64\x61ta\x18\x04 \x01(\x0c\x12\x15\n\rconfiguration\x18\x05 \x01(\x0c\x12\x0f\n\x07\x66\x61ilure\x18\x06 \x01(\t\x12\x14\n\x0c\x66\x61ilure_code\x18\x07 \x01(\t\x12\x0b\n\x03\x65nd\x18\x08 \x01(\x08\x12\x0c\n\x04peer\x18\t \x01(\t\x12\x0f\n\x07service\x18\n \x01(\t\x12\x0f\n\x07request\x18\x0b \x01(\x0c\"a\n\x0cReturnedData\x12\x0f\n\x07\x64igests\x18\x01 \x03(\t\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\x12\x0b\n\x03\x65nd\x18\x03 \x01(\x08\x12\x0f\n\x07\x66\x61ilure\x18\x04 \x01(\t\x12\x14\n\x0c\x66\x61ilure_code\x18\x05 \x01(\t\"3\n\tHeldImage\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0b\n\x03key\x18\x02 \x01(\t\x12\r\n\x05names\x18\x03 \x03(\t\"O\n\x13NeededImagesRequest\x12%\n\x06images\x18\x01 \x03(\x0b\x32\x15.pyswarm.v1.HeldImage\x12\x11\n\tlast_copy\x18\x02 \x01(\x08\"y\n\x0cNeededImages\x12\x38\n\x08services\x18\x01 \x03(\x0b\x32&.pyswarm.v1.NeededImages.ServicesEntry\x1a/\n\rServicesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x32\xd4\x02\n\x06Images\x12J\n\x08\x44\x65scribe\x12 .pyswarm.v1.DescribeImageRequest\x1a\x1c.pyswarm.v1.ImageDescription\x12=\n\x03Key\x12 .pyswarm.v1.DescribeImageRequest\x1a\x14.pyswarm.v1.ImageKey\x12=\n\x04Read\x12\x1c.pyswarm.v1.ReadLayerRequest\x1a\x15.pyswarm.v1.LayerData0\x01\x12;\n\x04Give\x12\x15.pyswarm.v1.GivenData\x1a\x18.pyswarm.v1.ReturnedData(\x01\x30\x01\x12\x43\n\x06Needed\x12\x1f.pyswarm.v1.NeededImagesRequest\x1a\x18.pyswarm.v1.NeededImagesb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1dpyswarm/proto/v1/images.proto\x12\npyswarm.v1\"C\n\x14\x44\x65scribeImageRequest\x12\r\n\x05image\x18\x01 \x01(\t\x12\x0f\n\x07task_id\x18\x02 \x01(\t\x12\x0b\n\x03key\x18\x03 \x01(\t\"\x17\n\x08ImageKey\x12\x0b\n\x03key\x18\x01 \x01(\t\".\n\x0e\x44\x65scribedLayer\x12\x0e\n\x06\x64igest\x18\x01 \x01(\t\x12\x0c\n\x04size\x18\x02 \x01(\x04\"\x7f\n\x10ImageDescription\x12\x0c\n\x04\x62usy\x18\x01 \x01(\x08\x12\x0b\n\x03key\x18\x02 \x01(\t\x12\x15\n\rconfiguration\x18\x03 \x01(\x0c\x12*\n\x06layers\x18\x04 \x03(\x0b\x32\x1a.pyswarm.v1.DescribedLayer\x12\r\n\x05giver\x18\x05 \x01(\t\"?\n\x10ReadLayerRequest\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x0e\n\x06\x64igest\x18\x02 \x01(\t\x12\x0e\n\x06offset\x18\x03 \x01(\x04\"\x19\n\tLayerData\x12\x0c\n\x04\x64\x61ta\x18\x01 \x01(\x0c\"\xde\x01\n\tGivenData\x12\x10\n\x08order_id\x18\x01 \x01(\t\x12\x0f\n\x07\x63ontent\x18\x02 \x01(\x0c\x12\r\n\x05layer\x18\x03 \x01(\t\x12\x0c\n\x04\x64\x61ta\x18\x04 \x01(\x0c\x12\x15\n\rconfiguration\x18\x05 \x01(\x0c\x12\x0f\n\x07\x66\x61ilure\x18\x06 \x01(\t\x12\x14\n\x0c\x66\x61ilure_code\x18\x07 \x01(\t\x12\x0b\n\x03\x65nd\x18\x08 \x01(\x08\x12\x0c\n\x04peer\x18\t \x01(\t\x12\x0f\n\x07service\x18\n \x01(\t\x12\x0f\n\x07request\x18\x0b \x01(\x0c\x12\x16\n\x0e\x66\x61ilure_causes\x18\x0c \x01(\t\"y\n\x0cReturnedData\x12\x0f\n\x07\x64igests\x18\x01 \x03(\t\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\x12\x0b\n\x03\x65nd\x18\x03 \x01(\x08\x12\x0f\n\x07\x66\x61ilure\x18\x04 \x01(\t\x12\x14\n\x0c\x66\x61ilure_code\x18\x05 \x01(\t\x12\x16\n\x0e\x66\x61ilure_causes\x18\x06 \x01(\t\"3\n\tHeldImage\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0b\n\x03key\x18\x02 \x01(\t\x12\r\n\x05names\x18\x03 \x03(\t\"O\n\x13NeededImagesRequest\x12%\n\x06images\x18\x01 \x03(\x0b\x32\x15.pyswarm.v1.HeldImage\x12\x11\n\tlast_copy\x18\x02 \x01(\x08\"y\n\x0cNeededImages\x12\x38\n\x08services\x18\x01 \x03(\x0b\x32&.pyswarm.v1.NeededImages.ServicesEntry\x1a/\n\rServicesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x32\xd4\x02\n\x06Images\x12J\n\x08\x44\x65scribe\x12 .pyswarm.v1.DescribeImageRequest\x1a\x1c.pyswarm.v1.ImageDescription\x12=\n\x03Key\x12 .pyswarm.v1.DescribeImageRequest\x1a\x14.pyswarm.v1.ImageKey\x12=\n\x04Read\x12\x1c.pyswarm.v1.ReadLayerRequest\x1a\x15.pyswarm.v1.LayerData0\x01\x12;\n\x04Give\x12\x15.pyswarm.v1.GivenData\x1a\x18.pyswarm.v1.ReturnedData(\x01\x30\x01\x12\x43\n\x06Needed\x12\x1f.pyswarm.v1.NeededImagesRequest\x1a\x18.pyswarm.v1.NeededImagesb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -46,17 +46,17 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_LAYERDATA']._serialized_start=381
   _globals['_LAYERDATA']._serialized_end=406
   _globals['_GIVENDATA']._serialized_start=409
-  _globals['_GIVENDATA']._serialized_end=607
-  _globals['_RETURNEDDATA']._serialized_start=609
-  _globals['_RETURNEDDATA']._serialized_end=706
-  _globals['_HELDIMAGE']._serialized_start=708
-  _globals['_HELDIMAGE']._serialized_end=759
-  _globals['_NEEDEDIMAGESREQUEST']._serialized_start=761
-  _globals['_NEEDEDIMAGESREQUEST']._serialized_end=840
-  _globals['_NEEDEDIMAGES']._serialized_start=842
-  _globals['_NEEDEDIMAGES']._serialized_end=963
-  _globals['_NEEDEDIMAGES_SERVICESENTRY']._serialized_start=916
-  _globals['_NEEDEDIMAGES_SERVICESENTRY']._serialized_end=963
-  _globals['_IMAGES']._serialized_start=966
-  _globals['_IMAGES']._serialized_end=1306
+  _globals['_GIVENDATA']._serialized_end=631
+  _globals['_RETURNEDDATA']._serialized_start=633
+  _globals['_RETURNEDDATA']._serialized_end=754
+  _globals['_HELDIMAGE']._serialized_start=756
+  _globals['_HELDIMAGE']._serialized_end=807
+  _globals['_NEEDEDIMAGESREQUEST']._serialized_start=809
+  _globals['_NEEDEDIMAGESREQUEST']._serialized_end=888
+  _globals['_NEEDEDIMAGES']._serialized_start=890
+  _globals['_NEEDEDIMAGES']._serialized_end=1011
+  _globals['_NEEDEDIMAGES_SERVICESENTRY']._serialized_start=964
+  _globals['_NEEDEDIMAGES_SERVICESENTRY']._serialized_end=1011
+  _globals['_IMAGES']._serialized_start=1014
+  _globals['_IMAGES']._serialized_end=1354
 # @@protoc_insertion_point(module_scope)

@@ -61,7 +61,7 @@ class LayerData(_message.Message):
     def __init__(self, data: _Optional[bytes] = ...) -> None: ...
 
 class GivenData(_message.Message):
-    __slots__ = ("order_id", "content", "layer", "data", "configuration", "failure", "failure_code", "end", "peer", "service", "request")
+    __slots__ = ("order_id", "content", "layer", "data", "configuration", "failure", "failure_code", "end", "peer", "service", "request", "failure_causes")
     ORDER_ID_FIELD_NUMBER: _ClassVar[int]
     CONTENT_FIELD_NUMBER: _ClassVar[int]
     LAYER_FIELD_NUMBER: _ClassVar[int]
@@ -73,6 +73,7 @@ class GivenData(_message.Message):
     PEER_FIELD_NUMBER: _ClassVar[int]
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     REQUEST_FIELD_NUMBER: _ClassVar[int]
+    FAILURE_CAUSES_FIELD_NUMBER: _ClassVar[int]
     order_id: str
     content: bytes
     layer: str
@@ -84,21 +85,24 @@ class GivenData(_message.Message):
     peer: str
     service: str
     request: bytes
-    def __init__(self, order_id: _Optional[str] = ..., content: _Optional[bytes] = ..., layer: _Optional[str] = ..., data: _Optional[bytes] = ..., configuration: _Optional[bytes] = ..., failure: _Optional[str] = ..., failure_code: _Optional[str] = ..., end: _Optional[bool] = ..., peer: _Optional[str] = ..., service: _Optional[str] = ..., request: _Optional[bytes] = ...) -> None: ...
+    failure_causes: str
+    def __init__(self, order_id: _Optional[str] = ..., content: _Optional[bytes] = ..., layer: _Optional[str] = ..., data: _Optional[bytes] = ..., configuration: _Optional[bytes] = ..., failure: _Optional[str] = ..., failure_code: _Optional[str] = ..., end: _Optional[bool] = ..., peer: _Optional[str] = ..., service: _Optional[str] = ..., request: _Optional[bytes] = ..., failure_causes: _Optional[str] = ...) -> None: ...
 
 class ReturnedData(_message.Message):
-    __slots__ = ("digests", "data", "end", "failure", "failure_code")
+    __slots__ = ("digests", "data", "end", "failure", "failure_code", "failure_causes")
     DIGESTS_FIELD_NUMBER: _ClassVar[int]
     DATA_FIELD_NUMBER: _ClassVar[int]
     END_FIELD_NUMBER: _ClassVar[int]
     FAILURE_FIELD_NUMBER: _ClassVar[int]
     FAILURE_CODE_FIELD_NUMBER: _ClassVar[int]
+    FAILURE_CAUSES_FIELD_NUMBER: _ClassVar[int]
     digests: _containers.RepeatedScalarFieldContainer[str]
     data: bytes
     end: bool
     failure: str
     failure_code: str
-    def __init__(self, digests: _Optional[_Iterable[str]] = ..., data: _Optional[bytes] = ..., end: _Optional[bool] = ..., failure: _Optional[str] = ..., failure_code: _Optional[str] = ...) -> None: ...
+    failure_causes: str
+    def __init__(self, digests: _Optional[_Iterable[str]] = ..., data: _Optional[bytes] = ..., end: _Optional[bool] = ..., failure: _Optional[str] = ..., failure_code: _Optional[str] = ..., failure_causes: _Optional[str] = ...) -> None: ...
 
 class HeldImage(_message.Message):
     __slots__ = ("id", "key", "names")

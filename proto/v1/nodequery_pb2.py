@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n pyswarm/proto/v1/nodequery.proto\x12\npyswarm.v1\"(\n\x14ListenQueriesRequest\x12\x10\n\x08listener\x18\x01 \x01(\t\"3\n\tNodeQuery\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04kind\x18\x02 \x01(\t\x12\x0c\n\x04\x62ody\x18\x03 \x01(\x0c\"J\n\x0bQueryAnswer\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04\x62ody\x18\x02 \x01(\x0c\x12\r\n\x05\x65rror\x18\x03 \x01(\t\x12\x12\n\nerror_code\x18\x04 \x01(\t\"\x12\n\x10QueryAnswerReply2\x93\x01\n\x0bNodeQueries\x12\x43\n\x06Listen\x12 .pyswarm.v1.ListenQueriesRequest\x1a\x15.pyswarm.v1.NodeQuery0\x01\x12?\n\x06\x41nswer\x12\x17.pyswarm.v1.QueryAnswer\x1a\x1c.pyswarm.v1.QueryAnswerReplyb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n pyswarm/proto/v1/nodequery.proto\x12\npyswarm.v1\"(\n\x14ListenQueriesRequest\x12\x10\n\x08listener\x18\x01 \x01(\t\"3\n\tNodeQuery\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04kind\x18\x02 \x01(\t\x12\x0c\n\x04\x62ody\x18\x03 \x01(\x0c\"`\n\x0bQueryAnswer\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04\x62ody\x18\x02 \x01(\x0c\x12\r\n\x05\x65rror\x18\x03 \x01(\t\x12\x12\n\nerror_code\x18\x04 \x01(\t\x12\x14\n\x0c\x65rror_causes\x18\x05 \x01(\t\"\x12\n\x10QueryAnswerReply2\x93\x01\n\x0bNodeQueries\x12\x43\n\x06Listen\x12 .pyswarm.v1.ListenQueriesRequest\x1a\x15.pyswarm.v1.NodeQuery0\x01\x12?\n\x06\x41nswer\x12\x17.pyswarm.v1.QueryAnswer\x1a\x1c.pyswarm.v1.QueryAnswerReplyb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -36,9 +36,9 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_NODEQUERY']._serialized_start=90
   _globals['_NODEQUERY']._serialized_end=141
   _globals['_QUERYANSWER']._serialized_start=143
-  _globals['_QUERYANSWER']._serialized_end=217
-  _globals['_QUERYANSWERREPLY']._serialized_start=219
-  _globals['_QUERYANSWERREPLY']._serialized_end=237
-  _globals['_NODEQUERIES']._serialized_start=240
-  _globals['_NODEQUERIES']._serialized_end=387
+  _globals['_QUERYANSWER']._serialized_end=239
+  _globals['_QUERYANSWERREPLY']._serialized_start=241
+  _globals['_QUERYANSWERREPLY']._serialized_end=259
+  _globals['_NODEQUERIES']._serialized_start=262
+  _globals['_NODEQUERIES']._serialized_end=409
 # @@protoc_insertion_point(module_scope)

@@ -21,16 +21,18 @@ class NodeQuery(_message.Message):
     def __init__(self, id: _Optional[str] = ..., kind: _Optional[str] = ..., body: _Optional[bytes] = ...) -> None: ...
 
 class QueryAnswer(_message.Message):
-    __slots__ = ("id", "body", "error", "error_code")
+    __slots__ = ("id", "body", "error", "error_code", "error_causes")
     ID_FIELD_NUMBER: _ClassVar[int]
     BODY_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
     ERROR_CODE_FIELD_NUMBER: _ClassVar[int]
+    ERROR_CAUSES_FIELD_NUMBER: _ClassVar[int]
     id: str
     body: bytes
     error: str
     error_code: str
-    def __init__(self, id: _Optional[str] = ..., body: _Optional[bytes] = ..., error: _Optional[str] = ..., error_code: _Optional[str] = ...) -> None: ...
+    error_causes: str
+    def __init__(self, id: _Optional[str] = ..., body: _Optional[bytes] = ..., error: _Optional[str] = ..., error_code: _Optional[str] = ..., error_causes: _Optional[str] = ...) -> None: ...
 
 class QueryAnswerReply(_message.Message):
     __slots__ = ()

@@ -10,7 +10,8 @@ from support.cluster import Cluster
 from support.env import wait_until
 from support.steps import step
 
-from pyswarm.manager.volume_data.operations import move
+from pyswarm.common.causes import Stage
+from pyswarm.manager.volume_data.operations.stages import words_of
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -28,13 +29,13 @@ CHECK = (
 KINDS = {"plain": "", "xfs": ",volume-opt=size=320M,volume-opt=fs=xfs", "btrfs": ",volume-opt=size=256M"}
 #: Whose daemon is killed at each step.
 VICTIMS = {
-    move.MEASURING: "leader",
-    move.PREPARING: "target",
-    move.COPYING: "source",
-    move.FINISHING: "target",
-    move.SWITCHING: "leader",
-    move.STARTING: "target",
-    move.REMOVING: "source",
+    words_of(Stage.MEASURING): "leader",
+    words_of(Stage.PREPARING_TARGET): "target",
+    words_of(Stage.COPYING): "source",
+    words_of(Stage.FINISHING): "target",
+    words_of(Stage.SWITCHING_TO_COPY): "leader",
+    words_of(Stage.STARTING_ON_TARGET): "target",
+    words_of(Stage.REMOVING_SOURCE): "source",
 }
 STEPS = tuple(VICTIMS)
 

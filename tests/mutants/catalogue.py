@@ -11,6 +11,7 @@ import of_backups
 import of_bad_objects_on_hosts
 import of_bad_objects_on_leaders
 import of_calls
+import of_causes
 import of_certificates
 import of_client
 import of_compose_keys
@@ -119,6 +120,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_backup_stores.MUTANTS,
     *of_bad_objects_on_leaders.MUTANTS,
     *of_calls.MUTANTS,
+    *of_causes.MUTANTS,
     *of_limits.MUTANTS,
     *of_agents.MUTANTS,
     *of_standbys.MUTANTS,

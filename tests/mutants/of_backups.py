@@ -24,7 +24,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "unmeasured-data-backed-up",
         "no automatic backup starts before the size of its data is known",
         "_why_left_out",
-        "        return _NOT_MEASURED\n",
+        "        return None\n",
         '        return ""\n',
         f"{_LARGE}::test_a_move_does_not_wait_without_end",
     ),

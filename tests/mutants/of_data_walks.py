@@ -45,8 +45,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "walk-move-without-last-round",
         "a move copies once more after its tasks have stopped",
         "_copy",
-        "advanced(op, FINISHING, next_round, stops=",
-        "advanced(op, SWITCHING, next_round, stops=",
+        "advanced(op, Stage.FINISHING, next_round, stops=",
+        "advanced(op, Stage.SWITCHING_TO_COPY, next_round, stops=",
         _WALKS,
     ),
     Mutant(

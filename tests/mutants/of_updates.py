@@ -245,7 +245,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "more-nodes-hold-up-an-update",
         "an update does not wait for tasks that replace none",
         "_passed_monitoring",
-        "        if slot.created is not None and slot.created.reason not in _NOT_AN_UPDATE:\n",
+        "        if slot.created is not None and slot.created.reason not in (*_NOT_AN_UPDATE, act.NODE_FITS):\n",
         "        if slot.created is not None:\n",
         f"{GLOBAL}::test_an_update_does_not_wait_for_the_first_task_of_another_node",
     ),

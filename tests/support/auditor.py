@@ -8,9 +8,9 @@ fine.
 from collections import Counter
 from typing import TypeVar
 
+from pyswarm.common.causes import DecisionCause
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.services.colocation import follows
-from pyswarm.common.services.stop_reasons import GROUP_ELSEWHERE, NETWORK_ENDED, SIDECAR_UNFIT
 from pyswarm.common.types import (
     SECOND_NS,
     Node,
@@ -35,6 +35,7 @@ from pyswarm.manager.tasks.scheduler.requirements import host_ports
 #: A slot: its service, and its number or, for a global service, its node.
 Key = tuple[str, int | str]
 TASKS_OF_A_SLOT = 2
+_STOPPED_FROM_OUTSIDE = (DecisionCause.VOLUME_ADOPTED, DecisionCause.GROUP_ELSEWHERE, DecisionCause.SIDECAR_UNFIT)
 
 
 class Auditor(StoreLoop):
@@ -127,12 +128,13 @@ class Auditor(StoreLoop):
             assert times <= 1 + self._left[key], f"updated to one version {times} times: {task}"
         elif task.reason == MADE_BY_REBALANCE:
             assert [t.id for t in self.active(key)] == [task.replaces], f"moves no single task: {task}"
-        elif task.reason.startswith("node ") and task.reason != act.NODE_FITS:
+        elif task.reason.startswith("node ") and task.cause is not DecisionCause.NODE_FITS:
             self._moved[key] += 1
             assert self._moved[key] <= self._left[key] + 1, f"moved, though it did not have to leave: {task}"
         else:
-            is_for_volume = task.reason == act.VOLUME_ADOPTED or task.reason.endswith(act.OF_ITS_VOLUME)
-            assert is_for_volume or task.reason in (act.SCALE, act.NODE_FITS, NETWORK_ENDED), task.reason
+            is_for_volume = task.cause is DecisionCause.VOLUME_ADOPTED or task.reason.endswith(act.OF_ITS_VOLUME)
+            is_new = task.reason == act.SCALE or task.cause is DecisionCause.NODE_FITS
+            assert is_for_volume or is_new or task.reason == act.NETWORK_ENDED, task.reason
             assert not self.active(key), f"made for a slot that has one: {task}"
 
     def _restarted(self, key: Key, task: Task, service: Service) -> None:
@@ -182,11 +184,11 @@ class Auditor(StoreLoop):
             assert self._slots_over(task), f"scaled down below what is asked for: {task}"
         elif why == act.SERVICE_REMOVED:
             assert task.service_id not in self.services
-        elif why == act.SERVICE_STOPPED:
+        elif task.stop_cause is DecisionCause.SERVICE_STOPPED:
             assert self.services[task.service_id].stopped is not None
-        elif why == act.ENDED or why.startswith(act.NOT_RESTARTED):
+        elif task.stop_cause in (DecisionCause.ENDED, DecisionCause.NOT_RESTARTED):
             assert task.status.state.ended, f"said to have ended, but did not: {task}"
-        elif why in (act.VOLUME_ADOPTED, GROUP_ELSEWHERE, NETWORK_ENDED, SIDECAR_UNFIT):
+        elif why == act.NETWORK_ENDED or task.stop_cause in _STOPPED_FROM_OUTSIDE:
             self._left[key] += 1
         elif not why.endswith(act.OF_ITS_VOLUME):
             assert why == act.NEXT_RUN, f"no reason to end: {task}"

@@ -7,6 +7,7 @@ import msgspec
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
+from pyswarm.common.causes import Stage
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.errors import FailedPrecondition
@@ -97,11 +98,11 @@ class Hosts(Swarm):
         volume = self.store.view.volumes.find(volume_id("node-h1", "data"))
         return await self.store.update(lambda tx: move.begin(tx, volume, tx.view.nodes.find(target)))
 
-    async def reach(self, op: Operation, step: str) -> None:
+    async def reach(self, op: Operation, step: Stage) -> None:
         for _ in range(600):
-            if self.store.view.operations.find(op.id).step == step:
+            if self.store.view.operations.find(op.id).stage is step:
                 return
-            await self.clock.advance(0.02 if step == move.STARTING and self.place() != "h1" else 0.1)
+            await self.clock.advance(0.02 if step == Stage.STARTING_ON_TARGET and self.place() != "h1" else 0.1)
         raise AssertionError(f"{step} was not reached")
 
     async def ended(self, op: Operation) -> Operation:

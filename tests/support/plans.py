@@ -4,6 +4,7 @@ from collections.abc import Iterable, Iterator
 
 import msgspec
 
+from pyswarm.common.causes import caused
 from pyswarm.common.types import (
     ContainerSpec,
     GlobalJob,
@@ -120,9 +121,11 @@ def summary(result: Plan) -> list[tuple[object, ...]]:
     for step in result.steps:
         for action in step.actions:
             if isinstance(action, CreateTask):
-                found.append(("create", action.slot or action.node_id, action.desired.value, action.reason))
+                found.append(
+                    ("create", action.slot or action.node_id, action.desired.value, caused(action.reason).text)
+                )
             elif isinstance(action, ChangeTask):
-                found.append(("change", action.task.id, action.desired.value, action.stop_reason))
+                found.append(("change", action.task.id, action.desired.value, caused(action.stop_reason).text))
             elif isinstance(action, SetUpdateStatus):
                 found.append(("status", action.status.state))
     return found

@@ -5,6 +5,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from pyswarm.common.causes import Caused, NodeCause
 from pyswarm.common.errors import PyswarmError, error_from_code
 from pyswarm.common.security.node_proof import NodeProof, sign_proof
 from pyswarm.common.types import Cluster, NodeState, Service, VolumeInfo, timestamp
@@ -22,6 +23,7 @@ from pyswarm.proto import queries
 from pyswarm.proto.queries import Query, decode_body, encode_body
 from pyswarm.proto.v1 import control_pb2 as pb
 from pyswarm.proto.v1.nodequery_pb2 import NodeQuery
+from support.causes import node_message
 from support.control_calls import CONTEXT
 from support.fake_engine import FakeEngine
 from support.feed_hosts import query_feed
@@ -114,14 +116,14 @@ class Hosts(Swarm):
         """Returns the signed proof of its identity that the old node's host would store if it left now."""
         return sign_proof(self.identity, timestamp(self.clock.now()))
 
-    async def lose(self, message: str = LEFT_MESSAGE) -> None:
+    async def lose(self, message: Caused[NodeCause] = LEFT_MESSAGE) -> None:
         """Destroys the old node's host, so that the node is down for good and never reports the end of its
         task.
         """
 
         def explain(tx: Transaction) -> None:
             node = tx.view.nodes.find(OLD)
-            tx.update(replace(node, status=replace(node.status, message=message)))
+            tx.update(replace(node, status=replace(node.status, **node_message(message))))
 
         await self.agents.lose(OLD)
         self.agents.destroy(OLD)

@@ -37,6 +37,7 @@ from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.manager.tasks.dispatcher.liveness import SILENT_MESSAGE
 from pyswarm.manager.tasks.orchestrator import actions
 from pyswarm.manager.volume_data.recovery.host_loss import LossPlanner
+from support.causes import node_message, stopped_for
 
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
 DAY_S = 24 * 3600
@@ -52,7 +53,7 @@ def node(name: str, *, is_down: bool = False, is_manager: bool = False, **descri
         id=name,
         spec=NodeSpec(role=NodeRole.MANAGER if is_manager else NodeRole.WORKER),
         description=NodeDescription(hostname=name, **description),
-        status=NodeStatus(state=state, message=message, addr="192.0.2.1", since=ago(60)),
+        status=NodeStatus(state=state, addr="192.0.2.1", since=ago(60), **node_message(message)),
         manager_status=ManagerStatus(addr="192.0.2.1:2377") if is_manager else None,
     )
 
@@ -102,7 +103,7 @@ def failed(of: Service, *, age_s: float, err: str = "task: non-zero exit (3)", o
         running_since=ago(age_s),
         ended_at=ago(age_s - 1),
     )
-    return task(of, status, age_s=age_s, on=on, desired_state=TaskState.SHUTDOWN, stop_reason=actions.ENDED)
+    return task(of, status, age_s=age_s, on=on, desired_state=TaskState.SHUTDOWN, **stopped_for(actions.ENDED))
 
 
 def crashing(of: Service, **failure: Any) -> list[Stored]:

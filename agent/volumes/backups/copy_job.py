@@ -8,7 +8,7 @@ from pyswarm.agent.volumes.backups.sources import BackupSources
 from pyswarm.agent.volumes.jobs import Job, Jobs
 from pyswarm.agent.volumes.stores import Repositories
 from pyswarm.common.backupstores.requests import Send, StoreRequest
-from pyswarm.common.errors import PyswarmError
+from pyswarm.common.errors import PyswarmError, causes_of
 from pyswarm.common.system.programs import require_program
 from pyswarm.common.types.backup import CopyOrder, CopyResult
 from pyswarm.proto import jobs as actions
@@ -33,7 +33,8 @@ class CopyJob:
         text of the first error if there was one.
         """
         order, program = job.request, require_program("restic")
-        originals, copies, error = {}, {}, ""
+        originals, copies = {}, {}
+        error: PyswarmError | None = None
         async with self._sources.scratch() as scratch:
 
             def restic(env: dict[str, str]) -> VolumeRepository:
@@ -52,7 +53,7 @@ class CopyJob:
                     copying = restic(env).copy_in(list(originals), is_large=order.is_large)
                     await target.guard(source.guard(copying))
             except PyswarmError as exc:
-                error = str(exc)
+                error = exc
             # The copies are listed even after an error, so that no snapshot stays without a record.
             if originals:
                 try:
@@ -60,9 +61,9 @@ class CopyJob:
                         found = await target.guard(restic(target.env).origins())
                     copies = {origin: snapshot_id for snapshot_id, origin in found.items()}
                 except PyswarmError as exc:
-                    error = error or str(exc)
+                    error = error or exc
         copy_ids = {source_id: copies[origin] for source_id, origin in originals.items() if origin in copies}
-        return CopyResult(copy_ids, error)
+        return CopyResult(copy_ids, str(error), causes_of(error)) if error else CopyResult(copy_ids)
 
 
 def _with_progress(progress: Callable[[int], None], send: Send) -> Send:

@@ -31,8 +31,9 @@ from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.local.migration import replaced_by
 from pyswarm.agent.volumes.stores import Repositories
 from pyswarm.common.backupstores.requests import Send
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.docker.labels import RESTORE_LABEL
-from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PyswarmError, Unavailable
+from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PyswarmError, Unavailable, causes_of
 from pyswarm.common.runtime.asyncio_tasks import both, until_first_ends
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.system import strict_path
@@ -129,7 +130,7 @@ class BackupJobs:
         if (error := errors.get(order.volume)) is not None:
             if not (order.reports_pause and isinstance(error, PauseTooShort)):
                 raise error
-            made[order.volume] = BackupResult(error=str(error))
+            made[order.volume] = BackupResult(error=str(error), noted_causes=causes_of(error))
         result = made[order.volume]
         return msgspec.msgpack.encode(result if order.reports_pause else result.snapshot)
 
@@ -139,12 +140,18 @@ class BackupJobs:
         failed = {}
         for name, error in errors.items():
             if isinstance(error, PauseTooShort):
-                made[name] = BackupResult(error=str(error))
+                made[name] = BackupResult(error=str(error), noted_causes=causes_of(error))
             elif isinstance(error, PyswarmError) and error.retryable and len(errors) == len(job.request.grants):
                 raise error
             else:
                 failed[name] = str(error)
-        return BackupSetResult(made=made, unchanged=tuple(unchanged), errors=failed, outgrown=_outgrown(errors))
+        return BackupSetResult(
+            made=made,
+            unchanged=tuple(unchanged),
+            errors=failed,
+            outgrown=_outgrown(errors),
+            noted_causes=_causes(errors),
+        )
 
     async def _back_up(
         self, job: Job[Any], order: BackupSetOrder, errors: Errors
@@ -199,7 +206,12 @@ class BackupJobs:
         job.held.value = captured = await self._freeze(job, job.request, prefers_copy=True)
         frozen = captured.frozen
         errors = {name: str(error) for name, error in frozen.errors.items()}
-        return BackupSetResult(unchanged=tuple(frozen.unchanged), errors=errors, outgrown=_outgrown(frozen.errors))
+        return BackupSetResult(
+            unchanged=tuple(frozen.unchanged),
+            errors=errors,
+            outgrown=_outgrown(frozen.errors),
+            noted_causes=_causes(frozen.errors),
+        )
 
     async def _freeze(self, job: Job[Any], order: BackupSetOrder, *, prefers_copy: bool = False) -> _Captured:
         """Creates the missing restic repositories of the volumes in ``order``, and then makes and returns
@@ -395,6 +407,10 @@ async def _back_up_copy(
         read_bytes=read_bytes,
         duration_s=duration_s,
     )
+
+
+def _causes(errors: Errors) -> dict[str, tuple[ErrorCause, ...]]:
+    return {name: causes_of(error) for name, error in errors.items()}
 
 
 def _outgrown(errors: Errors) -> tuple[str, ...]:

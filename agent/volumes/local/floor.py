@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from pyswarm.agent.volumes.local.store import VolumeStore
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends
 from pyswarm.common.runtime.clock import Clock
@@ -41,7 +42,8 @@ class Floor:
             needs = f"it needs {human_bytes(needed_bytes)}, and " if needed_bytes else ""
             raise FailedPrecondition(
                 f"there is no room for {purpose}: {needs}{human_bytes(free_bytes)} is free, of which "
-                f"{human_bytes(floor_bytes)} must stay free; free some space there, or lower volume-min-free"
+                f"{human_bytes(floor_bytes)} must stay free; free some space there, or lower volume-min-free",
+                ErrorCause.NO_ROOM,
             )
 
     async def guard(self, directory: Path, purpose: str, write: Callable[[], Coroutine[Any, Any, None]]) -> None:

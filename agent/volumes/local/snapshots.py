@@ -10,6 +10,7 @@ from pathlib import Path
 
 from pyswarm.agent.volumes.local.space import DROP_RATIO, has_room_for_snapshots
 from pyswarm.agent.volumes.local.store import VolumeStore
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.runtime.threads import run_in_own_thread
@@ -22,6 +23,8 @@ from pyswarm.common.volumes.settings import BTRFS
 
 class NoRoomForSnapshots(FailedPrecondition):
     """The volume is too full to have snapshots."""
+
+    noted_causes = (ErrorCause.NO_ROOM,)
 
     def __init__(self, name: str) -> None:
         ref = on_host(os.uname().nodename, name)

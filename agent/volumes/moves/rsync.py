@@ -16,6 +16,7 @@ from pathlib import Path
 from pyswarm.agent.volumes.local.directories import file_sizes
 from pyswarm.agent.volumes.moves.changed import InitialListing, receive_changed
 from pyswarm.agent.volumes.paths.files import Files
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.errors import FailedPrecondition, PyswarmError, Unavailable
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends
 from pyswarm.common.system.programs import (
@@ -143,7 +144,7 @@ def _rsync_error(exit_code: int, stderr: str) -> PyswarmError:
     if exit_code < 0:
         return Unavailable(f"rsync was ended by signal {-exit_code}")
     if any(text in stderr for text in _NO_ROOM):
-        return FailedPrecondition("there is no room for the copy on the target")
+        return FailedPrecondition("there is no room for the copy on the target", ErrorCause.NO_ROOM)
     lines = stderr.strip().splitlines()
     reason = next(
         (line[line.index("rsync: ") :] for line in lines if "rsync: " in line), lines[-1] if lines else ""

@@ -30,7 +30,7 @@ from pyswarm.common.system.mount_table import (
     read_mounts,
 )
 from pyswarm.common.text import escaped
-from pyswarm.common.types.hosts import NO_ANSWER, PathInfo, PathState
+from pyswarm.common.types.hosts import PathInfo, PathState
 from pyswarm.common.types.replacement import KEPT_DIRECTORY
 
 _NO_LOGIN = ("nologin", "false")
@@ -38,6 +38,7 @@ _NO_LOGIN = ("nologin", "false")
 _POOL_TYPES = ("zfs", "fuse.mergerfs", "virtiofs")
 #: The types of read-only images, which come and go and have none of a task's writes.
 _IMAGE_TYPES = ("iso9660", "udf", "squashfs")
+NO_ANSWER = "does not answer"
 
 
 class PathProbe(NamedTuple):
@@ -220,6 +221,7 @@ def guess(path: str, mounts: Sequence[MountEntry]) -> Seen:
         mount_point=escaped(holder.point),
         share=escaped(holder.source) if holder.is_network else "",
         refusal=NO_ANSWER,
+        noted_silence=True,
     )
     return Seen(info, Files(Path(path)), NO_ANSWER)
 

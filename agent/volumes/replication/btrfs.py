@@ -11,6 +11,7 @@ from collections.abc import AsyncIterable, Awaitable, Callable
 from pathlib import Path
 
 from pyswarm.agent.volumes.replication.default_acl import with_default_acl_last
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.errors import FailedPrecondition, Unavailable
 from pyswarm.common.system import strict_path
 from pyswarm.common.system.attributes import DEFAULT_ACL, read_xattr
@@ -92,7 +93,7 @@ def _receive_error(error: ProgramFailed) -> Exception:
     if "cannot find parent subvolume" in error.stderr:
         return ParentMissing("the copy lacks the parent snapshot; the next round sends the whole volume")
     if "No space left on device" in error.stderr:
-        return FailedPrecondition("the copy has no room for the changes: grow the volume")
+        return FailedPrecondition("the copy has no room for the changes: grow the volume", ErrorCause.NO_ROOM)
     if "ERROR: mknod " in error.stderr:
         return FailedPrecondition("the volume has a device file, which cannot be copied: remove it")
     # Its first line only announces the chroot.

@@ -80,6 +80,17 @@ class UpdateStatus(TypedDict, total=False):
     StartedAt: str
     CompletedAt: str
     Message: str
+    Pyswarm: UpdateExtras
+
+
+class UpdateExtras(TypedDict, total=False):
+    Cause: str
+    Reason: str
+    TaskID: str
+    Obstacle: str
+    Kept: str
+    DescribedTaskID: str
+    Failing: int
 
 
 class JobStatus(TypedDict, total=False):
@@ -117,6 +128,11 @@ class TaskStatus(TypedDict, total=False):
     Err: str
     ContainerStatus: ContainerStatus
     PortStatus: PortStatus
+    Pyswarm: TaskStatusExtras
+
+
+class TaskStatusExtras(TypedDict, total=False):
+    Causes: list[str]
 
 
 class ContainerStatus(TypedDict, total=False):
@@ -145,6 +161,7 @@ class TaskExtras(TypedDict, total=False):
     SpecVersion: int
     Reason: str
     StopReason: str
+    StopCause: str
     WaitingFor: str
     History: list[TaskEvent]
     #: The ID, node and status of the failed task that this task follows.
@@ -214,6 +231,11 @@ class NodeStatus(TypedDict, total=False):
     DataPathAddr: str
     RoleError: str
     ProxyError: str
+    Pyswarm: NodeStatusExtras
+
+
+class NodeStatusExtras(TypedDict, total=False):
+    Cause: str
 
 
 class ManagerStatus(TypedDict, total=False):

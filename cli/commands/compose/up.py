@@ -17,6 +17,7 @@ from pyswarm.cli.shared.errors import UsageError
 from pyswarm.cli.shared.messages import advise, conclude, warnings_last, withdraw_warnings
 from pyswarm.cli.shared.output import warn
 from pyswarm.common.command_lines import command_line, option
+from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL
 
 if TYPE_CHECKING:
     from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
@@ -152,7 +153,7 @@ def up(
         kept = list(kept_with_data(snapshot, names))
         for notice in kept:
             # The managers have warned that this may happen. The notice says that it has, and on which host.
-            withdraw_warnings(f"once {notice.subject} writes to ")
+            withdraw_warnings(notice.subject, f"{IMAGE_VOLUMES_LABEL}:")
         news.show(kept)
         _conclude(selection, plan, snapshot, has_waited=waits, builds=not options["no_build"])
     wait_for_copies(client, names)

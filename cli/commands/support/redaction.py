@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from pyswarm.cli.shared.json_objects import JsonObject
+from pyswarm.common.services.task_texts import health_outputs
 
 REDACTED = "<redacted>"
 #: The least length of a private value that is removed from other text. Shorter values, such as ``1`` or ``true``,
@@ -47,7 +48,6 @@ _PATTERNS = re.compile(
     r'|(?<=exec: ")(?:[^"\\]|\\.)+'  # a command, as Go quotes it
 )
 _PRIVATE_KEY = re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY-----[\w\s+/=\\]*(?:-----END [A-Z ]*PRIVATE KEY-----)?")
-_HEALTH_OUTPUT = re.compile(r'the health check printed "(.+)"')
 
 #: The fields that lead to a text, such as ``("Spec", "Labels", "owner")``. Lists add nothing to it.
 _Path = tuple[str, ...]
@@ -61,7 +61,7 @@ class Redactor:
     def __init__(self, state: JsonObject) -> None:
         private, names = set(), set()
         for path, text in _texts(state):
-            private.update(_HEALTH_OUTPUT.findall(text))
+            private.update(health_outputs(text))
             if value := _private_part(path, text):
                 private.add(value)
             elif _is_name(path):

@@ -26,8 +26,8 @@ from pyswarm.common.services.fixed_addresses import ONE_REPLICA_REASON, RESERVAT
 #: The keys of a service whose values may contain another service's fixed address.
 _USING_ADDRESSES = ("command", "dns", "entrypoint", "environment", "extra_hosts", "healthcheck", "labels")
 POOL_KEYS = ("gateway", "ip_range")
-#: The holder of an address that belongs to no service.
-STANDALONE_CONTAINER = "a standalone container"
+#: The holder of an address that belongs to no service: a user's standalone container.
+STANDALONE_CONTAINER = ""
 
 
 class SwarmNetwork(NamedTuple):
@@ -226,10 +226,11 @@ def _why_not_fixed(project: Project, key: str, name: str, translated: Config, ne
     if len(sharers) > 1:
         return f"{address} is given to {' and '.join(sharers)}"
     holder = network.holders.get(address)
-    if holder and holder != service_name(project.name, name):
-        # A standalone container keeps its address through ``down`` and ``up``.
-        advice = "" if holder == STANDALONE_CONTAINER else network.advice
-        return f"{address} is in use by {holder}{advice}"
+    if holder == STANDALONE_CONTAINER:
+        # The container keeps its address through ``down`` and ``up``, so the network's advice would not help.
+        return f"{address} is in use by a standalone container"
+    if holder is not None and holder != service_name(project.name, name):
+        return f"{address} is in use by {holder}{network.advice}"
     return ""
 
 

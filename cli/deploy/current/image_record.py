@@ -18,6 +18,7 @@ from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.common.docker.image import without_moved_in_suffix
 from pyswarm.common.docker.labels import IMAGE_RECORD_LABEL, STACK_LABEL
 from pyswarm.common.docker.object_names import MAX_FILE_NAME_CHARS
+from pyswarm.common.errors import UpdateOutOfSequence
 from pyswarm.common.volumes.derived_names import derived_name
 
 if TYPE_CHECKING:
@@ -53,8 +54,8 @@ def change_images(client: Client, project: str, change: Callable[[ImageRecord], 
         try:
             _store(client, project, config, change(_decode(config)))
         except DaemonError as exc:
-            is_conflict = exc.status in (HTTPStatus.CONFLICT, HTTPStatus.NOT_FOUND) or "out of sequence" in str(
-                exc
+            is_conflict = (
+                exc.status in (HTTPStatus.CONFLICT, HTTPStatus.NOT_FOUND) or exc.code == UpdateOutOfSequence.code
             )
             if not is_conflict or attempt == _ATTEMPTS:
                 raise

@@ -13,6 +13,7 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING, Any
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.engine_errors import is_not_connected
 from pyswarm.cli.api.resend import AlreadyStored, ChangeRequest, ResendCheck
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.specs.mode import is_job, mode_of
@@ -60,8 +61,7 @@ class Disconnection(_ObjectCheck):
     """
 
     def after_refusal(self, refusal: DaemonError, *, was_resent: bool) -> AlreadyStored | None:
-        # The engine gives this refusal no status of its own.
-        return AlreadyStored() if was_resent and "is not connected" in str(refusal) else None
+        return AlreadyStored() if was_resent and is_not_connected(refusal) else None
 
 
 class Creation(_ObjectCheck):

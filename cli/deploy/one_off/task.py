@@ -8,6 +8,7 @@ from collections.abc import Callable
 from contextlib import closing
 from typing import TYPE_CHECKING
 
+from pyswarm.cli.api.causes import task_causes
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.polling import polls
 from pyswarm.cli.shared.errors import CliError
@@ -15,6 +16,7 @@ from pyswarm.cli.shared.output import write_bytes
 from pyswarm.cli.tasks.container.terminal import raw_terminal, relay
 from pyswarm.cli.tasks.log_stream import LogLines, received
 from pyswarm.cli.tasks.states import has_ended, is_complete
+from pyswarm.common.causes import TaskCause
 from pyswarm.common.docker.log_frames import STDOUT
 from pyswarm.common.text import escaped
 
@@ -63,7 +65,7 @@ def exit_code(client: Client, name: str) -> int:
     if not has_ended(task):
         raise CliError("the connection to the command broke: the end of its output is missing")
     container = status.get("ContainerStatus", {})
-    if is_complete(task) or status.get("Err", "").startswith("task: non-zero exit"):
+    if is_complete(task) or TaskCause.NON_ZERO_EXIT in task_causes(task):
         return int(container.get("ExitCode", 0))
     raise CliError(f"the command's task is {status['State']}: {status.get('Err') or status['Message']}")
 

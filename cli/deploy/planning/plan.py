@@ -59,7 +59,7 @@ from pyswarm.cli.deploy.storage.placement.place import place_data
 from pyswarm.cli.deploy.storage.settings import VolumeChange, before_conversions, update_volumes, volume_changes
 from pyswarm.cli.deploy.traefik.routes import connect_others, with_routes
 from pyswarm.cli.deploy.waiting.health import awaits_former_ports, halted, is_complete_job
-from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.errors import CliError, StackRefused
 from pyswarm.cli.specs.digests import ImageResolver
 from pyswarm.cli.specs.file_references import references_in
 from pyswarm.cli.specs.mode import mode_of
@@ -251,9 +251,9 @@ class Planner:
             steps = self._steps(
                 services, gone + (orphaned if self._choices.remove_orphans else []), contents, volumes
             )
-        except CliError as exc:
+        except StackRefused as exc:
             # A service that was renamed in the files still holds its ports.
-            if any(f"'{service['Spec']['Name']}'" in str(exc) for service in orphaned):
+            if any(service["Spec"]["Name"] == exc.holder for service in orphaned):
                 raise CliError(f"{exc}; the files no longer define it, and --remove-orphans removes it") from exc
             raise
         notices = self._notices + [line for name in self.moves for line in move_notices(name, self.moves[name])]

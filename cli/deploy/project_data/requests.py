@@ -14,6 +14,7 @@ from pyswarm.cli.shared.messages import warn_last
 from pyswarm.cli.shared.output import note, truncated_id
 from pyswarm.cli.shared.pacing import rounds
 from pyswarm.cli.shared.units import ago
+from pyswarm.common.services.project_texts import operation_title
 from pyswarm.common.text import escaped
 from pyswarm.common.volumes.names import on_host, split_ref
 
@@ -56,13 +57,13 @@ def awaited_in_words(client: Client, title: str) -> str:
     """Returns an answer's ``WaitsFor``, with anonymous volumes called by their service and mount."""
     with suppress(CliError):
         for op in _operations_called(client, title):
-            return f"{op['Kind']} of {op.get('DisplayName', op['Name'])}"
+            return operation_title(op["Kind"], op.get("DisplayName", op["Name"]))
     return title
 
 
 def _operations_called(client: Client, title: str) -> list[Any]:
     """Fetches the operations with a title such as ``backup of h1/data``."""
-    return [op for op in client.get("/pyswarm/operations") if f"{op['Kind']} of {op['Name']}" == title]
+    return [op for op in client.get("/pyswarm/operations") if operation_title(op["Kind"], op["Name"]) == title]
 
 
 def operation(client: Client, operation_id: str) -> Any:

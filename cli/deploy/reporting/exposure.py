@@ -25,7 +25,7 @@ def warn_of_open_databases(specs: Iterable[ServiceSpec]) -> None:
             continue
         endpoint = msgspec.convert({"Ports": (spec.get("EndpointSpec") or {}).get("Ports") or ()}, Endpoint)
         for port, database in open_databases(endpoint):
-            if not will_warn_of(spec["Name"], "everybody", *f"({database})".split()):
+            if not will_warn_of(spec["Name"], *f"({database})".split()):
                 found.append(f"port {port.published_port or port.target_port} ({database}) of {spec['Name']}")
     if found:
         warn_last([f"still open to everybody: {', '.join(found)}; 'pyswarm status' says what to do"])

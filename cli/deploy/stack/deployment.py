@@ -14,7 +14,7 @@ from pyswarm.cli.api.stack_objects import failed, listed, remove_services, swarm
 from pyswarm.cli.deploy.stack.order import in_order
 from pyswarm.cli.deploy.stack.service_request import ServiceRequest
 from pyswarm.cli.deploy.stack.takeover import Takeover
-from pyswarm.cli.shared.errors import CliError, DaemonError, Unsupported
+from pyswarm.cli.shared.errors import CliError, DaemonError, StackRefused, Unsupported
 from pyswarm.cli.shared.labels import warn_of_labels
 from pyswarm.cli.shared.messages import warn_last
 from pyswarm.cli.shared.output import emit, fail_with, warn
@@ -24,6 +24,7 @@ from pyswarm.cli.specs.domains import require_protection
 from pyswarm.cli.specs.file_references import REFERENCE_KEYS, references_in
 from pyswarm.cli.specs.file_versions import newest_version
 from pyswarm.cli.specs.schedule import require_schedules
+from pyswarm.common import older_texts
 from pyswarm.common.command_lines import command_line, option
 from pyswarm.common.docker.encrypted_option import asks_encryption
 from pyswarm.common.docker.labels import DOMAIN_AUTH_LABEL, DOMAIN_CERTIFICATE_LABEL, STACK_LABEL
@@ -251,7 +252,10 @@ class StackDeployer:
             raise
         if refused:
             step = "update" if refused["Name"] in self.services else "create"
-            raise CliError(f"failed to {step} {refused['Kind']} {refused['Name']}: {refused['Message']}")
+            holder = refused.get("Holder") or older_texts.service_in_the_way(refused["Message"])
+            raise StackRefused(
+                f"failed to {step} {refused['Kind']} {refused['Name']}: {refused['Message']}", holder
+            )
 
     def _update_files(self, files: list[StackFile]) -> None:
         """Updates existing secrets and configs. ``apply`` does this before its other changes, as managers of an

@@ -24,6 +24,7 @@ from pyswarm.cli.deploy.storage.trash import as_info, described, must_keep, show
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import emit_lines, warn
 from pyswarm.cli.shared.pacing import rounds
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.labels import SOURCE_LABEL, STACK_LABEL
 from pyswarm.common.errors import InUse, VolumeInUse
@@ -175,4 +176,6 @@ def _force_hint(error: DaemonError, volume: Volume) -> str:
     ``down`` itself has no such option.
     """
     ref = on_host(volume["Pyswarm"]["NodeID"], volume["Name"])
-    return f" ({quoted_command('pyswarm volume rm --force', ref)})" if "--force" in str(error) else ""
+    return (
+        f" ({quoted_command('pyswarm volume rm --force', ref)})" if ErrorCause.NEEDS_FORCE in error.causes else ""
+    )

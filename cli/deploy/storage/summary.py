@@ -92,7 +92,7 @@ def protection_line(
     as unprotected even inside a directory that has backups, because a symbolic link leads out to it.
     ``covers_large`` says whether the swarm has large backups turned on.
     """
-    unrecorded = [(path, _NO_COPY) for path in _unrecorded_paths(specs, volumes, uses or {})]
+    unrecorded = [(path, "") for path in _unrecorded_paths(specs, volumes, uses or {})]
     names: dict[str, list[str]] = {}
     for name, protection in (
         *(_protection_of_volume(volume, covers_large=covers_large) for volume in largest_first(volumes)),
@@ -100,16 +100,16 @@ def protection_line(
         *unrecorded,
     ):
         names.setdefault(protection, []).append(name)
-    order = sorted(names, key=lambda protection: (protection == _NO_COPY, protection))
-    parts = [f"{protection}: {_listed(names[protection], protection)}" for protection in order]
-    advice = " ('pyswarm status' says what to do)" if _NO_COPY in names else ""
+    order = sorted(names, key=lambda protection: (not protection, protection))
+    parts = [f"{protection or _NO_COPY}: {_listed(names[protection], protection)}" for protection in order]
+    advice = " ('pyswarm status' says what to do)" if "" in names else ""
     return f"Data: {'; '.join(parts)}{advice}" if parts else ""
 
 
 def _listed(names: Sequence[str], protection: str) -> str:
     """Joins the names, or counts them if there are many. Data without a copy is always named."""
     names = list(dict.fromkeys(names))
-    if len(names) <= _MAX_NAMES or protection == _NO_COPY:
+    if len(names) <= _MAX_NAMES or not protection:
         return ", ".join(names)
     kinds = sorted({"paths" if is_path(name) else "volumes" for name in names}, reverse=True)
     return f"{len(names)} {' and '.join(kinds)}"
@@ -144,7 +144,7 @@ def _protection_of_volume(volume: Volume, *, covers_large: bool) -> tuple[str, s
     text = _protection_text(protection.get("BackupEvery", settings.get("BackupEvery", 0)), standby)
     if not covers_large and _may_be_too_large(volume):
         text += f" if not above {LARGE_DATA_BYTES // 10**9} GB"
-    return display_name(volume), "manual backups only" if text == _NO_COPY and protection.get("Copies") else text
+    return display_name(volume), "manual backups only" if not text and protection.get("Copies") else text
 
 
 def _may_be_too_large(volume: Volume) -> bool:
@@ -183,14 +183,14 @@ def _protection_of_new_volumes(
 
 def _protection_text(every_s: int, standby: str) -> str:
     """Returns the phrase for a volume's protection, from its backup interval (0 for none) and the words for its
-    standby copy (empty for none). Without either, the phrase is "no copy on another host".
+    standby copy (empty for none). Without either, the phrase is empty.
     """
     parts = []
     if standby:
         parts.append(standby)
     if every_s:
         parts.append(f"backup every {interval_text(every_s)}")
-    return " and ".join(parts) or _NO_COPY
+    return " and ".join(parts)
 
 
 def _mounts(spec: ServiceSpec) -> list[MountJson]:

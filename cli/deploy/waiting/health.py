@@ -27,6 +27,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, NamedTuple
 
+from pyswarm.cli.api.causes import task_causes, update_facts
 from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
 from pyswarm.cli.shared.units import parse_time
 from pyswarm.cli.specs.mode import completions_of, is_job, mode_of
@@ -40,6 +41,7 @@ from pyswarm.cli.tasks.states import (
     is_being_removed,
     is_complete,
     is_live,
+    is_overdue,
     is_paused,
     is_running,
     is_starting,
@@ -53,7 +55,9 @@ from pyswarm.cli.tasks.states import (
     state_of,
     waits_for,
 )
+from pyswarm.common.causes import TaskCause
 from pyswarm.common.docker.labels import EXPOSE_LABEL
+from pyswarm.common.services import update_messages
 from pyswarm.common.services.readiness import (
     CLIENT_STABLE_AFTER_FAILURE_S,
     CLIENT_STABLE_S,
@@ -63,9 +67,7 @@ from pyswarm.common.services.readiness import (
     readiness_of,
     wanted_global_slots,
 )
-from pyswarm.common.services.rollback_notes import ROLLED_BACK, describes_task, split_note
-from pyswarm.common.services.start_waits import AWAITS_HEALTH, AWAITS_PORT, is_overdue
-from pyswarm.common.services.stop_reasons import HELD, NOT_RESTARTED
+from pyswarm.common.services.task_texts import split_note, without_task_prefix
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service, Task, UpdateStatus
@@ -241,7 +243,7 @@ class _ServiceHealth:
         for task in _with_past_failures(snapshot.tasks_of(service)):
             if task["ID"] not in self._counted and _counts_as_failure(task, service):
                 self._count(task, now)
-            if is_overdue(obstacle_of(task)):
+            if is_overdue(task):
                 self._overdue.add(task["ID"])
         failure = self._failure(service, snapshot) or self._failure_to_listen(service, snapshot, now)
         return failure or self._progress(service, snapshot, now)
@@ -275,7 +277,10 @@ class _ServiceHealth:
             (now - max(first, self._excused_at)).total_seconds() >= CRASH_TIMEOUT_S
             or (now - first).total_seconds() >= MAX_CRASH_TIMEOUT_S
             # A health check has had its retries already.
-            or ("unhealthy" in _error(task) and (self._excused_at < now or task["ID"] in self._overdue))
+            or (
+                TaskCause.UNHEALTHY in task_causes(task)
+                and (self._excused_at < now or task["ID"] in self._overdue)
+            )
         )
 
     def _failure(self, service: Service, snapshot: ProjectSnapshot) -> ServiceProgress | None:
@@ -287,7 +292,11 @@ class _ServiceHealth:
         """
         update, task = _update_of(service), self._last_failed
         state = update.get("State", "")
-        message, note = split_note(update.get("Message", "").removeprefix(f"{ROLLED_BACK}: "))
+        facts = update_facts(update)
+        note = update_messages.from_note_on(facts)
+        message = update.get("Message", "").removesuffix(note)
+        if state == "rollback_started" and facts.reason:
+            message = update_messages.reason_of(facts)
         cause = f"{_name(task, snapshot)}: {_error(task)}" if task else message
         if state in _PAUSED or (state.startswith("rollback") and update.get("StartedAt") != self._earlier_update):
             if task is None and not self._has_update_failed:
@@ -295,14 +304,14 @@ class _ServiceHealth:
                 self._has_update_failed = True
                 return ServiceProgress(Phase.RESTARTING, "its update has failed")
             outcome = _PAUSED.get(state, "its update was rolled back")
-            if task is not None and describes_task(note, task["ID"]):
+            if task is not None and task["ID"] == facts.described_task_id:
                 return ServiceProgress(Phase.FAILED, f"{outcome}{note}", task)
             return ServiceProgress(Phase.FAILED, f"{outcome}: {cause}{note}", task)
         if self._is_hopeless and state == "updating" and not self._has_update_failed:
             self._has_update_failed = True
             return ServiceProgress(Phase.RESTARTING, "its update has failed", task)
         if last := _given_up(service, snapshot.current_tasks(service)):
-            text = f"{_name(last, snapshot)}: {_error(last)}; {NOT_RESTARTED}{reason_to_stay_ended(last)}"
+            text = f"{_name(last, snapshot)}: {_error(last)}; {reason_to_stay_ended(last)}"
             return ServiceProgress(Phase.FAILED, text, last)
         return ServiceProgress(Phase.FAILED, cause, task) if self._is_hopeless else None
 
@@ -350,13 +359,13 @@ class _ServiceHealth:
         """
         job = is_job(mode_of(service["Spec"]))
         if moving := next((task for task in waiting if _makes_progress(task, job)), None):
-            if self._last_failed and not is_overdue(obstacle_of(moving)):
+            if self._last_failed and not is_overdue(moving):
                 text = f"{count}, restarting after: {_error(self._last_failed)}"
                 return ServiceProgress(Phase.RESTARTING, text, self._last_failed)
             return ServiceProgress(Phase.STARTING, f"{count}, {_activity(moving)}", moving)
         update = _update_of(service)
         # The message of an update that is held says what it waits for.
-        held = update.get("Message", "").partition(": ")[2] if update.get("State") == "updating" else ""
+        held = update_facts(update).reason if update.get("State") == "updating" else ""
         if is_updating and not held and not waiting:
             return ServiceProgress(self._moving_phase, f"{count}, updating")
         reasons = filter(None, (held, *map(_obstacle, waiting)))
@@ -441,15 +450,14 @@ def _makes_progress(task: Task, job: bool) -> bool:
         return task["DesiredState"] != "ready" or (
             extras_of(task).get("Reason") == "restart" and not waits_for(task)
         )
-    return is_starting(task) or (job and is_running(task)) or _obstacle(task).startswith(HELD)
+    return is_starting(task) or (job and is_running(task)) or TaskCause.HELD in task_causes(task)
 
 
 def _activity(task: Task) -> str:
     """Returns the words for what a task that makes progress is doing, such as "preparing the image"."""
-    message = task["Status"].get("Message", "").partition("; ")[0]
-    if message.startswith((AWAITS_PORT, AWAITS_HEALTH)):
-        return message
-    if state_of(task) == "starting" and (has_health_check(task) or is_overdue(obstacle_of(task))):
+    if task_causes(task) & {TaskCause.AWAITS_PORT, TaskCause.AWAITS_HEALTH}:
+        return split_note(task["Status"]["Message"])[0]
+    if state_of(task) == "starting" and (has_health_check(task) or is_overdue(task)):
         return "waiting for the health check"
     return {"preparing": "preparing the image", "running": "running"}.get(state_of(task), "starting")
 
@@ -462,7 +470,7 @@ def _error(task: Task) -> str:
     """Returns one line that says why a task counts as failed."""
     if is_complete(task):
         return "exited with 0, although it is meant to keep running"
-    return one_line(task["Status"].get("Err") or state_of(task)).removeprefix("task: ")
+    return without_task_prefix(one_line(task["Status"].get("Err") or state_of(task)))
 
 
 def _name(task: Task, snapshot: ProjectSnapshot) -> str:

@@ -12,6 +12,7 @@ from itertools import chain
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
+from pyswarm.cli.api.causes import task_causes
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.outages import read_with_retries
 from pyswarm.cli.api.polling import polls
@@ -25,10 +26,10 @@ from pyswarm.cli.shared.output import fail_with, note
 from pyswarm.cli.shared.pacing import pause_for_many_tasks, rounds
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.tasks.log_stream import LogLines, received
-from pyswarm.cli.tasks.states import awaits_port, is_live, is_stopped, obstacle_of
+from pyswarm.cli.tasks.states import awaits_port, is_live, is_overdue, is_stopped
 from pyswarm.cli.tasks.why import cause_lines, log_lines, why_lines
+from pyswarm.common.causes import TaskCause
 from pyswarm.common.command_lines import command_line
-from pyswarm.common.services.start_waits import is_overdue
 from pyswarm.common.text import abridged
 
 if TYPE_CHECKING:
@@ -40,8 +41,6 @@ _OUTAGE_S = 3.0
 #: For how long ``wait_for`` prints nothing, and how often it polls meanwhile. Most tasks start within this time.
 _QUIET_S, _SHORT_POLL_S = 3.0, 0.1
 _LOG_LINES = 20
-#: The words with which engines and registries refuse a pull that lacks credentials.
-_NO_ACCESS = ("pull access denied", "unauthorized", "no basic auth credentials")
 
 
 def wait_until_up(
@@ -124,7 +123,7 @@ def _show_progress(display: Display, health: ProjectHealth, unchanged: Container
 
 
 def _is_late(status: ServiceProgress) -> bool:
-    return status.task is not None and is_overdue(obstacle_of(status.task))
+    return status.task is not None and is_overdue(status.task)
 
 
 def _conclude_failure(
@@ -239,11 +238,6 @@ def _causes(late: list[str], snapshot: ProjectSnapshot) -> list[str]:
     return [name for name in late if dependencies_of(snapshot.services[name]).keys().isdisjoint(late)]
 
 
-def lacks_credentials(error: str) -> bool:
-    """Returns whether a task's error says that a registry has refused to give it its image."""
-    return any(words in error.lower() for words in _NO_ACCESS)
-
-
 def _report(
     client: Client, health: ProjectHealth, names: list[str], what: str, listen_advice: str = ""
 ) -> list[str]:
@@ -254,7 +248,7 @@ def _report(
     for name in names:
         status = health.statuses[name]
         lines.append(f"Error: service {name} {what}: {status.text}")
-        if lacks_credentials(status.text):
+        if status.task is not None and TaskCause.NO_ACCESS in task_causes(status.task):
             lines.append("  If the image is private, run 'pyswarm login', or use --with-registry-auth.")
         try:
             lines += _details(client, name, status)

@@ -22,7 +22,6 @@ from pyswarm.cli.tasks.states import (
     reason_to_stay_ended,
     state_of,
 )
-from pyswarm.common.services.stop_reasons import NOT_RESTARTED
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node, Service, Task, Version
@@ -288,7 +287,7 @@ def _service_failure(current: dict[Key, Task], seen: ServiceSnapshot, key: Calla
     task = last[min(stuck)]
     error = one_line(task["Status"].get("Err") or "it ended")
     more = f" and {len(stuck) - 1} more" if len(stuck) > 1 else ""
-    return f"service failed: {name_of(task)}{more}: {error}; {NOT_RESTARTED}{reason_to_stay_ended(task)}"
+    return f"service failed: {name_of(task)}{more}: {error}; {reason_to_stay_ended(task)}"
 
 
 def _newest(tasks: Iterable[Task], key: Callable[[Task], Key]) -> dict[Key, Task]:

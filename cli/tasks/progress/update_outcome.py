@@ -2,24 +2,20 @@
 
 from __future__ import annotations
 
-import re
 from typing import TYPE_CHECKING
 
+from pyswarm.cli.api.causes import update_facts
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.tasks.progress.tasks import Lines
 from pyswarm.cli.tasks.states import has_failed, name_of, one_line
-from pyswarm.common.services.rollback_notes import ROLLED_BACK, describes_task, split_note
+from pyswarm.common.causes import UpdateCause, UpdateFacts
+from pyswarm.common.services import update_messages as messages
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
 
 _PAUSED = {"paused": "service update paused", "rollback_paused": "service rollback paused"}
-_DEPENDENCY_PAUSED = ", whose update is paused"
-#: These match the ends of the manager's messages: the id of the task that has stopped an update, and the number of
-#: tasks that fail although the update went on.
-_CULPRIT = re.compile(r" of task (\w+)$")
-_FAILING = re.compile(r"; (\d+ tasks? fails?)$")
 
 
 class UpdateOutcome:
@@ -32,7 +28,9 @@ class UpdateOutcome:
         self._service_id = service_id
         self._asked_back = asked_back
         self.is_going_back = False
+        #: What follows "rolled back" in the error, and the facts behind it.
         self._cause = ""
+        self._rollback = UpdateFacts()
         self._end = ""
         self._failing = ""
         self._has_waited = False
@@ -46,28 +44,29 @@ class UpdateOutcome:
         """
         status = service.get("UpdateStatus") or {}
         state, message = status.get("State", ""), status.get("Message", "")
+        facts = update_facts(status)
         if state in _PAUSED:
-            raise CliError(f"{_PAUSED[state]}: {self._explained(message)}")
+            raise CliError(f"{_PAUSED[state]}: {self._explained(message, facts)}")
         if state == "rollback_started":
             if not self.is_going_back and message:
                 lines.set("rollback", message)
-                is_automatic = message.startswith(ROLLED_BACK)
-                self._cause = message.removeprefix(ROLLED_BACK) if is_automatic else f": {message}"
+                self._rollback = facts
+                self._cause = messages.cause_and_note(facts) if messages.is_automatic(facts) else f": {message}"
             self.is_going_back = True
         elif state == "rollback_completed":
             self._end = self._end or ("" if converged else message)
             # A quick rollback begins and ends between two polls.
-            self._cause = self._cause or _FAILING.sub("", message.removeprefix("rollback completed"))
+            if not self._cause:
+                self._cause, self._rollback = messages.cause_and_note(facts), facts
             self.is_going_back = True
         elif state == "updating":
-            if message.endswith(_DEPENDENCY_PAUSED):
+            if facts.cause is UpdateCause.AWAITS_PAUSED_UPDATE:
                 raise CliError(f"service {message}; it continues once that update is complete")
             self.is_going_back = False
-            self._has_waited = self._has_waited or ": " in message
+            self._has_waited = self._has_waited or bool(facts.reason)
             if self._has_waited:
                 lines.set("update", message)
-        failing = _FAILING.search(message) if state in ("completed", "rollback_completed") else None
-        self._failing = failing[1] if failing else ""
+        self._failing = messages.failing_tasks(facts) if facts.failing else ""
         return state == "completed" and not converged
 
     def tell(self, converged: bool, lines: Lines) -> None:
@@ -80,33 +79,32 @@ class UpdateOutcome:
         if self._end:
             lines.set("rollback", self._end)
         if undone:
-            raise CliError(f"service update rolled back{self._explained(self._cause)}")
+            raise CliError(f"service update rolled back{self._explained(self._cause, self._rollback)}")
         if self._failing:
             kind = "rollback" if self.is_going_back else "update"
-            raise CliError(f"service {kind} completed, but {self._failing}{self._reason('')}")
+            raise CliError(f"service {kind} completed, but {self._failing}{self._reason(UpdateFacts())}")
 
-    def _explained(self, message: str) -> str:
+    def _explained(self, message: str, facts: UpdateFacts) -> str:
         """Returns the manager's ``message`` with the failed task's error, before its note on what stays."""
-        cause, note = split_note(message)
-        return f"{cause}{self._reason(cause, note)}{note}"
+        note = messages.note_of(facts)
+        cause = message.removesuffix(note)
+        has_own_reason = bool(cause) and not facts.task_id
+        return f"{cause}{'' if has_own_reason else self._reason(facts)}{note}"
 
-    def _reason(self, message: str, note: str = "") -> str:
-        """Returns ``: web.2: REASON`` for the task that the manager's ``message`` names or, if the message is
-        empty, for the last task that failed. The result is empty if there is no such task, or if the rollback's
-        ``note`` describes the task already.
+    def _reason(self, facts: UpdateFacts) -> str:
+        """Returns ``: web.2: REASON`` for the task that has stopped the update or, if the facts name none, for the
+        last task that failed. The result is empty if there is no such task, or if the rollback's note describes
+        the task already.
         """
-        culprit = _CULPRIT.search(message)
-        if message and culprit is None:
-            return ""  # the message has its own reason
         failed = [
             task
             for task in self._client.listed("tasks", {"service": [self._service_id]})
-            if (task["ID"] == culprit[1] if culprit else has_failed(task))
+            if (task["ID"] == facts.task_id if facts.task_id else has_failed(task))
         ]
         if not failed:
             return ""
         last = max(failed, key=lambda task: (task.get("CreatedAt", ""), task["ID"]))
-        if describes_task(note, last["ID"]):
+        if last["ID"] == facts.described_task_id:
             return ""
         error = last["Status"].get("Err") or last["Status"].get("Message") or last["Status"]["State"]
         return f": {name_of(last)}: {one_line(error)}"

@@ -15,6 +15,7 @@ from contextlib import asynccontextmanager, contextmanager
 
 from msgspec.structs import replace
 
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.errors import FailedPrecondition, PyswarmError
@@ -76,7 +77,7 @@ class Formats:
         old = sorted(self._hostname(node_id) for node_id, reads in others.items() if 0 < reads < newest)
         silent = sorted(self._hostname(node_id) for node_id, reads in others.items() if not reads)
         if old or silent:
-            raise FailedPrecondition(_refusal(old, silent))
+            raise FailedPrecondition(_refusal(old, silent), ErrorCause.RELEASE_TOO_OLD)
         self._being_stored.append(newest)
         try:
             yield

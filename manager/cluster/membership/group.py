@@ -84,16 +84,21 @@ class ManagerGroup:
             log.info("manager removed", node=node_id)
 
     def no_leader(self) -> str:
-        """Returns the error message that explains why there is no leader.
+        """Returns the error message that explains why there is no leader."""
+        reason = self.why_no_leader()
+        return reason if self._raft.trouble else f"no leader: {reason}. {NO_LEADER}"
 
-        If this manager's disk is full or hangs, the message says that. Otherwise it names the unreachable
+    def why_no_leader(self) -> str:
+        """Returns why there is no leader.
+
+        If this manager's disk is full or hangs, the text says that. Otherwise it names the unreachable
         managers, with the error of each manager that has refused this manager's connection.
         """
         if self._raft.trouble:
             return f"{self._raft.trouble} (another manager may be the leader by now: try there)"
         members = self._raft.members
         missing = [m for m in members if not self.is_reachable(m.node_id)]
-        text = f"no leader: {len(members) - len(missing)} of {len(members)} managers reachable"
+        text = f"{len(members) - len(missing)} of {len(members)} managers reachable"
         if missing:
             names = sorted(f"{self.hostname(m.node_id)} at {m.addr}" for m in missing)
             text += f" (missing: {', '.join(names)})"
@@ -103,7 +108,7 @@ class ManagerGroup:
         cluster = self._store.view.cluster
         if missing and cluster is not None and cluster.spec.auto_lock_managers:
             text += ". A manager that was restarted is locked until 'pyswarm swarm unlock' is run on it"
-        return f"{text}. {NO_LEADER}"
+        return text
 
     def hostname(self, node_id: str) -> str:
         """Returns a manager's hostname, or its node ID if the hostname is not known."""

@@ -20,11 +20,11 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
+from pyswarm.common.causes import Caused, NodeCause
 from pyswarm.common.compatibility import features
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system.durable import read_struct, remove_durably
 from pyswarm.common.types import ManagerStatus, Node, NodeRole, NodeState
-from pyswarm.common.types.node import RECOVERED_MESSAGE, RESTORED_MESSAGE
 from pyswarm.manager.consensus.raft import RaftStorageError
 from pyswarm.manager.consensus.raft.disk import Disk
 from pyswarm.manager.consensus.raft.meta import load_meta
@@ -149,13 +149,13 @@ def _demoted(node: Node, order: RescueOrder, now: datetime) -> Node:
     """
     worker = replace(node, spec=replace(node.spec, role=NodeRole.WORKER), manager_status=None)
     if order.restored and node.manager_status is not None:
-        message = RESTORED_MESSAGE
+        message = Caused("it was a manager before the swarm was restored", NodeCause.NOT_RESTORED)
     elif order.hosts_lost and not node.status.is_away:
-        message = RECOVERED_MESSAGE
+        message = Caused("it has not been seen since the swarm was restored", NodeCause.NOT_RESTORED)
     elif order.newcomer is not None and node.underlay_addr == order.addr:
         # The node that had this address is gone. It is marked at once, so that the new node does not have to wait
         # until that is noticed.
-        message = "another node has its address now"
+        message = Caused("another node has its address now")
     else:
         return worker
     return replace(worker, status=node.status.turned(NodeState.DOWN, message, now))

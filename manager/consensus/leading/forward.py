@@ -14,8 +14,16 @@ from typing import Any
 import grpc
 import grpc.aio
 
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.compatibility.formats import is_marked
-from pyswarm.common.errors import FailedPrecondition, Leaderless, NotLeader, OutcomeUnknown, PyswarmError
+from pyswarm.common.errors import (
+    FailedPrecondition,
+    Leaderless,
+    NotLeader,
+    OutcomeUnknown,
+    PyswarmError,
+    causes_of,
+)
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import origin_metadata
 from pyswarm.common.security.tls import TLSIdentity
@@ -24,7 +32,6 @@ from pyswarm.proto.control.calls import Call, Effect, Reply, Request
 from pyswarm.proto.control.streams import control_calls
 from pyswarm.proto.errors import answered, error_from_rpc, was_never_sent
 from pyswarm.proto.multiplex.caller import ServiceCalls
-from pyswarm.proto.roles import UNKNOWN_CALLER
 
 #: The metadata key whose value is the ID of the manager that forwarded a call. Such a call is not forwarded again.
 FORWARDED_KEY = "pyswarm-forwarded-by"
@@ -32,8 +39,6 @@ NO_LEADER = (
     "The swarm does not have a leader. It's possible that too few managers are online. "
     "Make sure more than half of the managers are online."
 )
-#: The beginning of the error, in every release, for a spec that a manager cannot read.
-UNREADABLE = "the spec cannot be read"
 #: How long a call waits for a leader. It waits longer by as much as the election timeout is lengthened.
 ELECTION_TIMEOUT_S = 5.0
 #: A call with a short timeout waits for a leader only for this fraction of the timeout, so that the caller is
@@ -122,12 +127,13 @@ class LeaderCalls:
             return await reply
         except grpc.aio.AioRpcError as exc:
             error = error_from_rpc(exc, leader.addr)
-            if UNREADABLE in str(error) and is_marked(getattr(request, "spec", b"")):
+            if ErrorCause.UNREADABLE_SPEC in causes_of(error) and is_marked(getattr(request, "spec", b"")):
                 raise FailedPrecondition(
                     "this needs a newer release of pyswarm on every manager: "
-                    f"upgrade the leader, at {leader.addr}, first"
+                    f"upgrade the leader, at {leader.addr}, first",
+                    ErrorCause.RELEASE_TOO_OLD,
                 ) from exc
-            if str(error).startswith(UNKNOWN_CALLER):
+            if ErrorCause.UNKNOWN_CALLER in causes_of(error):
                 # The leader was restarted, and will notice that it does not lead any more.
                 raise _NotSent(str(error)) from exc
             if answered(exc) or exc.code() is grpc.StatusCode.UNIMPLEMENTED:

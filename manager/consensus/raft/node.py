@@ -10,6 +10,7 @@ from typing import Any, cast
 
 from prometheus_client import CollectorRegistry
 
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.errors import InvalidArgument, OutcomeUnknown, Unavailable
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.loop_calls import LoopCalls
@@ -121,7 +122,9 @@ class RaftNode:
                 self._keys,
             )
         except StorageFullError as exc:
-            raise Unavailable(f"no space left for the raft log in {self._config.data_dir}: {exc}") from exc
+            raise Unavailable(
+                f"no space left for the raft log in {self._config.data_dir}: {exc}", ErrorCause.NO_ROOM
+            ) from exc
         self.generation = storage.generation
         try:
             if storage.journal.cut_bytes:

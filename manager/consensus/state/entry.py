@@ -149,7 +149,7 @@ def kind_of(obj: Stored) -> str:
 def encode_object(obj: Stored) -> msgspec.Raw:
     """Returns the object's MessagePack encoding, as log entries and snapshots contain it."""
     data = _encoder.encode(obj)
-    if isinstance(obj, Cluster | Service) and data[0] == _LONG_MAP and data[1:3] < b"\x00\x10":
+    if isinstance(obj, Cluster | Service | Operation) and data[0] == _LONG_MAP and data[1:3] < b"\x00\x10":
         # msgspec chooses the header by the number of fields that the type has, which was smaller in the first
         # release. The short header is restored so that the same content has the same bytes in both releases.
         data = bytes([_SHORT_MAP | data[2]]) + data[3:]

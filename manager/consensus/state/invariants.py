@@ -234,6 +234,7 @@ def _mode_problems(view: LiveView) -> Iterator[str]:
 
 def _address_problems(view: LiveView) -> Iterator[str]:
     holders: dict[tuple[str, str], str] = {}
+    of_services = set()
     for task in view.tasks.values():
         state = task.status.state
         if not task.node_id and TaskState.ASSIGNED.rank <= state.rank <= TaskState.RUNNING.rank:
@@ -247,9 +248,10 @@ def _address_problems(view: LiveView) -> Iterator[str]:
     for service in view.services.values():
         for key in owned_addresses(service):
             is_fixed = key[0] in service.endpoint.fixed_addresses
-            if key in holders and not (is_fixed and holders[key].startswith("task ")):
+            if key in holders and (not is_fixed or key in of_services):
                 yield f"address {key[1]} is held by {holders[key]} and service {service.id}"
             holders[key] = f"service {service.id}"
+            of_services.add(key)
             yield from _holder_problems(view, *key, f"service {service.id}")
 
 

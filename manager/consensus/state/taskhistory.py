@@ -5,6 +5,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from pyswarm.common.causes import DecisionCause
 from pyswarm.common.types import Task, TaskEvent, TaskState
 
 MADE: Final = "made"
@@ -13,9 +14,6 @@ HELD: Final = "held"
 RELEASED: Final = "released"
 STOPPED: Final = "stopped"
 MAX_EVENTS: Final = 8
-#: The start of the placement reason of a replacement task that fits on a node only once the task that it replaces
-#: has ended.
-TAKES_ROOM: Final = "it takes the room of task "
 
 
 def held_for(task: Task) -> str:
@@ -33,7 +31,7 @@ def takes_room(task: Task) -> bool:
     """Returns whether the task was placed on the condition that the task it replaces ends first and frees the
     resources that it needs on the node.
     """
-    return any(event.event == PLACED and event.why.startswith(TAKES_ROOM) for event in task.history)
+    return any(event.event == PLACED and event.cause is DecisionCause.TAKES_ROOM for event in task.history)
 
 
 def told_to_end_at(task: Task) -> datetime:
@@ -48,7 +46,7 @@ def given_up(task: Task, at: datetime, why: str) -> Task:
     """Returns the task in the state ORPHANED, with ``why`` as its message. Use it when the task's node will not
     report on it any more.
     """
-    return replace(task, status=replace(task.status, timestamp=at, state=TaskState.ORPHANED, message=why))
+    return replace(task, status=replace(task.status.with_message(why), timestamp=at, state=TaskState.ORPHANED))
 
 
 def with_history_event(task: Task, event: TaskEvent) -> Task:

@@ -9,6 +9,7 @@ from collections.abc import Collection, Mapping
 
 from msgspec.structs import replace
 
+from pyswarm.common.causes import NodeCause
 from pyswarm.common.command_lines import command_line, quoted_command
 from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound
@@ -41,7 +42,6 @@ from pyswarm.manager.resources.volume_records.outdated import forget_copy, outda
 from pyswarm.manager.resources.volume_records.presence import as_inspected, inspect_paths
 from pyswarm.manager.resources.volume_records.relocation import with_other_data
 from pyswarm.manager.resources.volume_records.stranded import hostname_of, last_seen_at, rejoined_as
-from pyswarm.manager.tasks.dispatcher.liveness import LEFT_MESSAGE
 from pyswarm.manager.volume_data.operations.steps import require_idle
 from pyswarm.manager.volume_data.operations.targets import require_open
 from pyswarm.proto.control import calls
@@ -226,7 +226,7 @@ def _with_copies(view: View, slot: str, volume: Volume, names: Mapping[str, Coll
     holders = (view.nodes.get(node_id) for node_id, found in names.items() if name in found)
     others = [other for other in holders if other is not None and not _slots_using(view, other.id, name)]
     state = _node_problem(node)
-    has_left = node is None or node.status.message == LEFT_MESSAGE
+    has_left = node is None or node.status.cause is NodeCause.LEFT
     # The command has the node's ID. By the time it is typed, the host name may mean a new node that has the data.
     hint = (
         f"to start without this data: {command_line('pyswarm volume rm --force', on_host(volume.node_id, name))}"
@@ -258,7 +258,7 @@ def _node_problem(node: Node | None) -> str:
         return "its node was removed"
     if not node.status.is_away:
         return ""
-    return f"its node {LEFT_MESSAGE if node.status.message == LEFT_MESSAGE else 'is down'}"
+    return "its node left the swarm" if node.status.cause is NodeCause.LEFT else "its node is down"
 
 
 def _unused_copy(view: View, slot: str, name: str, node: Node) -> VolumeCopy:

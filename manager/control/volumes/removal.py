@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable
 
 from msgspec.structs import replace
 
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound, PyswarmError, Unavailable
 from pyswarm.common.runtime.clock import Clock
@@ -126,7 +127,8 @@ class VolumeRemoval:
             raise FailedPrecondition(
                 f"remove {volume.name}: its standby may be the last copy; continue with it by "
                 f"{quoted_command('pyswarm volume failover', ref)}, or give "
-                "the volume up with --force"
+                "the volume up with --force",
+                ErrorCause.NEEDS_FORCE,
             )
         try:
             if failed is not None:
@@ -144,7 +146,8 @@ class VolumeRemoval:
             if not query.force:
                 raise Unavailable(
                     f"remove {volume.name}: {volume.hostname} does not answer ({exc}); "
-                    "with --force the cluster stops counting on the data there"
+                    "with --force the cluster stops counting on the data there",
+                    ErrorCause.NEEDS_FORCE,
                 ) from exc
             forget, is_lost = give_up_volume, True
         if is_lost:

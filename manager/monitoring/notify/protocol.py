@@ -8,23 +8,19 @@ import msgspec
 
 #: The child process stops by itself after this time, so that it can still say which recipients have the message.
 CHILD_TIMEOUT_S = 20
-_FILTERED = "the mail server has refused the message for its content"
-#: The errors with which a server objects to a message's size or content. Other errors usually concern the server,
+#: The codes with which a server objects to a message's size or content. Other errors usually concern the server,
 #: the credentials or a quota, so the same message may succeed later.
-_CONTENT_REFUSALS = frozenset(
-    {
-        *(f"the server answered with HTTP status {status}" for status in (400, 413, 414, 422)),
-        "the mail server answered with code 552",
-        _FILTERED,
-    }
-)
+_CONTENT_STATUSES, _CONTENT_MAIL_CODE = ("400", "413", "414", "422"), "552"
+_HTTP_STATUS = r"(?:HTTP Error |error=)(\d{3})\b"
+_MAIL_CODE = r"\(([45]\d\d), b['\"]"
+# Mail servers also use these codes for a wrong recipient, so only the words or the class 5.6 of RFC 3463 tell.
+_FILTERED = r"(?i)\(55[04], b['\"](?:5\.6\.\d|.*\b(?:spam|content|unsolicited)\.?[ ,;'\"])"
 #: Patterns in an error or a log, each with the reason that is reported for it. The original text is never passed
 #: on, because it may quote hosts, paths and tokens.
 _REASONS = (
-    (r"(?:HTTP Error |error=)(\d{3})\b", r"the server answered with HTTP status \1"),
-    # Mail servers also use these codes for a wrong recipient, so only the words or the class 5.6 of RFC 3463 tell.
-    (r"(?i)\(55[04], b['\"](?:5\.6\.\d|.*\b(?:spam|content|unsolicited)\.?[ ,;'\"])", _FILTERED),
-    (r"\(([45]\d\d), b['\"]", r"the mail server answered with code \1"),
+    (_HTTP_STATUS, r"the server answered with HTTP status \1"),
+    (_FILTERED, "the mail server has refused the message for its content"),
+    (_MAIL_CODE, r"the mail server answered with code \1"),
     ("certificate verify failed", "the server's certificate is not trusted"),
     (r"STARTTLS extension not supported|\[SSL[:\]]", "TLS does not work with the server"),
     ("Name or service not known|in name resolution|No address associated", "the server's name does not resolve"),
@@ -83,6 +79,10 @@ def failure_in(text: str) -> DeliveryOutcome:
     """
     for pattern, reason in _REASONS:
         if found := re.search(pattern, text):
-            error = found.expand(reason)
-            return DeliveryOutcome(Result.GIVEN_UP if error in _CONTENT_REFUSALS else Result.FAILED, error)
+            is_about_content = (
+                pattern is _FILTERED
+                or (pattern is _HTTP_STATUS and found[1] in _CONTENT_STATUSES)
+                or (pattern is _MAIL_CODE and found[1] == _CONTENT_MAIL_CODE)
+            )
+            return DeliveryOutcome(Result.GIVEN_UP if is_about_content else Result.FAILED, found.expand(reason))
     return DeliveryOutcome(Result.FAILED, "the server did not accept the request")

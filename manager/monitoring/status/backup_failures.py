@@ -1,20 +1,22 @@
-"""Chooses the remedy for a backup, or a copy of backups, from the error with which it has failed. Pure."""
+"""Chooses the remedy for a backup, or a copy of backups, from the causes of its failure. Pure."""
 
-from pyswarm.common.backupstores.damage import tells_of_damage
+from collections.abc import Collection
 
-#: Phrases in the errors of backup stores, of nodes and of the kernel, in lower case.
-_SIGNS_OF_NO_SPACE = (" is full", "no room for", "no space left", "quota exceeded")
-_SIGNS_OF_NO_ANSWER = ("cannot reach", "does not answer", "the node is down")
+from pyswarm.common.causes import ErrorCause
+
+#: The first cause that an error has chooses the remedy.
+_REMEDIES = {
+    ErrorCause.NO_ROOM: "Free some space in the place that the error names.",
+    ErrorCause.NO_ANSWER: "Make sure that the node or backup store that the error names is up and can be reached.",
+    ErrorCause.NO_PAUSE: "Choose a time at which the volume's containers may be paused.",
+    ErrorCause.DAMAGE: (
+        "Files of the volume's backups are damaged or missing, so check the disk or bucket that has them."
+    ),
+}
 
 
-def failure_remedy(error: str) -> str:
-    """Returns a sentence that says what to do about the error. It names only a cause that the error names."""
-    if any(sign in error.lower() for sign in _SIGNS_OF_NO_SPACE):
-        return "Free some space in the place that the error names."
-    if any(sign in error.lower() for sign in _SIGNS_OF_NO_ANSWER):
-        return "Make sure that the node or backup store that the error names is up and can be reached."
-    if "no pause is allowed" in error:
-        return "Choose a time at which the volume's containers may be paused."
-    if tells_of_damage(error):
-        return "Files of the volume's backups are damaged or missing, so check the disk or bucket that has them."
-    return "Correct what the error names."
+def failure_remedy(causes: Collection[ErrorCause]) -> str:
+    """Returns a sentence that says what to do about an error with these causes."""
+    return next(
+        (remedy for cause, remedy in _REMEDIES.items() if cause in causes), "Correct what the error names."
+    )

@@ -126,7 +126,7 @@ def _single_host_problems(view: View, now: datetime) -> Iterator[Problem]:
                 title=f"Backups of volume {spec.name} are on one host only",
                 since=attempt.updated_at,
                 cause=f"The {title(attempt)} has failed: {attempt.error.rstrip('.')}.",
-                remedy=f"{failure_remedy(attempt.error)} The copy is tried again every ten minutes.",
+                remedy=f"{failure_remedy(attempt.causes)} The copy is tried again every ten minutes.",
                 commands=(command_line("pyswarm backup ls", spec.name),),
             )
 

@@ -1,21 +1,15 @@
 """Explains why a task has failed or is not ready, and what helps. Pure."""
 
-import re
 from typing import NamedTuple
 
+from pyswarm.common.causes import TaskCause
 from pyswarm.common.command_lines import command_line, option
 from pyswarm.common.services.start_times import SLOW_START_S
-from pyswarm.common.services.start_waits import NOT_LISTENING
+from pyswarm.common.services.task_texts import after_label, health_outputs, without_task_prefix
 from pyswarm.common.types import Service, Task, TaskState
 from pyswarm.common.values.sizes import human_bytes
 from pyswarm.manager.monitoring.status.wording import sentence
 
-# Agents put these texts into a task's error.
-_NO_IMAGE = "No such image"
-_OUT_OF_MEMORY = "the container was out of memory"
-_UNHEALTHY = "unhealthy container"
-_EVICTED = "evicted: "
-_HEALTH_OUTPUT = re.compile(r'the health check printed "(.*)"', re.DOTALL)
 _MIB = 1 << 20
 
 
@@ -35,25 +29,26 @@ class Explanation(NamedTuple):
 
 
 def explain_failure(service: Service, task: Task, host: str, *, is_repeated: bool) -> Explanation:
-    """Returns the cause of a task's failure and a remedy, judged from the task's state and error. ``host`` is the
+    """Returns the cause of a task's failure and a remedy, judged from the task's state and causes. ``host`` is the
     name of the task's node, and ``is_repeated`` says that earlier tasks have failed too.
     """
     name, status = service.spec.name, task.status
-    error = (status.err or status.message).removeprefix("task: ")
+    error = without_task_prefix(status.err or status.message)
     logs = command_line("pyswarm service logs --tail 50", name)
     tasks = command_line("pyswarm service ps --no-trunc", name)
-    if error.startswith(_NO_IMAGE):
+    if TaskCause.NO_IMAGE in status.causes:
         image = task.spec.container_spec.image
+        names_image = after_label(error).startswith(image)
         return Explanation(
             "cannot get its image",
             f"Node {host} cannot pull the image {image}.",
             "Correct the image's name or tag, or push the image. For a private registry, run 'pyswarm login'.",
             (command_line("pyswarm service update --image IMAGE", name),),
-            error.removeprefix(f"{_NO_IMAGE}: {image}").removeprefix(": "),
+            after_label(error).removeprefix(image).removeprefix(": ") if names_image else error,
         )
-    if _OUT_OF_MEMORY in error:
+    if TaskCause.OUT_OF_MEMORY in status.causes:
         return _out_of_memory(name, task, host)
-    if _UNHEALTHY in error:
+    if TaskCause.UNHEALTHY in status.causes:
         return Explanation(
             "fails its health check",
             f"The health check failed on {host}, so the task was stopped.{_exit_code(task)}",
@@ -63,14 +58,14 @@ def explain_failure(service: Service, task: Task, host: str, *, is_repeated: boo
             _check_output(error),
             is_in_application=True,
         )
-    if error.startswith(_EVICTED):
+    if TaskCause.EVICTED in status.causes:
         raise_limit = command_line("pyswarm service update --limit-disk SIZE", name)
-        cause = f"The task was stopped on {host}: {error.removeprefix(_EVICTED)}."
+        cause = f"The task was stopped on {host}: {after_label(error)}."
         return Explanation(
             "exceeds its disk limit", cause, "Write to a volume, or raise the limit.", (raise_limit,)
         )
     if status.was_interrupted:
-        cause = f"The container was stopped on {host}: {status.message.removeprefix(status.INTERRUPTED)}."
+        cause = f"The container was stopped on {host}: {after_label(status.message)}."
         cause += _exit_code(task)
         return Explanation(
             "was interrupted", cause, "Wait for the new task, and find out who stopped the container.", (tasks,)
@@ -83,7 +78,7 @@ def explain_failure(service: Service, task: Task, host: str, *, is_repeated: boo
             (logs,),
             is_in_application=True,
         )
-    if error.startswith("non-zero exit") and status.container_status is not None:
+    if TaskCause.NON_ZERO_EXIT in status.causes and status.container_status is not None:
         crashes = "is in a crash loop" if is_repeated else "has crashed"
         return Explanation(
             "has failed" if service.spec.mode.is_job else crashes,
@@ -101,7 +96,7 @@ def explain_failure(service: Service, task: Task, host: str, *, is_repeated: boo
 def explain_unready(task: Task, host: str) -> Explanation:
     """Returns why a task whose container runs on ``host`` is overdue to become ready, and a remedy."""
     error, logs = task.status.err, command_line("pyswarm service logs --tail 50", task.service_name)
-    if error.startswith(NOT_LISTENING):
+    if TaskCause.NOT_LISTENING in task.status.causes:
         return Explanation(
             "has a new task that does not listen",
             f"The new task on {host} {error}. The previous release listened.",
@@ -120,8 +115,8 @@ def explain_unready(task: Task, host: str) -> Explanation:
 
 
 def _check_output(error: str) -> str:
-    printed = _HEALTH_OUTPUT.search(error)
-    return f"The check printed: {printed[1].strip()}" if printed else ""
+    printed = health_outputs(error)
+    return f"The check printed: {printed[0].strip()}" if printed else ""
 
 
 def _exit_code(task: Task) -> str:

@@ -4,6 +4,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from typing import NamedTuple
 
+from pyswarm.common.causes import NodeCause
 from pyswarm.common.command_lines import command_line, quoted_command
 from pyswarm.common.nodes.disk_space import has_no_inodes, is_full, is_nearly_full, lacks_inodes
 from pyswarm.common.nodes.reboots import is_rebooting
@@ -28,7 +29,7 @@ from pyswarm.manager.resources.volume_records.naming import (
     largest_first,
 )
 from pyswarm.manager.resources.volume_records.stranded import down_since, is_needed, rejoined_as
-from pyswarm.manager.tasks.dispatcher.liveness import LEFT_MESSAGE, SILENT_MESSAGE, is_down_on_purpose
+from pyswarm.manager.tasks.dispatcher.liveness import is_down_on_purpose
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.keeping import redundancy
 from pyswarm.manager.volume_data.recovery.loss_wording import Advice, advice_for
@@ -155,9 +156,9 @@ def outage(view: View, node: Node, stranded: Sequence[Volume], plan: HostLossPla
     has_data = any(is_needed(view, volume) for volume in stranded)
     if status.state is not NodeState.DOWN or (is_drained and not is_manager and not has_data):
         return None
-    ref, has_left = view.nodes.ref_of(node.id), status.message == LEFT_MESSAGE
+    ref, has_left = view.nodes.ref_of(node.id), status.cause is NodeCause.LEFT
     remedy = f"Start the host and pyswarmd, or repair its network ({status.addr or node.underlay_addr})."
-    cause = "The managers get no heartbeats from it." if status.message == SILENT_MESSAGE else ""
+    cause = "The managers get no heartbeats from it." if status.cause is NodeCause.SILENT else ""
     if has_left:
         cause, remedy = "It has left the swarm.", "Join the host again."
     cause = cause or sentence(status.message)

@@ -6,8 +6,9 @@ from typing import NamedTuple
 
 from pyswarm.common.command_lines import command_line, option, quoted_command
 from pyswarm.common.docker.image_volumes import without_volumes
-from pyswarm.common.services.rollback_notes import split_note
 from pyswarm.common.services.start_times import START_GRACE
+from pyswarm.common.services.task_texts import split_note
+from pyswarm.common.services.update_messages import split_at_quotes
 from pyswarm.common.types import (
     EPOCH,
     Service,
@@ -227,7 +228,7 @@ def _explain(
             f"Task {task.name} is still preparing on {host}, which needs the image {service.spec.image}.",
             f"A large image takes time. Otherwise check whether {host} reaches the image's registry or host.",
             (why,),
-            task.status.message.partition("; ")[2],
+            split_note(task.status.message)[1],
         )
     if trouble.symptom is Symptom.OVERDUE:
         name = service.spec.name
@@ -391,11 +392,8 @@ def _explain_update(what: str, update: UpdateStatus, remedy: str, commands: tupl
     """Returns an explanation from the update's message. The parts of the message that may quote a task's error
     become the detail, because a cause is sent in notifications.
     """
-    cause, note = split_note(update.message)
-    obstacle = ""
-    if rollback.NO_PROGRESS in cause:
-        cause, _, obstacle = cause.partition("; ")
-    return Explanation(what, sentence(cause), remedy, commands, (obstacle + note).removeprefix("; "))
+    cause, detail = split_at_quotes(update.message, update.facts)
+    return Explanation(what, sentence(cause), remedy, commands, detail)
 
 
 def _halted_problem(view: View, service: Service, update: UpdateStatus) -> Problem:

@@ -19,10 +19,9 @@ from enum import IntEnum
 from itertools import takewhile
 from typing import NamedTuple
 
+from pyswarm.common.causes import OVERDUE_CAUSES, DecisionCause, TaskCause
 from pyswarm.common.docker.image_volumes import without_volumes
 from pyswarm.common.services.start_times import START_GRACE
-from pyswarm.common.services.start_waits import is_overdue
-from pyswarm.common.services.stop_reasons import HELD, NOT_RESTARTED
 from pyswarm.common.types import Service, Task, TaskState
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.domains.tasks import is_stopped
@@ -145,7 +144,7 @@ def is_recovering(trouble: SlotTrouble, repaired_at: datetime, now: datetime) ->
 
 def has_given_up(task: Task) -> bool:
     """Returns whether the task has ended, and the restart policy does not replace it."""
-    return task.stop_reason.startswith(NOT_RESTARTED)
+    return task.stop_cause is DecisionCause.NOT_RESTARTED
 
 
 def ended_at(task: Task) -> datetime:
@@ -178,7 +177,7 @@ def _waits_for_image(task: Task) -> bool:
     count.
     """
     is_preparing = task.is_wanted and task.status.state is TaskState.PREPARING
-    return is_preparing and not task.status.message.startswith("waiting for")
+    return is_preparing and TaskCause.AWAITS_NETWORK not in task.status.causes
 
 
 def _trouble(
@@ -189,13 +188,13 @@ def _trouble(
         return None  # a global service has no task on such a node
     if status.is_paused:
         return SlotTrouble(Symptom.PAUSED, task, status.timestamp)
-    if status.err.startswith(HELD) and not _has_outdated_volume(view, task):
+    if TaskCause.HELD in status.causes and not _has_outdated_volume(view, task):
         return None  # an operation on its volume shows its own progress
     if status.state is TaskState.PENDING and status.err and not task.waiting_for:
         is_late = now - task.created_at > PLACEMENT_GRACE
         return SlotTrouble(Symptom.UNPLACED, task, task.created_at) if is_late else None
     failures = _consecutive_failures(view, service, task)
-    if is_overdue(status.err) and (not failures or _has_outlived(task, failures[0], now)):
+    if OVERDUE_CAUSES.intersection(status.causes) and (not failures or _has_outlived(task, failures[0], now)):
         return SlotTrouble(Symptom.UNREADY, task, task.created_at)
     if failures and not (task.is_serving and _has_recovered(task, failures, now)):
         return SlotTrouble(Symptom.FAILING, task, ended_at(failures[-1]), failures)

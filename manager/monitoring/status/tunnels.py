@@ -63,10 +63,10 @@ def tunnel_problems(view: View, failed: Sequence[FailedPath]) -> Iterator[tuple[
 
 def _failing_ports(view: View, kind: PathKind) -> str:
     """Returns the UDP ports of the tunnel transports (such as VXLAN or WireGuard) that fail between two hosts, as
-    a text such as "4789/udp". The error in ``kind`` names the failing transports, unless all of them fail.
+    a text such as "4789/udp".
     """
     assert view.cluster is not None  # noqa: S101 - it has nodes
-    failing = [name for name in kind.transports if f"over {name}" in kind.error] or kind.transports
+    failing = kind.failing or kind.transports
     port = view.cluster.data_path_port
     ports = {port + 1 if name in ("wireguard", "relayed") else port for name in failing} or {port}
     return " and ".join(f"{number}/udp" for number in sorted(ports))

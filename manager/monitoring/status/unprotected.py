@@ -26,9 +26,9 @@ from pyswarm.manager.volume_data.backups.scheduling import protection
 
 _MAX_HOSTNAMES = 3
 _REMEDIES = {
-    "": "Its first copy is pending.",
-    protection.NO_OTHER_HOST: "Add a node, or a store with 'pyswarm backup store add'.",
-    protection.NOT_UPGRADED: "Upgrade its host.",
+    None: "Its first copy is pending.",
+    protection.Gap.NO_OTHER_HOST: "Add a node, or a store with 'pyswarm backup store add'.",
+    protection.Gap.NOT_UPGRADED: "Upgrade its host.",
 }
 
 
@@ -54,7 +54,7 @@ def _volumes(view: View, problem_ids: Set[str]) -> Iterator[Unprotected]:
             continue
         if set_aside_of(view, volume) is not None:
             continue
-        found = protection.protection_of(view, volume, backups.get(volume.uid, ()))
+        found, gap = protection.protection_and_gap(view, volume, backups.get(volume.uid, ()))
         if not found.copies:
             yield Unprotected(
                 kind="volume",
@@ -63,7 +63,7 @@ def _volumes(view: View, problem_ids: Set[str]) -> Iterator[Unprotected]:
                 display_name=display_name(view, volume),
                 project=only_project(view, [volume]),
                 services=tuple(sorted({claim.service_name for claim in volume.claims})),
-                remedy=_REMEDIES.get(found.problem) or f"To back it up: {_schedule_command(view, volume)}",
+                remedy=_REMEDIES.get(gap) or f"To back it up: {_schedule_command(view, volume)}",
             )
 
 

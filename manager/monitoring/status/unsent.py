@@ -32,6 +32,14 @@ from pyswarm.manager.volume_data.projects.unsent import (
 
 #: Begins the advice on how to delete unsent data, with which a remedy ends.
 _ONCE_UNNEEDED = "Once you no longer need the data"
+
+
+class _UnsentProblem(Problem, frozen=True, kw_only=True):
+    """A problem of unsent data, with a remedy for notifications that clients do not get."""
+
+    lasting_remedy: str
+
+
 _MAX_IN_REMEDY = 2
 
 
@@ -67,13 +75,14 @@ def _problem(view: View, node: Node, group: UnsentGroup) -> Problem:
     else:
         way_back, commands = _backup_advice(view, node, group.sets[0], waiting)
     if group.project and not _is_brief(view, waiting):
-        removal = f"With --dry-run, the command lists the data on {host}, and how to delete it."
+        removal = lasting = f"With --dry-run, the command lists the data on {host}, and how to delete it."
     else:
         removal = f"{_ONCE_UNNEEDED} on {host}, {_removal_advice(view, node, waiting)}."
+        lasting = f"{_ONCE_UNNEEDED}, 'pyswarm status' shows how to delete it."
     services = dict.fromkeys(
         claim.service_name.removeprefix(f"{group.project}_") for copy in waiting for claim in copy.volume.claims
     )
-    return Problem(
+    return _UnsentProblem(
         id=f"volume/{first.id}/unsent",
         severity=Severity.WARNING,
         kind="volume",
@@ -81,6 +90,7 @@ def _problem(view: View, node: Node, group: UnsentGroup) -> Problem:
         title=f"{subject} may lack writes that are only on {host}",
         cause=f"{', '.join(services) or 'The data'} failed over to older copies.",
         remedy=f"{way_back} {removal}",
+        lasting_remedy=f"{way_back} {lasting}",
         commands=commands,
     )
 
@@ -134,8 +144,7 @@ def lasting_remedy(problem: Problem) -> str:
 
     A notification may be read after another failover. The path that it names may then have the present data.
     """
-    way_back, found, _ = problem.remedy.partition(_ONCE_UNNEEDED)
-    return f"{way_back}{found}, 'pyswarm status' shows how to delete it." if found else problem.remedy
+    return problem.lasting_remedy if isinstance(problem, _UnsentProblem) else problem.remedy
 
 
 def fate_of_unsent(view: View, problem_id: str, node_ids: Sequence[str]) -> str:

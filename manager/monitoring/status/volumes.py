@@ -85,7 +85,7 @@ def copy_problems(view: View, now: datetime) -> Iterator[Problem]:
         if standby := _standby_problem(view, node, volume, now):
             yield standby
         own, attempt = backups.get(volume.uid, ()), own_attempt(volume, attempts)
-        found = protection.protection_of(view, volume, own)
+        found, gap = protection.protection_and_gap(view, volume, own)
         is_default = defaults.applies(view, volume, own)
         late_at = _overdue_at(view, volume, own, found.backup_every_s, running_since.get(volume.id))
         # A large backup may take many intervals, and so may the wait for another one.
@@ -94,16 +94,16 @@ def copy_problems(view: View, now: datetime) -> Iterator[Problem]:
         )
         is_overdue = now > late_at and not awaits_large
         yield from large_data.store_problems(view, volume, own, now)
-        if found.problem in protection.OBSTACLES.values() or (is_default and large.stored_obstacle(view, volume)):
+        if gap is protection.Gap.OBSTACLE or (is_default and large.stored_obstacle(view, volume)):
             yield _obstacle_problem(view, node, volume, found)
         elif attempt is not None and _has_failed(attempt, own):
-            cause, remedy = sentence(attempt.error), f"{failure_remedy(attempt.error)} Then make a backup."
+            cause, remedy = sentence(attempt.error), f"{failure_remedy(attempt.causes)} Then make a backup."
             yield _backup_problem(view, node, volume, "has failed", cause, remedy, attempt.updated_at)
         elif (
             found.backup_every_s
             and Dataset(volume).was_made
             and is_overdue
-            and found.problem != protection.NOT_UPGRADED
+            and gap is not protection.Gap.NOT_UPGRADED
         ):
             cause = "No backup was made in twice the interval of its schedule."
             remedy = "Make a backup now. If the backup fails, its error names the cause."

@@ -12,6 +12,7 @@ from contextlib import aclosing
 from dataclasses import dataclass, field
 from typing import Any, Generic, NamedTuple
 
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import FailedPrecondition, PyswarmError, Unavailable, error_from_code
 from pyswarm.common.ids import new_id
@@ -79,7 +80,9 @@ class _PendingQuery:
 
     query: pb.NodeQuery
     sent_on: _Stream | None = None
-    result: bytes | PyswarmError = field(default_factory=lambda: NodeUnreachable("the node does not answer"))
+    result: bytes | PyswarmError = field(
+        default_factory=lambda: NodeUnreachable("the node does not answer", ErrorCause.NO_ANSWER)
+    )
     over: asyncio.Event = field(default_factory=asyncio.Event)
 
     def end(self, result: bytes | PyswarmError) -> None:
@@ -228,8 +231,10 @@ class QueryBroker:
     ) -> bytes:
         self._streams.require_leading()
         node = self._store.view.nodes.get(node_id)
-        if node is None or node.status.is_away:
-            raise NodeUnreachable("the node is down" if node is not None else "the node is not in the swarm")
+        if node is None:
+            raise NodeUnreachable("the node is not in the swarm")
+        if node.status.is_away:
+            raise NodeUnreachable("the node is down", ErrorCause.NO_ANSWER)
         if node.status.is_suspect:
             raise NodeUnreachable("the node sends no heartbeats")
         pending = _PendingQuery(pb.NodeQuery(id=new_id(), kind=kind, body=body))
@@ -309,7 +314,7 @@ class QueryBroker:
             raise SessionInvalid("no query is pending for this response")
         if answer.error_code or answer.error:
             text = one_line(answer.error, _MAX_ERROR_CHARS)
-            pending.end(error_from_code(answer.error_code, text))
+            pending.end(error_from_code(answer.error_code, text, answer.error_causes))
         else:
             pending.end(answer.body)
 

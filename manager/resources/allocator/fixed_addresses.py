@@ -40,7 +40,8 @@ def allocate_fixed_addresses(view: View, service: Service, visible: View) -> dic
             raise InvalidArgument(f"{what} needs a service with one replica")
         found[target] = _with_mask(text, network)
         if (rival := rival_for(view, service.id, (target, found[target]))) is not None:
-            raise AlreadyExists(f"{what} is in use {_user_in_words(rival, visible)}")
+            holder = rival.spec.name if isinstance(rival, Service) and rival.id in visible.services else ""
+            raise AlreadyExists(f"{what} is in use {_user_in_words(rival, visible)}").held_by(holder)
     if found and found != service.endpoint.fixed_addresses:
         require_format(view.nodes.values(), features.FIXED_ADDRESSES, "a fixed address")
     return found

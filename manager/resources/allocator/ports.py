@@ -115,7 +115,7 @@ def _check_free(
             kind = "a host-published" if held.publish_mode == "host" else "an ingress"
             raise _refused(
                 f"port '{number}' is already in use by service '{other.spec.name}' ({other.id}) as {kind} port"
-            )
+            ).held_by(other.spec.name)
     if port.publish_mode == "host":
         return  # the scheduler looks for a node where the port is free
     if (node := listeners.get(f"{port.protocol}/{number}")) is not None:
@@ -138,7 +138,7 @@ def _check_not_engine_chosen(
     raise _refused(
         f"port '{port.published_port}' is already in use by service '{other.spec.name}' ({other.id}) "
         f"as a host-published port of task {task.name}"
-    )
+    ).held_by(other.spec.name)
 
 
 def _refuse_if_hidden(port: PortConfig, holder: Service, visible: View) -> None:

@@ -1,7 +1,6 @@
 """Decides which tasks are kept stopped, so that nothing writes to their volumes. Pure."""
 
 from pyswarm.common.command_lines import in_quotes, quoted_command
-from pyswarm.common.services.stop_reasons import HELD
 from pyswarm.common.types import Task, Volume, VolumeSpec
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.volumes.names import on_host
@@ -16,6 +15,8 @@ from pyswarm.manager.resources.volume_records.copies import (
 from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.resources.volume_records.mounts import named_volumes
 from pyswarm.manager.resources.volume_records.outdated import can_set_aside, outdated_copies, outdated_paths
+
+_WAITING = "waiting for the "
 
 
 def tasks_using(view: View, volume: Volume) -> list[Task]:
@@ -33,29 +34,33 @@ def stopped_volumes(view: View) -> list[tuple[Volume, str]]:
     copies of removed volumes.
     """
     stops = ((view.volumes.get(volume_id), op) for op in view.operations.values() for volume_id in op.stops)
-    found = [(v, f"{HELD}{op.spec.kind} of volume {v.spec.name}") for v, op in stops if v is not None]
+    found = [(v, f"{_WAITING}{op.spec.kind} of volume {v.spec.name}") for v, op in stops if v is not None]
     for volume in view.volumes.values():
         if volume.replication.newer_node_id and (node := view.nodes.get(volume.replication.newer_node_id)):
             name, hostname = volume.spec.name, node.description.hostname
             remedy = f"continue there with {in_quotes(later_epoch_command(view, volume))}"
-            found.append((volume, f"{HELD}failover of volume {name}, as {hostname} has a newer copy: {remedy}"))
+            found.append(
+                (volume, f"{_WAITING}failover of volume {name}, as {hostname} has a newer copy: {remedy}")
+            )
     for volume, copy in outdated_copies(view):
         if can_set_aside(view, volume, copy):
-            reason = f"{HELD}failover of volume {volume.spec.name}, until its outdated copy is set aside"
+            reason = f"{_WAITING}failover of volume {volume.spec.name}, until its outdated copy is set aside"
             found.append((Volume(id="", spec=volume.spec, node_id=copy.node_id), reason))
     # On a node that is gone, the reason to wait is the data that is still recorded there.
     for path, node_id in sorted(outdated_paths(view)):
         if is_gone(view, node_id):
             continue
         remedy = f"use what is there with {quoted_command('pyswarm volume adopt', on_host(node_id, path))}"
-        reason = f"{HELD}failover of {path}, which is outdated on its node: {remedy}"
+        reason = f"{_WAITING}failover of {path}, which is outdated on its node: {remedy}"
         found.append((Volume(id="", spec=VolumeSpec(name=path), node_id=node_id), reason))
     for volume, backup in moved_since_restore(view):
-        found.append((volume, f"{HELD}failover of {volume.spec.name}, {_later_host_advice(view, volume, backup)}"))
+        found.append(
+            (volume, f"{_WAITING}failover of {volume.spec.name}, {_later_host_advice(view, volume, backup)}")
+        )
     removed_standbys = view.cluster.removed_standbys if view.cluster is not None else ()
     for removed in removed_standbys:
         if not is_gone(view, removed.node_id):
-            reason = f"{HELD}removal of the former standby of volume {removed.name}"
+            reason = f"{_WAITING}removal of the former standby of volume {removed.name}"
             found.append((Volume(id="", spec=VolumeSpec(name=removed.name), node_id=removed.node_id), reason))
     return found
 

@@ -2,8 +2,8 @@
 
 from datetime import datetime, timedelta
 
+from pyswarm.common.causes import NodeCause
 from pyswarm.common.types import Node, Volume
-from pyswarm.common.types.node import RECOVERED_MESSAGE, RESTORED_MESSAGE
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
 
@@ -48,7 +48,7 @@ def last_seen_at(view: View, volume: Volume) -> datetime:
 
 def down_since(view: View, node: Node) -> datetime:
     """Returns until when a node whose agent no longer reports is known to have run."""
-    if node.status.message in (RESTORED_MESSAGE, RECOVERED_MESSAGE):
+    if node.status.cause is NodeCause.NOT_RESTORED:
         # The node's status has the time of the swarm's restore, and its host may have left long before that.
         started = (task.status.running_since for task in view.tasks.by_node(node.id))
         return max(filter(None, started), default=node.created_at)

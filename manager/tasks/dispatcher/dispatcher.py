@@ -306,7 +306,9 @@ class Dispatcher:
             given = replace(given, volume_space=replace(given.volume_space, disk_bytes=0, reserve_bytes=0))
         if self._store.format >= features.MANAGED_VOLUMES:
             return given
-        return replace(given, volume_space=None, wireguard_key="", wireguard_error="", proxy_error="")
+        return replace(
+            given, volume_space=None, wireguard_key="", wireguard_error="", noted_refused_key="", proxy_error=""
+        )
 
     async def _store_description(self, session: AgentSession, whole: NodeDescription) -> None:
         given = self._storable(whole)

@@ -27,10 +27,10 @@ from enum import Enum, auto
 import msgspec
 from msgspec.structs import replace
 
+from pyswarm.common.causes import Caused, NodeCause
 from pyswarm.common.compatibility.node_formats import PLUGIN_TYPE
 from pyswarm.common.security.credentials import as_reported
 from pyswarm.common.types import Node, NodeAvailability, NodeDescription, NodeState, NodeStatus
-from pyswarm.common.types.node import SUSPECT_MESSAGE
 
 GRACE = 3
 #: Extra time on top of the heartbeat periods, for the delays of a loaded host.
@@ -55,8 +55,9 @@ PROBE_INTERVAL_S = 1.0
 REPROBE_PERIODS, MAX_REPROBE_PERIODS = 10, 300
 #: The number of recent heartbeats from which the leader tells whether it is behind.
 RECENT_HEARTBEATS = 8
-SILENT_MESSAGE = "heartbeat failure"
-LEFT_MESSAGE = "left the swarm"
+SUSPECT_MESSAGE = Caused("no heartbeats; waiting, as its host may only be slow", NodeCause.SUSPECT)
+SILENT_MESSAGE = Caused("heartbeat failure", NodeCause.SILENT)
+LEFT_MESSAGE = Caused("left the swarm", NodeCause.LEFT)
 HUNG_UP_MESSAGE = "the node's daemon closed its connection; waiting for it to return"
 
 
@@ -71,7 +72,7 @@ def is_down_on_purpose(node: Node, *, has_data: bool) -> bool:
     """Returns whether the node is down after it was drained or has left the swarm. Returns False with
     ``has_data``, which says that a task still needs a volume on that node.
     """
-    is_planned = node.spec.availability is NodeAvailability.DRAIN or node.status.message == LEFT_MESSAGE
+    is_planned = node.spec.availability is NodeAvailability.DRAIN or node.status.cause is NodeCause.LEFT
     return node.status.state is NodeState.DOWN and is_planned and not has_data
 
 
@@ -409,7 +410,7 @@ def status_heard(known: NodeStatus, about: NodeDescription, at: datetime) -> Nod
     that was down has no tasks to lose, and becomes ready only once its engine answers.
     """
     if about.engine_lost or (about.engine_error and known.state is NodeState.DOWN):
-        return known.turned(NodeState.DOWN, about.engine_error, at, engineless=True)
+        return known.turned(NodeState.DOWN, Caused(about.engine_error, about.engine_cause), at, engineless=True)
     return known.turned(NodeState.READY, "", at)
 
 

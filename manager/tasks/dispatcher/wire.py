@@ -134,6 +134,8 @@ def decode_description(data: bytes) -> NodeDescription:
             api_version=one_line(given.engine.api_version, MAX_WORD_CHARS),
         ),
         engine_error=one_line(given.engine_error, MAX_TEXT_CHARS),
+        noted_engine_cause=given.noted_engine_cause if given.engine_error else None,
+        noted_refused_key="",  # only the leader refuses a key
         listening=_listening(given.listening),
         role_error=one_line(given.role_error, MAX_TEXT_CHARS),
         routes=_routes(given.routes),
@@ -279,6 +281,7 @@ def decode_status(data: bytes, now: datetime) -> TaskStatus:
         timestamp=_plausible(given.timestamp, now),
         message=one_line(given.message, MAX_TEXT_CHARS),
         err=one_line(given.err, MAX_TEXT_CHARS),
+        noted_causes=tuple(dict.fromkeys(given.noted_causes)),
     )
 
 

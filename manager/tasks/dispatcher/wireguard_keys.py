@@ -27,8 +27,8 @@ def without_copied_key(nodes: Iterable[Node], node: Node, given: NodeDescription
     key, known = given.wireguard_key, node.description
     if not key or key == known.wireguard_key:
         return given
-    if key in known.wireguard_error:
-        return replace(given, wireguard_key="", wireguard_error=known.wireguard_error)
+    if key == known.refused_key:
+        return replace(given, wireguard_key="", wireguard_error=known.wireguard_error, noted_refused_key=key)
     holder = next((other for other in nodes if other.description.wireguard_key == key), None)
     if holder is None:
         return given
@@ -36,4 +36,4 @@ def without_copied_key(nodes: Iterable[Node], node: Node, given: NodeDescription
         f"its WireGuard key {key} is a copy of that of node {holder.display_name}; "
         "have this node leave the swarm and join again"
     )
-    return replace(given, wireguard_key="", wireguard_error=error)
+    return replace(given, wireguard_key="", wireguard_error=error, noted_refused_key=key)

@@ -10,16 +10,19 @@ from typing import Final
 
 import msgspec
 
+from pyswarm.common.causes import Caused, DecisionCause, UpdateFacts
 from pyswarm.common.docker.secrets_configs import FileKey
-from pyswarm.common.services import stop_reasons
 from pyswarm.common.types import DomainTarget, JobStatus, Service, Task, TaskState, UpdateStatus
 from pyswarm.common.types.task import MADE_BY_UPDATE
 
-# These are the reasons for creating a task.
+#: The reason for creating or stopping a task. It has a cause if a later decision depends on it.
+Reason = str | Caused[DecisionCause]
+
+# These are the reasons for creating a task. The first three are keywords, which are stored and never change.
 SCALE: Final = "scale"
 RESTART: Final = "restart"
 UPDATE: Final = MADE_BY_UPDATE
-NODE_FITS: Final = "node fits"
+NODE_FITS: Final = Caused("node fits", DecisionCause.NODE_FITS)
 # A task's history shows these texts in place of SCALE for a new service and for a job.
 CREATED: Final = "service created"
 JOB_RUNS: Final = "job runs"
@@ -32,25 +35,36 @@ NODE_DRAINED: Final = "node drained"
 NODE_REMOVED: Final = "node removed"
 NODE_UNFIT: Final = "node no longer meets the constraints"
 NODE_TOO_SMALL: Final = "node no longer has the resources"
-VOLUME_ADOPTED: Final = "another copy of its volume was adopted"
+VOLUME_ADOPTED: Final = Caused("another copy of its volume was adopted", DecisionCause.VOLUME_ADOPTED)
 #: Follows the kind of an operation, as in "move of its volume".
 OF_ITS_VOLUME: Final = " of its volume"
 #: The count of restarts begins again with a task that was created for this reason.
-DEPENDENCY_RECOVERED: Final = "recovery of a dependency"
+DEPENDENCY_RECOVERED: Final = Caused("recovery of a dependency", DecisionCause.DEPENDENCY_RECOVERED)
 SCALED_DOWN: Final = "scaled down"
 NEXT_RUN: Final = "the job runs again"
 COMPLETED: Final = "another task of this slot completed"
 SERVICE_REMOVED: Final = "service removed"
-SERVICE_STOPPED: Final = "service stopped"
-SERVICE_STARTED: Final = "service started again"
+SERVICE_STOPPED: Final = Caused("service stopped", DecisionCause.SERVICE_STOPPED)
+SERVICE_STARTED: Final = Caused("service started again", DecisionCause.SERVICE_STARTED)
 SURPLUS: Final = "another task has this slot"
-ENDED: Final = "ended"
-NOT_RESTARTED: Final = stop_reasons.NOT_RESTARTED
+ENDED: Final = Caused("ended", DecisionCause.ENDED)
+#: The reason of a sidecar's task that is replaced together with its owner's.
+NETWORK_ENDED: Final = "the task whose network it used has ended"
+
+
+def not_restarted(refusal: str) -> Caused[DecisionCause]:
+    """Returns the stop reason of a task that has ended, and that the restart policy does not replace."""
+    return Caused(f"not restarted: {refusal}", DecisionCause.NOT_RESTARTED)
+
+
+def stop_reason_or(task: Task, reason: Reason) -> Reason:
+    """Returns the reason for which the task was told to stop, or ``reason`` if it was not."""
+    return Caused(task.stop_reason, task.stop_cause) if task.stop_cause else task.stop_reason or reason
 
 
 def is_given_up(task: Task) -> bool:
     """Returns whether the task's stop reason says that the restart policy does not replace the task."""
-    return task.desired_state is TaskState.SHUTDOWN and task.stop_reason.startswith(NOT_RESTARTED)
+    return task.desired_state is TaskState.SHUTDOWN and task.stop_cause is DecisionCause.NOT_RESTARTED
 
 
 class CreateTask(msgspec.Struct, frozen=True):
@@ -65,7 +79,7 @@ class CreateTask(msgspec.Struct, frozen=True):
 
     slot: int
     desired: TaskState
-    reason: str
+    reason: Reason
     node_id: str = ""
     detail: str = ""
     held_for: str = ""
@@ -74,7 +88,7 @@ class CreateTask(msgspec.Struct, frozen=True):
     replaces: str = ""
 
 
-def held_successor(task: Task, reason: str, held_for: str, restarts: int = 0) -> CreateTask:
+def held_successor(task: Task, reason: Reason, held_for: str, restarts: int = 0) -> CreateTask:
     """Returns the action that creates a held task in the slot of ``task``."""
     node_id = "" if task.slot else task.node_id
     return CreateTask(task.slot, TaskState.READY, reason, node_id, held_for=held_for, restarts=restarts)
@@ -88,7 +102,7 @@ class ChangeTask(msgspec.Struct, frozen=True):
 
     task: Task
     desired: TaskState
-    stop_reason: str = ""
+    stop_reason: Reason = ""
     detail: str = ""
     grace_ns: int | None = None
 
@@ -147,12 +161,12 @@ class SetJobStatus(msgspec.Struct, frozen=True):
 class RollBack(msgspec.Struct, frozen=True):
     """An action that automatically rolls the service back to its previous spec.
 
-    ``message`` says why. Each version of a secret or config that the service gives up for an older version gets a
+    ``facts`` say why. Each version of a secret or config that the service gives up for an older version gets a
     note, so that the service is not updated to it again. ``is_noted`` says that separate ``NoteVersion`` actions
     have already written these notes.
     """
 
-    message: str
+    facts: UpdateFacts
     is_noted: bool = False
 
 
@@ -161,12 +175,12 @@ class NoteVersion(msgspec.Struct, frozen=True):
     being rolled back from it to an older version. The service then is not updated to that version again
     automatically.
 
-    ``file`` has the kind and ID of the secret or config, and ``message`` says why the service is rolled back.
+    ``file`` has the kind and ID of the secret or config, and ``facts`` say why the service is rolled back.
     Nothing is recorded unless the previous spec has an older version.
     """
 
     file: FileKey
-    message: str
+    facts: UpdateFacts
 
 
 class MeetDependencies(msgspec.Struct, frozen=True):

@@ -9,6 +9,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from pyswarm.common.causes import caused
 from pyswarm.common.compatibility import features
 from pyswarm.common.ids import new_id
 from pyswarm.common.types import (
@@ -108,7 +109,7 @@ def _split_step(step: Step) -> Sequence[Step]:
     if isinstance(first, RollBack) and not first.is_noted and service is not None:
         # Each change of a secret or config carries its content, so each gets a step of its own.
         files = followed(service.spec.task_template)
-        notes = [Step(service, (NoteVersion(file, first.message),)) for file in files]
+        notes = [Step(service, (NoteVersion(file, first.facts),)) for file in files]
         return [*notes, Step(service, (replace(first, is_noted=True),))]
     middle = len(step.actions) // 2
     halves = step.actions[:middle], step.actions[middle:]
@@ -200,16 +201,20 @@ def _with_desired_state(tx: Transaction, task: Task, action: ChangeTask) -> Task
 
     The text that says for which services the task waits (``waiting_for``) is cleared.
     """
-    stop_reason = action.stop_reason or task.stop_reason
+    former_reason = task.stop_reason
+    if action.stop_reason:
+        task = task.with_stop_reason(action.stop_reason)
     if action.desired.rank <= TaskState.COMPLETE.rank:
         task = with_history_event(
             task, TaskEvent(at=tx.now, event=RELEASED, why=HELD_NO_MORE, detail=action.detail)
         )
-    elif stop_reason != task.stop_reason:
-        task = with_history_event(task, TaskEvent(at=tx.now, event=STOPPED, why=stop_reason, detail=action.detail))
+    elif task.stop_reason != former_reason:
+        task = with_history_event(
+            task, TaskEvent(at=tx.now, event=STOPPED, why=task.stop_reason, detail=action.detail)
+        )
     if action.grace_ns is not None:
         task = replace(task, stop_grace_ns=action.grace_ns)
-    return replace(task, desired_state=action.desired, stop_reason=stop_reason, waiting_for="")
+    return replace(task, desired_state=action.desired, waiting_for="")
 
 
 def _new_task(tx: Transaction, service: Service, action: CreateTask) -> Task:
@@ -221,6 +226,7 @@ def _new_task(tx: Transaction, service: Service, action: CreateTask) -> Task:
         spec_version=service.spec_version,
     )
     extras = service.spec.pyswarm
+    reason, cause = caused(action.reason)
     task = Task(
         id=new_id(),
         service_id=service.id,
@@ -235,7 +241,8 @@ def _new_task(tx: Transaction, service: Service, action: CreateTask) -> Task:
         mesh_network_id=service.endpoint.mesh_network_id,
         domain_port=domain_port_of(service),
         domain_target=service.endpoint.domain_target,
-        reason=action.reason,
+        reason=reason,
+        noted_cause=cause,
         log_driver=cluster.spec.log_driver if (cluster := tx.view.cluster) is not None else None,
         spec_version=service.spec_version,
         job_iteration=_iteration(service),
@@ -275,7 +282,7 @@ def _made_because(service: Service, action: CreateTask) -> str:
     ``scale`` becomes ``job runs`` for a job, and ``service created`` for a service that was never updated.
     """
     if action.reason != SCALE:
-        return action.reason
+        return caused(action.reason).text
     if service.spec.mode.is_job:
         return JOB_RUNS
     return SCALE if service.spec_version else CREATED

@@ -2,10 +2,11 @@
 
 import msgspec
 
+from pyswarm.common.causes import DecisionCause
 from pyswarm.common.docker.image_volumes import without_volumes
+from pyswarm.common.services.task_texts import without_task_prefix
 from pyswarm.common.types import Service, Task, TaskState
 from pyswarm.common.types.base import docker_name
-from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.dirty import has_other_build, has_other_ports
 
 #: Details are stored with every task, so they are kept short.
@@ -34,14 +35,14 @@ def ended_unasked(task: Task) -> bool:
     """Returns whether the task failed, was rejected or completed before the managers told it to stop."""
     if task.status.state not in (TaskState.FAILED, TaskState.REJECTED, TaskState.COMPLETE):
         return False
-    return task.is_wanted or task.stop_reason == act.ENDED or task.stop_reason.startswith(act.NOT_RESTARTED)
+    return task.is_wanted or task.stop_cause in (DecisionCause.ENDED, DecisionCause.NOT_RESTARTED)
 
 
 def end_of(task: Task) -> str:
     """Describes how a task ended, as in ``task ID failed: non-zero exit (1)``."""
     status = task.status
     text = f"task {task.id} {status.state.value}"
-    if error := (status.err or "").removeprefix("task: "):
+    if error := without_task_prefix(status.err):
         text += f": {error}"
     return text[:MAX_DETAIL_CHARS]
 

@@ -11,14 +11,14 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from pyswarm.common.causes import DecisionCause
 from pyswarm.common.compatibility import features
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.services.stop_reasons import GROUP_ELSEWHERE, SIDECAR_UNFIT
 from pyswarm.common.types import Node, NodeState, Service, Task, TaskState, timestamp
 from pyswarm.common.types.failures import FailedObject
 from pyswarm.manager.consensus.state import MAX_CHANGES, Event, Store, StoreLoop, View
 from pyswarm.manager.consensus.state.isolation import owner_of
-from pyswarm.manager.tasks.orchestrator.actions import VOLUME_ADOPTED, Plan, Step
+from pyswarm.manager.tasks.orchestrator.actions import Plan, Step
 from pyswarm.manager.tasks.orchestrator.commit import commit_steps, tasks_of
 from pyswarm.manager.tasks.orchestrator.drain import drains_start_first, is_leaving
 from pyswarm.manager.tasks.orchestrator.features.dependents import Dependents
@@ -485,7 +485,8 @@ def _was_stopped_from_outside(task: Task) -> bool:
     failover or a decision of the scheduler.
     """
     is_orphaned = task.status.state is TaskState.ORPHANED
-    return is_orphaned or task.stop_reason in (VOLUME_ADOPTED, SIDECAR_UNFIT, GROUP_ELSEWHERE)
+    causes = (DecisionCause.VOLUME_ADOPTED, DecisionCause.SIDECAR_UNFIT, DecisionCause.GROUP_ELSEWHERE)
+    return is_orphaned or task.stop_cause in causes
 
 
 def _nodes_of(view: View, tasks: Iterable[Task] | None) -> dict[str, Node]:

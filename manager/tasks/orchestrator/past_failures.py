@@ -28,7 +28,7 @@ def deleted_failures(task: Task, stored: Iterable[Task], *, limit: int) -> list[
     ``stored`` tasks. The stand-ins have the spec of ``task``.
     """
     stored_ids = {other.id for other in stored}
-    ended = replace(task, desired_state=TaskState.SHUTDOWN, stop_reason=ENDED)
+    ended = replace(task.with_stop_reason(ENDED), desired_state=TaskState.SHUTDOWN)
     return [
         replace(ended, id=past.task_id, node_id=past.node_id, created_at=past.created_at, status=past.status)
         for past in task.past_failures[:limit]

@@ -18,7 +18,7 @@ def plan_job(planning: PlanContext, tasks: Sequence[Task]) -> Plan:
     """Returns the plan that removes the tasks of a job's earlier runs, and advances its current run."""
     present, former = by_run(planning.service, tasks)
     removals = tuple(
-        Step(planning.service, (act.ChangeTask(t, TaskState.REMOVE, t.stop_reason or act.NEXT_RUN),))
+        Step(planning.service, (act.ChangeTask(t, TaskState.REMOVE, act.stop_reason_or(t, act.NEXT_RUN)),))
         for t in former
         if t.desired_state is not TaskState.REMOVE
     )

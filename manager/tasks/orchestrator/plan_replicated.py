@@ -13,6 +13,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from pyswarm.common.causes import DecisionCause
 from pyswarm.common.types import Task, TaskState
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.actions import Plan
@@ -162,8 +163,8 @@ def _fill(planning: PlanContext, slots: dict[int, PlannedSlot], missing: int) ->
     The slots that the service used before a user stopped it take precedence, because they have its data. If a
     slot's former task is still stopping, the new task waits for it.
     """
-    stopped = (act.SERVICE_STOPPED, act.SERVICE_STARTED)
-    former = [s for s in slots.values() if not s.alive and s.tasks and s.tasks[-1].stop_reason in stopped]
+    stopped = (DecisionCause.SERVICE_STOPPED, DecisionCause.SERVICE_STARTED)
+    former = [s for s in slots.values() if not s.alive and s.tasks and s.tasks[-1].stop_cause in stopped]
     for reused in sorted(former, key=lambda s: s.number)[:missing]:
         reused.create(act.SCALE)
         missing -= 1

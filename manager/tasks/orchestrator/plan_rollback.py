@@ -10,12 +10,14 @@
   to work (see ``trial.py``): scaling, resuming or forcing does not make that spec the target of a rollback.
 """
 
+import dataclasses
 from datetime import datetime
 from typing import Final
 
 from msgspec.structs import replace
 
-from pyswarm.common.services.rollback_notes import ROLLED_BACK, split_note
+from pyswarm.common.causes import UpdateCause, UpdateFacts
+from pyswarm.common.services.update_messages import message_of
 from pyswarm.common.types import SECOND_NS, Service, ServiceSpec, UpdateConfig, UpdateStatus
 from pyswarm.manager.resources.fileversions.following import followed, only_brings_versions, with_versions
 from pyswarm.manager.tasks.orchestrator import actions as act
@@ -27,9 +29,7 @@ COMPLETED: Final = "completed"
 ROLLBACK_STARTED: Final = "rollback_started"
 ROLLBACK_PAUSED: Final = "rollback_paused"
 ROLLBACK_COMPLETED: Final = "rollback_completed"
-MANUALLY: Final = "manually requested rollback"
-#: The text with which the cause begins in the message of an update that has missed its progress deadline.
-NO_PROGRESS: Final = ": no task came up for "
+_REQUESTED: Final = UpdateFacts(UpdateCause.REQUESTED)
 
 
 def is_active(service: Service) -> bool:
@@ -66,13 +66,14 @@ def is_going_back(service: Service) -> bool:
     return _state(service) == ROLLBACK_STARTED
 
 
-def started(at: datetime, waits_for: str = "") -> UpdateStatus:
+def started(at: datetime, waits_for: str = "", cause: UpdateCause | None = None) -> UpdateStatus:
     """Returns the status of an update that begins at ``at``.
 
-    ``waits_for`` is added to the message, and says which other services the update waits for.
+    ``waits_for`` is added to the message, and says which other services the update waits for. ``cause`` is
+    given if the text says more than that.
     """
-    message = f"update in progress: {waits_for}" if waits_for else "update in progress"
-    return UpdateStatus(state=UPDATING, started_at=at, message=message)
+    facts = UpdateFacts(cause or UpdateCause.AWAITS_SERVICES, waits_for) if waits_for else UpdateFacts()
+    return _status(UPDATING, facts, at)
 
 
 def with_new_deadline(service: Service, at: datetime) -> Service:
@@ -85,10 +86,13 @@ def with_new_deadline(service: Service, at: datetime) -> Service:
     unchanged.
     """
     status = service.update_status
-    if status is None or not (status.state == UPDATING or (is_halted(service) and NO_PROGRESS in status.message)):
+    is_late = is_halted(service) and _facts(service).cause is UpdateCause.NO_PROGRESS
+    if status is None or not (status.state == UPDATING or is_late):
         return service
     if status.state == ROLLBACK_PAUSED:
-        return replace(service, update_status=rolling_back(at, f"rollback resumed{_note(service)}"))
+        return replace(
+            service, update_status=rolling_back(at, _with_note(UpdateFacts(UpdateCause.RESUMED), service))
+        )
     return replace(service, update_status=started(at))
 
 
@@ -96,13 +100,12 @@ def waited_for(service: Service) -> str:
     """Returns the part of the status message of the service's rolling update that says which services it waits
     for, such as ``waiting for db to be updated``, or an empty string.
     """
-    status = service.update_status
-    return status.message.partition(": ")[2] if status is not None and status.state == UPDATING else ""
+    return _facts(service).reason if _state(service) == UPDATING else ""
 
 
-def rolling_back(at: datetime, message: str = MANUALLY) -> UpdateStatus:
-    """Returns the status of a rollback that begins at ``at``. ``message`` says why."""
-    return UpdateStatus(state=ROLLBACK_STARTED, started_at=at, message=message)
+def rolling_back(at: datetime, facts: UpdateFacts = _REQUESTED) -> UpdateStatus:
+    """Returns the status of a rollback that begins at ``at``. ``facts`` say why."""
+    return _status(ROLLBACK_STARTED, facts, at)
 
 
 def replaced_spec(service: Service, spec: ServiceSpec) -> Service:
@@ -190,32 +193,21 @@ def completed(service: Service, at: datetime, failing: int = 0) -> UpdateStatus:
     ``failing`` is the number of replicas whose new task has failed without failing the update, and that have no
     healthy new task. The status message names that number.
     """
-    back = _state(service) == ROLLBACK_STARTED
-    message = "rollback completed" if back else "update completed"
-    if back and service.update_status is not None:
-        # The message keeps what no task records: a cause other than a failed task, and what the service keeps.
-        cause, note = split_note(service.update_status.message)
-        if cause.startswith(f"{ROLLED_BACK}: "):
-            message += cause.removeprefix(ROLLED_BACK)
-        message += note
-    if failing:
-        message += f"; {failing} {'task fails' if failing == 1 else 'tasks fail'}"
-    return UpdateStatus(
-        state=ROLLBACK_COMPLETED if back else COMPLETED,
-        started_at=started_at(service),
-        completed_at=at,
-        message=message,
-    )
+    if not is_going_back(service):
+        return _status(COMPLETED, UpdateFacts(failing=failing), started_at(service), at)
+    # The message keeps what no task records: a cause other than a failed task, and what the service keeps.
+    facts = _facts(service) if _facts(service).reason else _with_note(UpdateFacts(), service)
+    return _status(ROLLBACK_COMPLETED, dataclasses.replace(facts, failing=failing), started_at(service), at)
 
 
 def cannot_roll_back(service: Service, why: str) -> UpdateStatus:
     """Returns the status of a rollback that is paused because the previous spec cannot be restored."""
-    return UpdateStatus(state=ROLLBACK_PAUSED, started_at=started_at(service), message=f"rollback paused: {why}")
+    return _status(ROLLBACK_PAUSED, UpdateFacts(UpdateCause.IMPOSSIBLE, why), started_at(service))
 
 
-def when_failed(service: Service, cause: str) -> act.SetUpdateStatus | act.RollBack:
-    """Returns the action for a failed update or rollback: pause it, or roll the service back. ``cause`` ends the
-    status message.
+def when_failed(service: Service, facts: UpdateFacts) -> act.SetUpdateStatus | act.RollBack:
+    """Returns the action for a failed update or rollback: pause it, or roll the service back. ``facts`` say why
+    it has failed.
 
     An update is rolled back if its failure action is ``rollback``, or if it only brings new versions of secrets
     and configs, because nobody may be watching it. A rollback is never rolled back, nor is a service without a
@@ -223,10 +215,10 @@ def when_failed(service: Service, cause: str) -> act.SetUpdateStatus | act.RollB
     no progress, ``continue`` acts like ``pause``.
     """
     if _state(service) == ROLLBACK_STARTED:
-        return _halt(service, ROLLBACK_PAUSED, f"rollback paused{cause}{_note(service)}")
+        return _halt(service, ROLLBACK_PAUSED, _with_note(facts, service))
     if goes_back_on_failure(service):
-        return act.RollBack(f"{ROLLED_BACK}{cause}")
-    return _halt(service, PAUSED, f"update paused{cause}")
+        return act.RollBack(facts)
+    return _halt(service, PAUSED, facts)
 
 
 def goes_back_on_failure(service: Service) -> bool:
@@ -236,16 +228,31 @@ def goes_back_on_failure(service: Service) -> bool:
     return config_of(service).failure_action == "rollback" or only_brings_versions(service)
 
 
-def _halt(service: Service, state: str, message: str) -> act.SetUpdateStatus:
-    return act.SetUpdateStatus(UpdateStatus(state=state, started_at=started_at(service), message=message))
+def _halt(service: Service, state: str, facts: UpdateFacts) -> act.SetUpdateStatus:
+    return act.SetUpdateStatus(_status(state, facts, started_at(service)))
+
+
+def _status(
+    state: str, facts: UpdateFacts, began_at: datetime | None, completed_at: datetime | None = None
+) -> UpdateStatus:
+    message = message_of(state, facts)
+    return UpdateStatus(
+        state=state, started_at=began_at, completed_at=completed_at, message=message, noted_facts=facts
+    )
 
 
 def _state(service: Service) -> str:
     return service.update_status.state if service.update_status is not None else ""
 
 
-def _note(service: Service) -> str:
-    return split_note(service.update_status.message)[1] if service.update_status is not None else ""
+def _facts(service: Service) -> UpdateFacts:
+    return service.update_status.facts if service.update_status is not None else UpdateFacts()
+
+
+def _with_note(facts: UpdateFacts, service: Service) -> UpdateFacts:
+    """Returns the facts with what the service keeps, according to its present update status."""
+    known = _facts(service)
+    return dataclasses.replace(facts, kept=known.kept, described_task_id=known.described_task_id)
 
 
 def started_at(service: Service) -> datetime | None:

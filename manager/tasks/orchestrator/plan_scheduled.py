@@ -75,7 +75,7 @@ def _retire(planning: PlanContext, former: Sequence[Task]) -> Iterator[act.Chang
     for task in former:
         has_slot = task.node_id in planning.nodes if spec.mode.is_global else task.slot <= spec.completions
         if not has_slot and task.desired_state is not TaskState.REMOVE:
-            yield act.ChangeTask(task, TaskState.REMOVE, task.stop_reason or act.NEXT_RUN)
+            yield act.ChangeTask(task, TaskState.REMOVE, act.stop_reason_or(task, act.NEXT_RUN))
         elif task.is_wanted:
             yield act.ChangeTask(task, TaskState.SHUTDOWN, act.NEXT_RUN)
 

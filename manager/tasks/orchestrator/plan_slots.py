@@ -20,6 +20,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from datetime import datetime
 from typing import NamedTuple
 
+from pyswarm.common.causes import Caused, DecisionCause, UpdateCause, caused
 from pyswarm.common.types import (
     EPOCH,
     SECOND_NS,
@@ -82,7 +83,7 @@ class PlanContext:
         service: Service,
         nodes: Mapping[str, Node],
         now_s: float,
-        waits_for: str = "",
+        waits_for: str | Caused[UpdateCause] = "",
         overbooked: Collection[str] = frozenset(),
         leading_since_s: float = 0.0,
         is_upgraded: bool = False,
@@ -104,10 +105,11 @@ class PlanContext:
         self._clean: dict[str, bool] = {}
         self.now_s = now_s
         self.leading_since_s = leading_since_s
-        #: The text that says which services an update waits for; empty if none.
-        self.update_waits_for = waits_for
+        #: The text that says which services an update waits for; empty if none. Its cause is set only if
+        #: it says more than that the update waits.
+        self.update_waits_for, self.update_wait_cause = caused(waits_for)
         #: The text that says which services new tasks are held for; empty if none.
-        self.waits_for = waits_for if is_gated(service) else ""
+        self.waits_for = self.update_waits_for if is_gated(service) else ""
         self.paused = False
         #: How many more tasks fit under the service's maximum of replicas per node.
         self.room = ServiceCapacity()
@@ -278,7 +280,7 @@ class PlannedSlot:
         """
         return any(task.waits_for_address for task in self.wanted) and self._blocking_task() is None
 
-    def stop(self, task: Task, why: str, detail: str = "") -> None:
+    def stop(self, task: Task, why: act.Reason, detail: str = "") -> None:
         """Plans the shutdown of one of the slot's tasks that were to run, with ``why`` as its stop reason.
         ``detail`` goes into the task's history.
         """
@@ -287,7 +289,7 @@ class PlannedSlot:
         if task in self.leaving:
             self.leaving.remove(task)
 
-    def create(self, reason: str, delay_s: float = 0.0, *, detail: str = "", replaces: str = "") -> None:
+    def create(self, reason: act.Reason, delay_s: float = 0.0, *, detail: str = "", replaces: str = "") -> None:
         """Plans the creation of a new task in the slot, with ``reason`` and ``detail`` for its history.
 
         The task is prepared but not started while the slot's former task is still stopping or may still run, for
@@ -405,7 +407,7 @@ class PlannedSlot:
         # The wanted tasks come last. If the step is split over several transactions, the slot then still counts as
         # a slot to remove until the last transaction.
         self.actions = [
-            act.ChangeTask(t, TaskState.REMOVE, t.stop_reason or act.SCALED_DOWN)
+            act.ChangeTask(t, TaskState.REMOVE, act.stop_reason_or(t, act.SCALED_DOWN))
             for t in sorted(self.tasks, key=lambda t: t.is_wanted)
             if t.desired_state is not TaskState.REMOVE
         ]
@@ -450,7 +452,7 @@ class PlannedSlot:
         ended, loss = self._examine_wanted_tasks()
         refusal = self._restart_refusal(ended[-1]) if ended else ""
         for task in ended:
-            self.stop(task, act.NOT_RESTARTED + refusal if refusal else act.ENDED, end_of(task))
+            self.stop(task, act.not_restarted(refusal) if refusal else act.ENDED, end_of(task))
         if self.done or any(task.is_placed for task in self.wanted):
             self._stop_unreachable_tasks()
         if self.done:
@@ -651,7 +653,7 @@ class PlannedSlot:
         given. Restarts before the recovery of a dependency do not count.
         """
         clean = [t for t in self.tasks if self._planning.is_clean(t)]
-        first = max((i for i, t in enumerate(clean) if t.reason == act.DEPENDENCY_RECOVERED), default=0)
+        first = max((i for i, t in enumerate(clean) if t.cause is DecisionCause.DEPENDENCY_RECOVERED), default=0)
         clean = clean[first:]
         restarted = [t for t in clean if t.reason == act.RESTART]
         if window_s:

@@ -20,6 +20,7 @@ that it was created for. So a new leader resumes where the old leader stopped, w
 
 from collections.abc import Iterable, Iterator, Sequence
 
+from pyswarm.common.causes import DecisionCause, UpdateCause, UpdateFacts
 from pyswarm.common.docker.labels import AUTO
 from pyswarm.common.docker.update_order import is_server, rollback_order, update_order, why_exclusive
 from pyswarm.common.types import SECOND_NS, Task, TaskState, UpdateConfig, timestamp
@@ -34,8 +35,8 @@ from pyswarm.manager.tasks.orchestrator.version_watch import crashed, has_new_cr
 
 StatusAction = act.SetUpdateStatus | act.RollBack
 
-#: The reasons for creating a task that is not part of an update.
-_NOT_AN_UPDATE = (act.SCALE, act.NODE_FITS, MADE_BY_REBALANCE)
+#: The reasons for creating a task that is not part of an update, apart from ``act.NODE_FITS``.
+_NOT_AN_UPDATE = (act.SCALE, MADE_BY_REBALANCE)
 
 
 def begin_update(planning: PlanContext, tasks: Sequence[Task]) -> StatusAction | None:
@@ -69,7 +70,7 @@ def _judge_failures(planning: PlanContext, tasks: Sequence[Task]) -> StatusActio
     slot_count = len(to_update) + planning.omitted.in_update
     if len({t.slot_key for t in failed}) / max(slot_count, 1) <= config.max_failure_ratio:
         return None
-    return rollback.when_failed(planning.service, f" due to failure or early termination of task {failed[-1].id}")
+    return rollback.when_failed(planning.service, UpdateFacts(UpdateCause.TASK_FAILED, task_id=failed[-1].id))
 
 
 def _belongs_to_update(planning: PlanContext, task: Task) -> bool:
@@ -126,7 +127,8 @@ def plan_update(
     capacity = config.parallelism - busy - busy_closed if config.parallelism else len(dirty)
     _replace_next_slots(planning, dirty, capacity, config)
     if begins:
-        return act.SetUpdateStatus(rollback.started(timestamp(planning.now_s), planning.update_waits_for))
+        at = timestamp(planning.now_s)
+        return act.SetUpdateStatus(rollback.started(at, planning.update_waits_for, planning.update_wait_cause))
     if not dirty and not busy and _passed_monitoring(planning, slots, config):
         failing = sum(
             1
@@ -283,7 +285,11 @@ def _in_progress(planning: PlanContext, slot: PlannedSlot, config: UpdateConfig)
     lost or failed tasks count too, so that the update does not empty more slots while others are empty, unless the
     update has tolerated the failure.
     """
-    if slot.created is not None and slot.created.reason not in _NOT_AN_UPDATE and not slot.is_running:
+    if (
+        slot.created is not None
+        and slot.created.reason not in (*_NOT_AN_UPDATE, act.NODE_FITS)
+        and not slot.is_running
+    ):
         return not _failure_was_tolerated(planning, slot, config)
     if (successor := slot.successor) is not None and successor.reason == act.UPDATE:
         return True  # also if it was made before the update was paused and resumed
@@ -326,7 +332,7 @@ def _passed_monitoring(planning: PlanContext, slots: Sequence[PlannedSlot], conf
     for slot in slots:
         if _has_tolerated_failure(planning, slot, config):
             continue
-        if slot.created is not None and slot.created.reason not in _NOT_AN_UPDATE:
+        if slot.created is not None and slot.created.reason not in (*_NOT_AN_UPDATE, act.NODE_FITS):
             return False
         if slot.settled or slot.gave_up or not any(_made_by_update(planning, t) for t in slot.tasks):
             continue
@@ -354,9 +360,11 @@ def _has_tolerated_failure(planning: PlanContext, slot: PlannedSlot, config: Upd
     )
 
 
-def _missed_deadline(planning: PlanContext, slots: Sequence[PlannedSlot], config: UpdateConfig) -> str:
-    """Returns the failure text if the rolling update has made no progress for longer than the service's progress
-    deadline, and otherwise an empty string.
+def _missed_deadline(
+    planning: PlanContext, slots: Sequence[PlannedSlot], config: UpdateConfig
+) -> UpdateFacts | None:
+    """Returns the facts of the failure if the rolling update has made no progress for longer than the service's
+    progress deadline, and otherwise None.
 
     The deadline counts from the latest progress in the store, for example when the update began, created a task,
     or saw one of its tasks begin to run. It also starts again under a new leader, and does not apply while the
@@ -367,7 +375,7 @@ def _missed_deadline(planning: PlanContext, slots: Sequence[PlannedSlot], config
     waiting = (slot for slot in slots if not (slot.settled or slot.gave_up or _is_updated(planning, slot)))
     first = next(waiting, None)
     if not deadline_ns or first is None or planning.update_waits_for:
-        return ""
+        return None
     begun = (rollback.started_at(planning.service), planning.service.dependencies_met)
     # Times from an earlier leader may seem long ago by this leader's clock, so each leader allows the whole
     # deadline.
@@ -375,7 +383,7 @@ def _missed_deadline(planning: PlanContext, slots: Sequence[PlannedSlot], config
     for slot in slots:
         for task in _made_and_wanted(planning, slot):
             if task.may_start_slowly and task.status.state is TaskState.STARTING and task.status.has_process:
-                return ""
+                return None
             if task.reason == act.UPDATE:
                 last_s = max(last_s, planning.past_s(task.created_at))
             elif _in_progress(planning, slot, config):
@@ -387,12 +395,13 @@ def _missed_deadline(planning: PlanContext, slots: Sequence[PlannedSlot], config
     due_s = last_s + deadline_ns / SECOND_NS
     if planning.now_s < due_s:
         planning.wake_at(due_s)
-        return ""
-    return f"{rollback.NO_PROGRESS}{go_duration(deadline_ns)}{_describe_stuck_task(planning, (first, *waiting))}"
+        return None
+    reason = f"no task came up for {go_duration(deadline_ns)}"
+    return UpdateFacts(UpdateCause.NO_PROGRESS, reason, obstacle=_describe_stuck_task(planning, (first, *waiting)))
 
 
 def _describe_stuck_task(planning: PlanContext, waiting: Iterable[PlannedSlot]) -> str:
-    """Returns ``; TASK: REASON`` for the first task that the rolling update waits for in the ``waiting`` replicas,
+    """Returns ``TASK: REASON`` for the first task that the rolling update waits for in the ``waiting`` replicas,
     or an empty string if there is none. REASON is for example the task's error.
     """
     for slot in waiting:
@@ -400,7 +409,7 @@ def _describe_stuck_task(planning: PlanContext, waiting: Iterable[PlannedSlot]) 
             task = tasks[0]
             status, held = task.status, held_for(task)
             cause = status.err or task.waiting_for or (held and f"held for {held}") or status.message
-            return f"; {task.name}: {cause or status.state.value}"
+            return f"{task.name}: {cause or status.state.value}"
     return ""
 
 
@@ -429,6 +438,7 @@ def _made_by_update(planning: PlanContext, task: Task) -> bool:
         return False
     return (
         task.reason not in _NOT_AN_UPDATE
+        and task.cause is not DecisionCause.NODE_FITS
         and task.spec_version == planning.service.spec_version
         and planning.is_clean(task)
     )

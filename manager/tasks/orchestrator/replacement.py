@@ -4,11 +4,11 @@ from collections.abc import Sequence
 
 from pyswarm.common.types import Task, TaskState
 from pyswarm.manager.consensus.state import Transaction
-from pyswarm.manager.tasks.orchestrator.actions import VOLUME_ADOPTED, ChangeTask, Step, held_successor
+from pyswarm.manager.tasks.orchestrator.actions import VOLUME_ADOPTED, ChangeTask, Reason, Step, held_successor
 from pyswarm.manager.tasks.orchestrator.commit import carry_out
 
 
-def replace_tasks(tx: Transaction, service_id: str, slot: int, node_id: str, reason: str) -> None:
+def replace_tasks(tx: Transaction, service_id: str, slot: int, node_id: str, reason: Reason) -> None:
     """Tells the tasks of a slot on the given node to stop. If there were any, it creates a replacement, unless the
     slot has another task that is to run.
 

@@ -2,12 +2,15 @@
 registry credentials and published ports of that spec.
 """
 
+import dataclasses
+
 from msgspec.structs import replace
 
+from pyswarm.common.causes import UpdateFacts
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.ids import new_id
 from pyswarm.common.services.published_ports import kept_by_automatic_rollback
-from pyswarm.common.services.rollback_notes import note_of
+from pyswarm.common.services.update_messages import reason_of
 from pyswarm.common.types import ENGINE_NETWORKS, GivenAuth, Service, ServiceSpec, TaskState
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.consensus.state.references import missing_files
@@ -27,7 +30,7 @@ def note_version(tx: Transaction, service: Service, action: NoteVersion) -> None
     Does nothing unless the service's previous spec has an older version.
     """
     if service.previous_spec is not None:
-        why = _reason(tx.view, service, action.message)
+        why, _ = _reason(tx.view, service, action.facts)
         leave(tx, service, service.previous_spec.task_template, why, [action.file])
 
 
@@ -47,14 +50,16 @@ def roll_back(tx: Transaction, service: Service, action: RollBack) -> Service:
     gone = _first_missing(tx.view, spec)
     if gone:
         return replace(service, update_status=cannot_roll_back(service, f"{gone} is gone"))
-    why = _reason(tx.view, service, action.message)
+    why, task_id = _reason(tx.view, service, action.facts)
     stays = leave(tx, service, spec.task_template, why, [] if action.is_noted else None)
+    described_task_id = task_id if stays else ""
     if kept:
         stays.append(f"the new restrictions in {' and '.join(kept)}")
+    facts = dataclasses.replace(action.facts, kept="; ".join(stays), described_task_id=described_task_id)
     back = replace(
         replaced_spec(service, spec),
         previous_spec=None,
-        update_status=rolling_back(tx.now, action.message + note_of(stays)),
+        update_status=rolling_back(tx.now, facts),
         pull_auth=service.previous_pull_auth,
         previous_pull_auth=GivenAuth(),
         previous_dependencies_met=None,
@@ -68,20 +73,21 @@ def roll_back(tx: Transaction, service: Service, action: RollBack) -> Service:
         return replace(service, update_status=cannot_roll_back(service, str(error)))
 
 
-def _reason(view: View, service: Service, message: str) -> str:
-    """Returns the cause of a rollback: how the last task with the current spec ended, or else the cause in
-    ``message``.
+def _reason(view: View, service: Service, facts: UpdateFacts) -> tuple[str, str]:
+    """Returns the reason for a rollback, and the ID of the task that it describes, if any. The reason is how the
+    last task with the current spec ended, or else the reason in ``facts``.
     """
     failed = [
         task
         for task in view.tasks.by_service(service.id)
-        # The message's task has an older spec version if the service was scaled after its update.
-        if (task.spec_version == service.spec_version or message.endswith(task.id))
+        # The task of the facts has an older spec version if the service was scaled after its update.
+        if (task.spec_version == service.spec_version or task.id == facts.task_id)
         and task.status.state in (TaskState.FAILED, TaskState.REJECTED, TaskState.COMPLETE)
     ]
-    return (
-        end_of(max(failed, key=lambda task: (task.updated_at, task.id))) if failed else message.partition(": ")[2]
-    )
+    if not failed:
+        return reason_of(facts), ""
+    last = max(failed, key=lambda task: (task.updated_at, task.id))
+    return end_of(last), last.id
 
 
 def _first_missing(view: View, spec: ServiceSpec) -> str:

@@ -7,7 +7,9 @@ The causes are failed attempts, restarts that are delayed or used up, and a task
 from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime, timedelta
 
+from pyswarm.common.causes import DecisionCause
 from pyswarm.common.command_lines import quoted_command
+from pyswarm.common.services.task_texts import without_task_prefix
 from pyswarm.common.types import EPOCH, Node, NodeState, Service, Task, TaskDiagnosis, TaskState
 from pyswarm.manager.consensus.state.taskhistory import held_for
 from pyswarm.manager.tasks.orchestrator import actions as act
@@ -107,7 +109,7 @@ def _diagnose_ended(newest: Task, tasks: Sequence[Task], due: datetime) -> TaskD
     Returns None if that task is being removed, or was told to stop for another reason than that it is not
     restarted.
     """
-    gave_up = newest.stop_reason.startswith(act.NOT_RESTARTED)
+    gave_up = newest.stop_cause is DecisionCause.NOT_RESTARTED
     if newest.desired_state is TaskState.REMOVE or not (newest.is_wanted or gave_up):
         return None
     text = _describe_failures(tasks) or newest.status.state.value
@@ -140,7 +142,7 @@ def _describe_failures(tasks: Sequence[Task]) -> str:
 def _why_ended(task: Task) -> str:
     """Returns the first line of an ended task's error, or of its status message if it has no error."""
     text = task.status.err or task.status.message
-    return text.removeprefix("task: ").partition("\n")[0]
+    return without_task_prefix(text).partition("\n")[0]
 
 
 def _diagnosis(

@@ -1,7 +1,7 @@
 """Decides which nodes may run a task, and says why the others may not. Pure."""
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 
 from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.drbd.support import why_no_synchronous_volumes
@@ -472,6 +472,11 @@ def facts_of(node: Node | None) -> tuple[object, ...]:
     return node.spec, node.description, node.status.state, node.status.addr, node.foreign_images
 
 
+def no_suitable_node(causes: Sequence[str]) -> str:
+    """Returns Docker's message for a task that fits on no node, with the causes in parentheses."""
+    return "no suitable node" + (f" ({'; '.join(causes)})" if causes else "")
+
+
 def explain(ruled_out: Mapping[Filter, int]) -> str:
     """Returns Docker's ``no suitable node (...)`` message, with the most frequent cause first.
 
@@ -479,9 +484,9 @@ def explain(ruled_out: Mapping[Filter, int]) -> str:
     """
     found = [(nodes, f) for f, nodes in ruled_out.items() if nodes]
     if not found:
-        return "no suitable node"
+        return no_suitable_node([])
     found.sort(key=lambda entry: entry[0], reverse=True)
-    return f"no suitable node ({'; '.join(f.explain(nodes) for nodes, f in found)})"
+    return no_suitable_node([f.explain(nodes) for nodes, f in found])
 
 
 def explain_all(filters: NodeFilters, loads: Iterable[NodeLoad]) -> str:

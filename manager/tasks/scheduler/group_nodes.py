@@ -7,6 +7,7 @@ namespace or a proxy such as Traefik (``manager.resources.volume_records.groups`
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 
+from pyswarm.common.causes import Caused, TaskCause
 from pyswarm.common.docker.labels import PORT_HOST_LABEL, PROJECT_LABEL, STACK_LABEL
 from pyswarm.common.services.sidecars import owner_name
 from pyswarm.common.services.traefik_links import is_proxy
@@ -15,7 +16,7 @@ from pyswarm.common.types import Node, Service, Task, Volume
 from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.groups import Group, Groups, Slot
 from pyswarm.manager.resources.volume_records.index import why_closed
-from pyswarm.manager.tasks.scheduler.filters import Filter
+from pyswarm.manager.tasks.scheduler.filters import Filter, no_suitable_node
 from pyswarm.manager.tasks.scheduler.group_filters import GroupFilters
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad, NodeLoad
 from pyswarm.manager.tasks.scheduler.port_hosts import port_host_of
@@ -35,7 +36,7 @@ class GroupNodes:
         self._find_node = find_node
         #: By a group's first slot: the node that was chosen, or why there is none.
         self._chosen: dict[Slot, str] = {}
-        self._errors: dict[Slot, str] = {}
+        self._errors: dict[Slot, str | Caused[TaskCause]] = {}
 
     def group_of(self, task: Task) -> Group | None:
         """Returns the task's group, or None if no other slot must be on one node with the task. Slots that share a
@@ -127,7 +128,7 @@ class GroupNodes:
 
     def choose(
         self, task: Task, group: Group, filters: Callable[[], GroupFilters], loads: Iterable[NodeLoad]
-    ) -> str:
+    ) -> str | Caused[TaskCause]:
         """Assigns a group to the first node in ``loads`` that can run all its tasks.
 
         Returns an empty string on success, and otherwise the reason why the group has no node, worded for its
@@ -138,14 +139,16 @@ class GroupNodes:
             self._errors[key] = why_incomplete(group) or self._choose(task, group, filters(), loads)
         return self._errors[key]
 
-    def _choose(self, task: Task, group: Group, filters: GroupFilters, loads: Iterable[NodeLoad]) -> str:
+    def _choose(
+        self, task: Task, group: Group, filters: GroupFilters, loads: Iterable[NodeLoad]
+    ) -> str | Caused[TaskCause]:
         ruled_out = dict.fromkeys(filters.in_order, 0)
         for load in loads:
             if (failed := filters.failed(load)) is None:
                 self._chosen[group.slots[0]] = load.id
                 return ""
             ruled_out[failed] += 1
-        return why_no_node(task, group, filters, ruled_out)
+        return Caused(why_no_node(task, group, filters, ruled_out), TaskCause.NO_SUITABLE_NODE)
 
     def reason(self, task: Task, find: Callable[[str], Node | None]) -> str:
         """Returns a text that says on which nodes the volumes of the task's group are.
@@ -189,7 +192,7 @@ def why_no_node(task: Task, group: Group, filters: GroupFilters, ruled_out: dict
     """
     causes = sorted((f for f, nodes in ruled_out.items() if nodes), key=lambda f: -ruled_out[f])
     texts = (_explained(task, filters, condition, ruled_out[condition]) for condition in causes)
-    return f"no suitable node ({'; '.join([_describe_sharing(task, group), *texts])})"
+    return no_suitable_node([_describe_sharing(task, group), *texts])
 
 
 def _explained(task: Task, filters: GroupFilters, condition: Filter, nodes: int) -> str:

@@ -9,8 +9,8 @@ from typing import Protocol
 
 from msgspec.structs import replace
 
+from pyswarm.common.causes import Caused, TaskCause
 from pyswarm.common.services.sidecars import has_network, same_stack, why_no_owner
-from pyswarm.common.services.stop_reasons import AWAITS_NETWORK
 from pyswarm.common.types import Service, Task, TaskState
 
 
@@ -38,7 +38,7 @@ class Owners:
         #: The IDs of the nodes that this round of planning has assigned, by task ID.
         self.placed: dict[str, str] = {}
 
-    def task_for(self, sidecar: Task) -> Task | str:
+    def task_for(self, sidecar: Task) -> Task | str | Caused[TaskCause]:
         """Returns the task whose network namespace the sidecar's task must join, or a text that says why there is
         none.
 
@@ -60,8 +60,11 @@ class Owners:
         if not tasks:
             where = f"in slot {sidecar.slot}" if sidecar.slot else "on this node"
             return f"{name}, whose network it uses, has no task {where}"
-        error = tasks[0].status.err
-        return f"{AWAITS_NETWORK}{tasks[0].name}: {error}" if error else ""
+        status = tasks[0].status
+        if not status.err:
+            return ""
+        text = f"it needs the network of task {tasks[0].name}: {status.err}"
+        return Caused(text, TaskCause.OWNER_HELD) if TaskCause.HELD in status.causes else text
 
     def _candidates(self, owner: Service, sidecar: Task) -> list[Task]:
         tasks = [task for task in self._tasks.by_slot(owner.id, sidecar.slot_key) if task.is_wanted]

@@ -26,18 +26,25 @@ from contextlib import nullcontext
 
 import msgspec
 
+from pyswarm.common.causes import Caused, DecisionCause, TaskCause, caused
 from pyswarm.common.compatibility import features
 from pyswarm.common.docker.secrets_configs import FileKey
 from pyswarm.common.types import Network, Node, Task, TaskSpec, TaskState
 from pyswarm.common.types.cluster import Policy
 from pyswarm.common.types.node import GenericResource
 from pyswarm.manager.consensus.state.isolation import Isolate, no_isolation, owner_of
-from pyswarm.manager.consensus.state.taskhistory import TAKES_ROOM
 from pyswarm.manager.resources.volume_records.groups import Group, Slot
 from pyswarm.manager.resources.volume_records.index import VolumeIndex, why_closed
 from pyswarm.manager.resources.volume_records.mounts import named_volumes
 from pyswarm.manager.tasks.scheduler.choose import Chooser, IndexChooser, SpreadChooser
-from pyswarm.manager.tasks.scheduler.filters import NodeFilters, ReadyFilter, count, explain, explain_all
+from pyswarm.manager.tasks.scheduler.filters import (
+    NodeFilters,
+    ReadyFilter,
+    count,
+    explain,
+    explain_all,
+    no_suitable_node,
+)
 from pyswarm.manager.tasks.scheduler.group_filters import GroupFilters
 from pyswarm.manager.tasks.scheduler.group_nodes import GroupNodes
 from pyswarm.manager.tasks.scheduler.index import NodeIndex
@@ -185,6 +192,8 @@ class TaskPlacement(msgspec.Struct, frozen=True):
     node: Node | None = None
     owner: Task | None = None
     followers: tuple[Task, ...] = ()
+    err_cause: TaskCause | None = None
+    why_cause: DecisionCause | None = None
 
 
 def is_waiting(task: Task) -> bool:
@@ -271,7 +280,7 @@ def _confirm(task: Task, snapshot: SchedulerSnapshot) -> TaskPlacement | None:
     if load is not None and failed is None:
         why = "it has fewer tasks" if task.slot else "a task of this service runs on each node that is fit"
         return _assign(task, load, snapshot, requirements, why)
-    return _last_resort(task, snapshot) or _with_error(task, explain({failed: 1} if failed is not None else {}))
+    return _last_resort(task, snapshot) or _unplaced(task, explain({failed: 1} if failed is not None else {}))
 
 
 def _place_alike(tasks: list[Task], snapshot: SchedulerSnapshot, now_s: float) -> Iterator[TaskPlacement | None]:
@@ -300,7 +309,7 @@ def _place_alike(tasks: list[Task], snapshot: SchedulerSnapshot, now_s: float) -
             yield placement
             continue
         if err:
-            yield _last_resort(task, snapshot) or _with_error(task, err)
+            yield _last_resort(task, snapshot) or _unplaced(task, err)
             continue
         kept = snapshot.volumes.preferred(task)
         if kept and not kept <= unfit:
@@ -317,7 +326,7 @@ def _place_alike(tasks: list[Task], snapshot: SchedulerSnapshot, now_s: float) -
             yield _assign(task, load, snapshot, requirements, _describe_fit(chooser))
             continue
         err = chooser.explain()
-        yield _last_resort(task, snapshot) or _with_error(task, err)
+        yield _last_resort(task, snapshot) or _unplaced(task, err)
 
 
 def _place_first_of_group(
@@ -336,20 +345,22 @@ def _place_first_of_group(
         )
 
     if err := snapshot.groups.choose(task, group, lambda: snapshot.filters_for(group), best_first()):
-        return _with_error(task, err)
+        return with_error(task, err)
     requirements = snapshot.requirements_of(task, snapshot.nodes_for(task))
     return _follow_data(task, requirements, snapshot, "this node can run all tasks of its group")
 
 
-def _join_owner(task: Task, owner: Task | str, snapshot: SchedulerSnapshot) -> TaskPlacement | None:
+def _join_owner(
+    task: Task, owner: Task | str | Caused[TaskCause], snapshot: SchedulerSnapshot
+) -> TaskPlacement | None:
     """Places a sidecar's task on the node of ``owner``, the task whose network namespace it joins.
 
     ``owner`` may instead be the text that says why there is no such task. If the sidecar does not fit on the node,
     the result has an error, or asks to stop the owner so that both can go elsewhere. None means that nothing has
     to be stored.
     """
-    if isinstance(owner, str):
-        return _with_error(task, owner) if owner else None
+    if not isinstance(owner, Task):
+        return with_error(task, owner) if owner else None
     if (load := snapshot.cluster.loads.get(owner.node_id)) is None:
         return None
     requirements = snapshot.requirements_of(task, snapshot.volumes.nodes_for(task))
@@ -361,7 +372,7 @@ def _join_owner(task: Task, owner: Task | str, snapshot: SchedulerSnapshot) -> T
     if not isinstance(failed, ReadyFilter) and _fits_only_elsewhere(task, load, snapshot):
         return TaskPlacement(task, owner=owner)
     causes = [f"it needs the node of task {owner.name}", snapshot.data_reason(task), failed.explain(1)]
-    return _with_error(task, f"no suitable node ({'; '.join(filter(None, causes))})")
+    return _unplaced(task, no_suitable_node(list(filter(None, causes))))
 
 
 def _fits_only_elsewhere(task: Task, load: NodeLoad, snapshot: SchedulerSnapshot) -> bool:
@@ -419,14 +430,21 @@ def _place_on_predecessor(task: Task, snapshot: SchedulerSnapshot) -> TaskPlacem
     with snapshot.cluster.without(predecessor):
         if NodeFilters(requirements, snapshot.policy).failed(load) is not None:
             return None
-        return _assign(task, load, snapshot, requirements, TAKES_ROOM + predecessor.id)
+        why = Caused(f"it takes the room of task {predecessor.id}", DecisionCause.TAKES_ROOM)
+        return _assign(task, load, snapshot, requirements, why)
 
 
-def _with_error(task: Task, err: str) -> TaskPlacement | None:
-    """Returns the scheduler's decision to store ``err`` as the reason why the task has no node, or None if the
-    task has that error already.
+def _unplaced(task: Task, err: str) -> TaskPlacement | None:
+    """Returns what ``with_error`` does, for an error which says that no node is suitable."""
+    return with_error(task, Caused(err, TaskCause.NO_SUITABLE_NODE))
+
+
+def with_error(task: Task, reason: str | Caused[TaskCause]) -> TaskPlacement | None:
+    """Returns the scheduler's decision to store the ``reason`` why the task has no node, or None if the task has
+    that error already.
     """
-    return TaskPlacement(task, err=err) if task.status.err != err else None
+    err, cause = caused(reason)
+    return TaskPlacement(task, err=err, err_cause=cause) if task.status.err != err else None
 
 
 def _chooser(
@@ -456,7 +474,7 @@ def _follow_data(
     load = _best_of(requirements.data_nodes or (), task, requirements, snapshot)
     if load is not None:
         return _assign(task, load, snapshot, requirements, why)
-    return _last_resort(task, snapshot) or _with_error(task, _data_reason(task, requirements, snapshot))
+    return _last_resort(task, snapshot) or _unplaced(task, _data_reason(task, requirements, snapshot))
 
 
 def _best_of(
@@ -486,11 +504,15 @@ def _data_reason(task: Task, requirements: TaskRequirements, snapshot: Scheduler
         return explain_all(filters, loads.values())
     failed = {filters.failed(loads[node_id]) for node_id in requirements.data_nodes or () if node_id in loads}
     others = [f.explain(1) for f in failed if f is not None and not isinstance(f, ReadyFilter)]
-    return f"no suitable node ({'; '.join([reason, *others])})"
+    return no_suitable_node([reason, *others])
 
 
 def _assign(
-    task: Task, load: NodeLoad, snapshot: SchedulerSnapshot, requirements: TaskRequirements, why: str
+    task: Task,
+    load: NodeLoad,
+    snapshot: SchedulerSnapshot,
+    requirements: TaskRequirements,
+    why: str | Caused[DecisionCause],
 ) -> TaskPlacement:
     """Counts the task on the node ``load`` in the snapshot, and returns the decision to store, with ``why`` for
     the task's history.
@@ -513,7 +535,8 @@ def _assign(
         # The scheduler goes on with the other services, for which this task must take no room.
         snapshot.unplace(task, load.id)
         raise
-    return TaskPlacement(task, load.id, "", why, detail, claimed, load.node, followers=followers)
+    text, cause = caused(why)
+    return TaskPlacement(task, load.id, "", text, detail, claimed, load.node, followers=followers, why_cause=cause)
 
 
 def _describe_fit(chooser: Chooser) -> str:

@@ -8,11 +8,11 @@ from itertools import groupby
 
 from msgspec.structs import replace
 
+from pyswarm.common.causes import Caused, DecisionCause, TaskCause
 from pyswarm.common.compatibility.node_formats import templated
 from pyswarm.common.docker.secrets_configs import FileKey
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.services.sidecars import has_network
-from pyswarm.common.services.stop_reasons import GROUP_ELSEWHERE, SIDECAR_UNFIT
 from pyswarm.common.types import Cluster, Config, Network, Node, Secret, Service, Task, TaskState, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.cluster import Policy
@@ -33,7 +33,13 @@ from pyswarm.manager.tasks.scheduler.filters import facts_of
 from pyswarm.manager.tasks.scheduler.group_nodes import GroupNodes
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
 from pyswarm.manager.tasks.scheduler.owners import Owners
-from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot, TaskPlacement, is_waiting, plan_placements
+from pyswarm.manager.tasks.scheduler.plan import (
+    SchedulerSnapshot,
+    TaskPlacement,
+    is_waiting,
+    plan_placements,
+    with_error,
+)
 
 #: How long the scheduler waits for further changes before it plans, because tasks that are placed together are
 #: spread better.
@@ -43,6 +49,10 @@ MAX_DEBOUNCE_S = 1.0
 #: The error of a task whose placement is too large to store, because every volume that it claims is stored with
 #: the placement.
 TOO_LARGE = "its volumes have too many labels and options to be recorded"
+SIDECAR_UNFIT = Caused("a sidecar cannot run on its node", DecisionCause.SIDECAR_UNFIT)
+#: The reason of a task that leaves its node, because a Traefik proxy and the services behind it must share another
+#: node.
+GROUP_ELSEWHERE = Caused("its group is on another node", DecisionCause.GROUP_ELSEWHERE)
 
 
 class _Outcome(Enum):
@@ -218,8 +228,8 @@ class Scheduler(StoreLoop):
         for owner, tasks in groupby(self._waiting.values(), owner_of):
             with self.retries.isolate(owner):
                 reasons += [(task, reason(task)) for task in tasks]
-        held = [TaskPlacement(task, err=why) for task, why in reasons if why and why != task.status.err]
-        return [task for task, why in reasons if not why], held
+        held = (with_error(task, Caused(why, TaskCause.HELD)) for task, why in reasons if why)
+        return [task for task, why in reasons if not why], list(filter(None, held))
 
     async def _commit(self, batch: Sequence[TaskPlacement]) -> bool:
         """Stores a batch of scheduling decisions (a node or an error for each task), and returns False if any
@@ -270,7 +280,7 @@ class Scheduler(StoreLoop):
         if not placement.node_id:
             return ()
         self._snapshot.unplace(placement.task, placement.node_id)
-        return [TaskPlacement(placement.task, err=TOO_LARGE)] if placement.task.status.err != TOO_LARGE else ()
+        return list(filter(None, [with_error(placement.task, TOO_LARGE)]))
 
 
 async def take_snapshot(view: View, visible: View, slices: Slices) -> SchedulerSnapshot:
@@ -343,7 +353,7 @@ def _carry_out(tx: Transaction, placement: TaskPlacement, gate: StartGate) -> _O
         _stop_for(tx, owner, task, SIDECAR_UNFIT)
         return _Outcome.STORED
     if not placement.node_id:
-        _store_error(tx, task, placement.err)
+        _store_error(tx, task, placement.err, placement.err_cause)
         return _Outcome.STORED
     node = tx.view.nodes.get(placement.node_id)
     if node is not placement.node and facts_of(node) != facts_of(placement.node):
@@ -353,9 +363,14 @@ def _carry_out(tx: Transaction, placement: TaskPlacement, gate: StartGate) -> _O
         return _Outcome.WAITS
     confirmed = "scheduler confirmed task can run on preassigned node"
     message = confirmed if task.node_id else "scheduler assigned task to node"
-    status = replace(task.status, timestamp=tx.now, state=TaskState.ASSIGNED, message=message, err="")
+    status = replace(task.status.with_message(message).with_error(""), timestamp=tx.now, state=TaskState.ASSIGNED)
     event = TaskEvent(
-        at=tx.now, event=PLACED, why=placement.why, detail=placement.detail, spec_version=task.spec_version
+        at=tx.now,
+        event=PLACED,
+        why=placement.why,
+        detail=placement.detail,
+        spec_version=task.spec_version,
+        noted_cause=placement.why_cause,
     )
     placed = replace(
         task,
@@ -373,15 +388,16 @@ def _carry_out(tx: Transaction, placement: TaskPlacement, gate: StartGate) -> _O
     return _Outcome.STORED
 
 
-def _store_error(tx: Transaction, task: Task, err: str) -> None:
+def _store_error(tx: Transaction, task: Task, err: str, cause: TaskCause | None = None) -> None:
     if task.status.err != err:
-        tx.update(replace(task, status=replace(task.status, timestamp=tx.now, err=err)))
+        status = task.status.with_error(err, *filter(None, [cause]))
+        tx.update(replace(task, status=replace(status, timestamp=tx.now)))
 
 
-def _stop_for(tx: Transaction, task: Task, cause: Task, reason: str) -> None:
+def _stop_for(tx: Transaction, task: Task, cause: Task, reason: Caused[DecisionCause]) -> None:
     """Tells ``task`` to shut down because of the task ``cause``, and notes the reason in its history.
 
     The orchestrator then fills the slot again.
     """
-    task = with_history_event(task, TaskEvent(at=tx.now, event=STOPPED, why=reason, detail=cause.name))
-    tx.update(replace(task, desired_state=TaskState.SHUTDOWN, stop_reason=reason))
+    task = with_history_event(task, TaskEvent(at=tx.now, event=STOPPED, why=reason.text, detail=cause.name))
+    tx.update(replace(task.with_stop_reason(reason), desired_state=TaskState.SHUTDOWN))

@@ -4,10 +4,10 @@ from collections.abc import Callable, Iterable, Sequence
 
 from msgspec.structs import replace
 
+from pyswarm.common.causes import TaskCause
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.drbd.support import why_no_synchronous_volumes
 from pyswarm.common.nodes.engine_support import refusal
-from pyswarm.common.services.stop_reasons import HELD
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Rejection, Task, TaskDiagnosis, TaskState
 from pyswarm.common.values.sizes import human_bytes
 from pyswarm.common.volumes.names import on_host
@@ -66,7 +66,7 @@ def why_task(task: Task, snapshot: SchedulerSnapshot) -> TaskDiagnosis:
     """
     if task.waiting_for:
         return _diagnosis(task, task.waiting_for)
-    if task.status.state is TaskState.NEW or not is_waiting(task) or task.status.err.startswith(HELD):
+    if task.status.state is TaskState.NEW or not is_waiting(task) or TaskCause.HELD in task.status.causes:
         return _diagnosis(task, task.status.err or "it has no addresses on its networks yet")
     if task.spec.pyswarm.network_service:
         return _diagnosis(task, task.status.err or _SOON)

@@ -8,6 +8,7 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from pyswarm.common.causes import Stage
 from pyswarm.common.docker.labels import STACK_LABEL, STACKS_LABEL
 from pyswarm.common.errors import InvalidArgument, NotFound
 from pyswarm.common.text import abridged, excerpt
@@ -21,8 +22,6 @@ from pyswarm.manager.volume_data.operations.steps import DRILL, WaitForChange, c
 #: The kinds of operations that use repositories of backups.
 KINDS = ("backup", "restore", "replacement", "verification", "download", "pruning", "copy", "comparison", DRILL)
 BACKUP, RESTORE, REPLACE, VERIFY, DOWNLOAD, PRUNE, COPY, COMPARE, _ = KINDS
-#: The first step of a copy to a repository that has no backups yet.
-CREATING = "creating a repository"
 #: How long a node may be down before the backups on its disk count as lost. A reboot is no reason to make them all
 #: again elsewhere.
 _HOLDER_LOST_AFTER = timedelta(minutes=2)
@@ -236,7 +235,9 @@ def wait_for_pruning(view: View, op: Operation) -> WaitForChange | None:
     uids, running = uids_of([op]), unfinished(view)
     if uids & uids_of(other for other in running if other.spec.kind == PRUNE):
         return WaitForChange("the deletion of old backups")
-    is_created = op.spec.kind == BACKUP and uids & uids_of(other for other in running if other.step == CREATING)
+    is_created = op.spec.kind == BACKUP and uids & uids_of(
+        other for other in running if other.stage is Stage.CREATING_REPOSITORY
+    )
     return WaitForChange("a copy of earlier backups") if is_created else None
 
 

@@ -28,6 +28,7 @@ from pyswarm.common.backupstores.requests import (
     read_file,
 )
 from pyswarm.common.backupstores.rest import ServedRepository, serve_repository
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import (
     FailedPrecondition,
@@ -217,7 +218,9 @@ class RepositoryRelay:
                 result = await call.result
         except (NodeUnreachable, TimeoutError) as exc:
             reason = str(exc) or "the node does not answer"
-            raise Unavailable(f"cannot reach the backup store on {node.description.hostname}: {reason}") from exc
+            raise Unavailable(
+                f"cannot reach the backup store on {node.description.hostname}: {reason}", ErrorCause.NO_ANSWER
+            ) from exc
         finally:
             del self._disk_calls[asked.id]
         if isinstance(result, PyswarmError):

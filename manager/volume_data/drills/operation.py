@@ -8,10 +8,11 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.secrets_configs import file_uses
-from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.errors import FailedPrecondition, PyswarmError, causes_of
 from pyswarm.common.types import Config, Secret
 from pyswarm.common.types.backup import Backup, ReadOrder
 from pyswarm.common.types.backup_store import RepositoryAccess
@@ -40,6 +41,7 @@ class _Data(records.RepositoryUser, frozen=True, kw_only=True):
     backup: Backup | None = None
     #: Why the node's job has ended without a report.
     error: str = ""
+    noted_causes: tuple[ErrorCause, ...] = ()
 
 
 def obstacle(view: View, *, is_scheduled: bool) -> Operation | None:
@@ -82,20 +84,25 @@ def next_step(view: View, op: Operation) -> Run | WaitForChange:
     """
     data = steps.data_of(op, _Data)
     if data.error:
-        return Run([], lambda tx, _results: _ended(tx, op, data, DrillReport(error=data.error)))
+        return Run(
+            [],
+            lambda tx, _results: _ended(
+                tx, op, data, DrillReport(error=data.error, noted_causes=data.noted_causes)
+            ),
+        )
     if any(other.spec.kind == DRILL and other.id != op.id for other in steps.unfinished(view)):
         return WaitForChange("the removal of an earlier drill's copy")
 
     def then(tx: Transaction, replies: Sequence[bytes]) -> Operation:
         return _ended(tx, op, data, steps.result_of(actions.RUN_DRILL, replies[0]))
 
-    def on_error(reason: str) -> Operation:
-        return steps.advanced(op, op.step, replace(data, error=reason))
+    def on_error(error: PyswarmError) -> Operation:
+        return steps.advanced(op, op.step, replace(data, error=str(error), noted_causes=causes_of(error)))
 
     try:
         job = Order.of(data.drill.node_id, actions.RUN_DRILL, _order(view, op, data.drill))
     except FailedPrecondition as exc:
-        failed = on_error(str(exc))
+        failed = on_error(exc)
         return Run([], lambda _tx, _results: failed)
     return records.wait_for_pruning(view, op) or Run([job], then, on_error)
 
@@ -146,4 +153,4 @@ def _ended(tx: Transaction, op: Operation, data: _Data, report: DrillReport) -> 
     for name, backup, _ in drill.restored:
         if name == report.failed_data:
             op = steps.advanced(op, op.step, replace(data, backup=backup))
-    return steps.aborted(op, report.error)
+    return steps.aborted(op, report.error, report.noted_causes)

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from pyswarm.common.causes import Stage
 from pyswarm.common.errors import NotFound
 from pyswarm.common.types import Volume
 from pyswarm.common.types.conversion import CONVERSION, ConversionData, VolumeConversion
@@ -18,11 +19,10 @@ from pyswarm.manager.volume_data.operations import standby_change, steps
 from pyswarm.manager.volume_data.operations.steps import Order, Run
 from pyswarm.proto import jobs as actions
 
-_PREPARING, _COPYING, _SWITCHING = "preparing", "copying", "switching"
 _ACTIONS = {
-    _PREPARING: actions.PREPARE_CONVERSION,
-    _COPYING: actions.COPY_CONVERSION,
-    _SWITCHING: actions.SWITCH_CONVERSION,
+    Stage.PREPARING: actions.PREPARE_CONVERSION,
+    Stage.COPYING: actions.COPY_CONVERSION,
+    Stage.SWITCHING: actions.SWITCH_CONVERSION,
 }
 
 
@@ -40,7 +40,7 @@ def begin(tx: Transaction, volume: Volume) -> Operation:
     name = f"{hostname_of(tx.view, volume)}/{volume.spec.name}"
     spec = OperationSpec(kind=CONVERSION, name=name, labels=volume.spec.labels, volumes=(volume.id,))
     data = ConversionData(node_id=volume.node_id, name=volume.spec.name, settings=volume.settings)
-    return steps.begin(tx, spec, data, _PREPARING)
+    return steps.begin(tx, spec, data, Stage.PREPARING)
 
 
 def next_step(_view: View, op: Operation) -> Run:
@@ -50,10 +50,10 @@ def next_step(_view: View, op: Operation) -> Run:
     data = steps.data_of(op, ConversionData)
 
     def then(tx: Transaction, _results: Sequence[bytes]) -> Operation:
-        if op.step == _PREPARING:
-            return steps.advanced(op, _COPYING, stops=op.spec.volumes)
-        if op.step == _COPYING:
-            return steps.advanced(op, _SWITCHING, is_committed=True)
+        if op.stage is Stage.PREPARING:
+            return steps.advanced(op, Stage.COPYING, stops=op.spec.volumes)
+        if op.stage is Stage.COPYING:
+            return steps.advanced(op, Stage.SWITCHING, is_committed=True)
         volume = tx.view.volumes.get(op.spec.volumes[0])
         if volume is None:
             raise NotFound(f"volume {op.spec.name} was removed")
@@ -62,7 +62,7 @@ def next_step(_view: View, op: Operation) -> Run:
             return standby_change.continued(op, converted, volume.settings)
         return steps.completed(op)
 
-    return Run([_order(data, _ACTIONS[op.step])], then)
+    return Run([_order(data, _ACTIONS[steps.stage_of(op)])], then)
 
 
 def cleanup(_view: View, op: Operation) -> Sequence[Order]:

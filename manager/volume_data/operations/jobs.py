@@ -138,7 +138,7 @@ class JobRunner:
             # A node must not be able to make the leader believe that it has lost its leadership.
             is_retryable = error_from_code(status.error_code, "").retryable
             kind = Unavailable if is_retryable else FailedPrecondition
-            raise kind(f"{name}: {one_line(status.error, _MAX_ERROR_CHARS)}")
+            raise kind(f"{name}: {one_line(status.error, _MAX_ERROR_CHARS)}", *status.causes)
         return status.result
 
     def _job_order(self, order: Order, key: str, sequence: int) -> JobOrder:

@@ -179,7 +179,7 @@ class OperationLoop(StoreLoop):
         """Runs one step of the operation and stores its outcome: the next step, a retry, or the failure. It keeps
         in ``busy`` the IDs of the nodes that may still have a job of the operation.
         """
-        on_error: Callable[[str], Operation] = partial(steps.aborted, op)
+        on_error: Callable[[PyswarmError], Operation] = partial(steps.aborted_by, op)
         try:
             await self._stop_tasks(op)
             while not isinstance(step := self._kind(op).next_step(self.store.view, op), Run):
@@ -192,13 +192,13 @@ class OperationLoop(StoreLoop):
         except (NotLeader, OutcomeUnknown):
             raise
         except PyswarmError as exc:
-            reason = str(exc)
+            error = exc
             if exc.retryable and op.retries < MAX_RETRIES:
-                self._progress[op.id] = StepProgress(f"another attempt ({reason})")
+                self._progress[op.id] = StepProgress(f"another attempt ({error})")
                 await self.clock.sleep(RETRY_S * 2**op.retries)
                 await self._save(op, lambda _tx: steps.with_step_retried(op))
             else:
-                await self._save(op, lambda _tx: on_error(reason))
+                await self._save(op, lambda _tx: on_error(error))
         except Exception as exc:  # noqa: BLE001 - the step may be half done, so it is not repeated
             FAILURES.report("operations.step", exc, FailedObject("operation", op.id))
             await self._save(op, lambda _tx: steps.aborted(op, "internal error of the manager"))

@@ -8,15 +8,15 @@
 """
 
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
 
+from pyswarm.common.causes import Stage, TaskCause
 from pyswarm.common.command_lines import quoted_command
-from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.errors import FailedPrecondition, PyswarmError, causes_of
 from pyswarm.common.ids import new_id
-from pyswarm.common.services.stop_reasons import HELD
 from pyswarm.common.types import Node, Task, TaskState, Volume
 from pyswarm.common.types.move import MovedVolume, MoveRound
 from pyswarm.common.types.operation import Operation, OperationSpec
@@ -43,17 +43,6 @@ from pyswarm.manager.volume_data.operations.targets import (
     require_target,
 )
 from pyswarm.proto import jobs as actions
-
-CATCHING_UP: Final = "bringing the standby up to date"
-MEASURING: Final = "checking the source"
-PREPARING: Final = "preparing the target"
-COPYING: Final = "copying"
-FINISHING: Final = "copying the last changes and verifying"
-STOPPING: Final = "stopping its tasks"
-PROMOTING: Final = "switching to the standby"
-SWITCHING: Final = "switching to the copy"
-STARTING: Final = "starting on the target"
-REMOVING: Final = "removing the source"
 
 #: The tasks are stopped once a round has sent at most this much or more than half as much as the round before, or
 #: after ``MAX_ROUNDS``.
@@ -116,7 +105,7 @@ def begin(tx: Transaction, volume: Volume, target: Node, parent: str = "") -> Op
         inner=inner,
         synchronous=tuple(member.spec.name for member in synchronous),
     )
-    return steps.begin(tx, spec, move, CATCHING_UP if synchronous else MEASURING)
+    return steps.begin(tx, spec, move, Stage.CATCHING_UP if synchronous else Stage.MEASURING)
 
 
 def _as_asked(volume: Volume) -> MovedVolume:
@@ -129,17 +118,17 @@ def _as_asked(volume: Volume) -> MovedVolume:
 def next_step(view: View, op: Operation) -> Run | WaitForChange:
     """Returns the next step of a move, or what it waits for."""
     decide = {
-        CATCHING_UP: _catch_up,
-        MEASURING: _measure,
-        PREPARING: _prepare,
-        COPYING: _copy,
-        FINISHING: _copy,
-        STOPPING: _demote,
-        PROMOTING: _await_promotion,
-        SWITCHING: _install,
-        STARTING: _await_tasks,
-        REMOVING: _remove_source,
-    }[op.step]
+        Stage.CATCHING_UP: _catch_up,
+        Stage.MEASURING: _measure,
+        Stage.PREPARING_TARGET: _prepare,
+        Stage.COPYING: _copy,
+        Stage.FINISHING: _copy,
+        Stage.STOPPING_TASKS: _demote,
+        Stage.PROMOTING: _await_promotion,
+        Stage.SWITCHING_TO_COPY: _install,
+        Stage.STARTING_ON_TARGET: _await_tasks,
+        Stage.REMOVING_SOURCE: _remove_source,
+    }[steps.stage_of(op)]
     return decide(view, op, steps.data_of(op, VolumeMove))
 
 
@@ -148,7 +137,7 @@ def cleanup(view: View, op: Operation) -> Sequence[Order]:
     yet. Unused btrfs copies are removed later, by the loop that looks after standbys.
     """
     move = steps.data_of(op, VolumeMove)
-    has_copies = move.volumes and op.step not in (CATCHING_UP, MEASURING)
+    has_copies = move.volumes and op.stage not in (Stage.CATCHING_UP, Stage.MEASURING)
     return [_order_for_all(move.target_id, actions.DISCARD_MOVE, move)] if has_copies else []
 
 
@@ -175,8 +164,10 @@ def _source(view: View, move: VolumeMove, name: str) -> Volume:
 def _catch_up(view: View, op: Operation, move: VolumeMove) -> Run | WaitForChange:
     def then(tx: Transaction, _results: Sequence[bytes]) -> Operation:
         if move.volumes:
-            return advanced(op, MEASURING)
-        return advanced(op, STOPPING, stops=tuple(volume.id for volume in _checked_sources(tx.view, move)))
+            return advanced(op, Stage.MEASURING)
+        return advanced(
+            op, Stage.STOPPING_TASKS, stops=tuple(volume.id for volume in _checked_sources(tx.view, move))
+        )
 
     volumes = [_source(view, move, name) for name in move.synchronous]
     return switchover.wait_until_current(view, volumes, move.target_id, op.created_at) or Run((), then)
@@ -193,7 +184,7 @@ def _demote(_view: View, op: Operation, move: VolumeMove) -> Run:
             raise FailedPrecondition("the standby has fallen behind meanwhile: try again")
         for volume in volumes:
             switchover.request(tx, volume, Intent.DEMOTE)
-        return advanced(op, PROMOTING)
+        return advanced(op, Stage.PROMOTING)
 
     return Run((), then)
 
@@ -203,12 +194,14 @@ def _await_promotion(view: View, op: Operation, move: VolumeMove) -> Run | WaitF
     wait = switchover.wait_until_switched(view, ids)
     if wait is None:
         following = (
-            advanced(op, SWITCHING, is_committed=True) if move.volumes else advanced(op, STARTING, stops=())
+            advanced(op, Stage.SWITCHING_TO_COPY, is_committed=True)
+            if move.volumes
+            else advanced(op, Stage.STARTING_ON_TARGET, stops=())
         )
         return Run((), lambda _tx, _results: following)
     # The source may never unmount, so the move can be cancelled until it has.
     if not op.is_committed and switchover.state_of(view.volumes.find(ids[0])).intent is Intent.TAKE_OVER:
-        return Run((), lambda _tx, _results: advanced(op, PROMOTING, is_committed=True))
+        return Run((), lambda _tx, _results: advanced(op, Stage.PROMOTING, is_committed=True))
     return wait
 
 
@@ -228,7 +221,7 @@ def _measure(_view: View, op: Operation, move: VolumeMove) -> Run:
                 volume.settings, size_bytes=moved.size_bytes, file_system=moved.file_system or BTRFS
             )
             tx.update(replace(volume, settings=settings))
-        return advanced(op, PREPARING, replace(move, volumes=volumes))
+        return advanced(op, Stage.PREPARING_TARGET, replace(move, volumes=volumes))
 
     return Run([_order_for_all(move.source_id, actions.MEASURE_MOVE, move)], then)
 
@@ -257,7 +250,8 @@ def _quota(moved: MovedVolume) -> dict[str, str]:
 
 def _prepare(view: View, op: Operation, move: VolumeMove) -> Run:
     return making_room(view, op, move.target_id, move.names) or Run(
-        [_order_for_all(move.target_id, actions.PREPARE_MOVE, move)], lambda _tx, _results: advanced(op, COPYING)
+        [_order_for_all(move.target_id, actions.PREPARE_MOVE, move)],
+        lambda _tx, _results: advanced(op, Stage.COPYING),
     )
 
 
@@ -265,7 +259,7 @@ def _copy(view: View, op: Operation, move: VolumeMove) -> Run:
     """Returns the jobs that copy the next volume in the present round. After the round's last volume, it decides
     whether another round runs before the tasks stop.
     """
-    moved, is_last = move.volumes[move.position], op.step == FINISHING
+    moved, is_last = move.volumes[move.position], op.stage is Stage.FINISHING
     orders: Sequence[Order]
     if moved.file_system == BTRFS:
         orders = replicas.round_orders(_source(view, move, moved.name), move.target_id)
@@ -285,15 +279,19 @@ def _copy(view: View, op: Operation, move: VolumeMove) -> Run:
         next_round = replace(move, position=0, rounds=(*rounds, 0))
         if is_last:
             return advanced(
-                op, STOPPING if move.synchronous else SWITCHING, next_round, is_committed=not move.synchronous
+                op,
+                Stage.STOPPING_TASKS if move.synchronous else Stage.SWITCHING_TO_COPY,
+                next_round,
+                is_committed=not move.synchronous,
             )
         if needs_another_round(rounds):
-            return advanced(op, COPYING, next_round)
+            return advanced(op, Stage.COPYING, next_round)
         # The files of a path with a record of its own are copied with the path that contains it.
         inner = []
         for volume in volumes:
             inner += recorded_inside(tx.view, move.source_id, volume.spec.name)
-        return advanced(op, FINISHING, next_round, stops=tuple(dict.fromkeys(v.id for v in (*volumes, *inner))))
+        stops = tuple(dict.fromkeys(volume.id for volume in (*volumes, *inner)))
+        return advanced(op, Stage.FINISHING, next_round, stops=stops)
 
     return Run(orders, then)
 
@@ -329,13 +327,13 @@ def _install(view: View, op: Operation, move: VolumeMove) -> Run:
         if moved.file_system == BTRFS:
             epochs[moved.name] = result_of(actions.PROMOTE_REPLICA, results[0])
         if move.position + 1 < len(move.volumes):
-            return advanced(op, SWITCHING, replace(move, position=move.position + 1, epochs=epochs))
+            return advanced(op, Stage.SWITCHING_TO_COPY, replace(move, position=move.position + 1, epochs=epochs))
         for name in (*move.inner, *(copied.name for copied in move.volumes)):
             _switch(tx, _source(tx.view, move, name), move.target_id, epochs.get(name, 0))
         # Tasks that share only a network namespace with the volumes' tasks have run until now.
         for slot in group_of(tx.view, tx.view.volumes.find(volume_id(move.target_id, moved.name))).slots:
             replace_tasks(tx, *slot, move.source_id, op.spec.kind + OF_ITS_VOLUME)
-        return advanced(op, STARTING, stops=())
+        return advanced(op, Stage.STARTING_ON_TARGET, stops=())
 
     return Run([order], then)
 
@@ -385,9 +383,11 @@ def _await_tasks(view: View, op: Operation, move: VolumeMove) -> Run | WaitForCh
             f"{quoted_command('pyswarm service why', tasks[0].service_name)}"
         )
 
-    def on_unusable_copy(reason: str) -> Operation:
+    def on_unusable_copy(error: PyswarmError) -> Operation:
         old = on_host(view.nodes.display_name(move.source_id), move.volumes[0].name)
-        return steps.aborted(op, f"the copy cannot be used ({reason}); {old} was kept, see 'pyswarm volume ls'")
+        return steps.aborted(
+            op, f"the copy cannot be used ({error}); {old} was kept, see 'pyswarm volume ls'", causes_of(error)
+        )
 
     # A task that has started proves that the copies are still there. Without its target, the source stays anyway.
     needs_check = bool(move.volumes) and not has_started and not is_gone(view, move.target_id)
@@ -396,7 +396,7 @@ def _await_tasks(view: View, op: Operation, move: VolumeMove) -> Run | WaitForCh
     )
     return Run(
         [_order_for_all(move.target_id, actions.MEASURE_MOVE, on_target)] if needs_check else (),
-        lambda _tx, _results: advanced(op, REMOVING, warnings=(*op.warnings, *warnings)),
+        lambda _tx, _results: advanced(op, Stage.REMOVING_SOURCE, warnings=(*op.warnings, *warnings)),
         on_error=on_unusable_copy,
     )
 
@@ -410,7 +410,8 @@ def _why_not_started(task: Task) -> str:
     """
     if task.waiting_for:
         return task.waiting_for
-    return "" if HELD in task.status.err else task.status.err
+    is_held = TaskCause.HELD in task.status.causes or TaskCause.OWNER_HELD in task.status.causes
+    return "" if is_held else task.status.err
 
 
 def _remove_source(view: View, op: Operation, move: VolumeMove) -> Run:
@@ -441,4 +442,4 @@ def _remove_source(view: View, op: Operation, move: VolumeMove) -> Run:
         _order_for_all(move.source_id, actions.REMOVE_MOVED, removed),
         _order_for_all(move.target_id, actions.DISCARD_MOVE, move),
     ]
-    return Run(orders, lambda _tx, _results: done, on_error=kept)
+    return Run(orders, lambda _tx, _results: done, on_error=lambda error: kept(str(error)))

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Sequence
 from msgspec.structs import replace
 
 from pyswarm.common.compatibility import features
+from pyswarm.common.errors import PyswarmError
 from pyswarm.common.ids import new_id
 from pyswarm.common.text import one_line
 from pyswarm.common.types import Volume, VolumeSpec
@@ -41,7 +42,7 @@ def making_room(
     op: Operation,
     node_id: str,
     names: Iterable[str],
-    on_error: Callable[[str], Operation] | None = None,
+    on_error: Callable[[PyswarmError], Operation] | None = None,
 ) -> Run | None:
     """Returns the step that frees one of the host paths in ``names`` on the node, by renaming the outdated data
     that was left there when the path went to another node. Returns None once no such data is left.

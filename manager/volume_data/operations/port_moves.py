@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Iterable
 from msgspec.structs import replace
 
 from pyswarm.common.docker.labels import PORT_HOST_LABEL, STACK_LABEL
-from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.errors import Refusal
 from pyswarm.common.types import Node, NodeAvailability, Service, ServiceSpec
 from pyswarm.common.types.host_loss import LossObstacle
 from pyswarm.manager.consensus.state import Transaction, View
@@ -130,9 +130,8 @@ def _projects_with_port_host(group: Group) -> set[str]:
 def _why_unfit(group: Group, node: Node, capacity: TargetCapacity) -> LossObstacle | None:
     try:
         require_open(group, node)
-    except FailedPrecondition as exc:
-        cause, _, remedy = str(exc).partition(": ")
-        return LossObstacle(cause=cause, remedy=remedy)
+    except Refusal as exc:
+        return LossObstacle(cause=exc.obstacle, remedy=exc.remedy)
     if obstacle := capacity.obstacle(group, node.id):
         return LossObstacle(cause=obstacle, remedy="make room, or add a host with 'pyswarm node add'")
     return None

@@ -22,11 +22,11 @@ from typing import NamedTuple
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.compatibility import features
 from pyswarm.common.docker.recorded_paths import is_within
-from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.errors import FailedPrecondition, Refusal
 from pyswarm.common.text import one_line
 from pyswarm.common.types import Node, Volume
 from pyswarm.common.types.backup import Backup
-from pyswarm.common.types.hosts import NO_ANSWER, PathInfo, PathState
+from pyswarm.common.types.hosts import PathInfo, PathState
 from pyswarm.common.types.replacement import KEPT_DIRECTORY
 from pyswarm.common.types.volume import Obstacle
 from pyswarm.common.values.sizes import human_bytes
@@ -82,10 +82,9 @@ def why_not_restorable(
         )
     try:
         require_paths(view, node, [path])
-    except FailedPrecondition as exc:
-        cause, _, remedy = str(exc).rpartition(": ")
-        return RestoreRefusal(cause, remedy)
-    if info is None or info.refusal == NO_ANSWER:
+    except Refusal as exc:
+        return RestoreRefusal(exc.obstacle, exc.remedy)
+    if info is None or info.is_silent:
         silent = hostname if info is None else f"the file system of {ref}"
         return RestoreRefusal(
             f"{silent} has not answered, so it is unknown whether {ref} can be written", "try again", True
@@ -215,7 +214,7 @@ def room_for(source: object, *, has_other_places: bool = False) -> int:
 
 
 def require_paths(view: View, node: Node, names: Iterable[str]) -> None:
-    """Raises FailedPrecondition if the swarm must not have the node write to the host paths among ``names``: the
+    """Raises Refusal if the swarm must not have the node write to the host paths among ``names``: the
     node's release is too old, the swarm's policy allows no bind mount there, or a path contains another one that
     the swarm tracks. This is the part of ``why_not_restorable`` that needs no answer of the node.
     """
@@ -224,14 +223,14 @@ def require_paths(view: View, node: Node, names: Iterable[str]) -> None:
         steps.require_upgraded(node, features.HOST_PATHS)
         limits = constraints.readable(tuple(policy.nodes.get("bind", ())))
         if "bind" not in policy.allowed or not constraints.fits(limits, node):
-            raise FailedPrecondition(
-                f"the swarm's policy allows no bind mount on {hostname}: allow that, or choose another node"
+            raise Refusal(
+                f"the swarm's policy allows no bind mount on {hostname}", "allow that, or choose another node"
             )
         if recorded_inside(view, node.id, path):
             # The inner path may be another stack's, and all users read this text in the plans for a host's loss.
-            raise FailedPrecondition(
-                f"{on_host(hostname, path)} contains another recorded path, which has other data: "
-                "move that away, or choose another node"
+            raise Refusal(
+                f"{on_host(hostname, path)} contains another recorded path, which has other data",
+                "move that away, or choose another node",
             )
 
 

@@ -12,16 +12,19 @@ from typing import Any, NamedTuple, Protocol, TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from pyswarm.common.causes import ErrorCause, Stage
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.docker.labels import SOURCE_LABEL
-from pyswarm.common.errors import FailedPrecondition, LimitReached
+from pyswarm.common.errors import FailedPrecondition, LimitReached, PyswarmError, Refusal, causes_of
 from pyswarm.common.ids import new_id
+from pyswarm.common.services.project_texts import operation_title
 from pyswarm.common.types import Node
 from pyswarm.common.types.operation import RECOVERY_KINDS, Operation, OperationSpec, OperationState
 from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.volume_data.operations.stages import words_of
 from pyswarm.proto.jobs import JobKind, Request, Result
 from pyswarm.proto.queries import decode_body, encode_body
 
@@ -57,13 +60,13 @@ class Run(NamedTuple):
     results.
 
     ``then`` gets the results in the same order, and returns the operation as it is to be stored. It may change
-    other objects in the same transaction. If the step fails, ``on_error`` gets the reason and returns the
+    other objects in the same transaction. If the step fails, ``on_error`` gets the error and returns the
     operation to store, which is otherwise aborted.
     """
 
     orders: Sequence[Order]
     then: Callable[[Transaction, Sequence[bytes]], Operation]
-    on_error: Callable[[str], Operation] | None = None
+    on_error: Callable[[PyswarmError], Operation] | None = None
 
 
 class WaitForChange(NamedTuple):
@@ -94,7 +97,7 @@ def begin(
     tx: Transaction,
     spec: OperationSpec,
     data: msgspec.Struct,
-    step: str,
+    step: Stage | str,
     *,
     stops: tuple[str, ...] = (),
     preempt: bool = False,
@@ -123,10 +126,8 @@ def begin(
             tx.update(replace(ending, spec=replace(other.spec, volumes=())))
     if len(unfinished(tx.view)) >= MAX_RUNNING:
         raise LimitReached(f"{MAX_RUNNING} operations are running, which is the limit: try again later")
-    op = Operation(
-        id=new_id(), spec=spec, step=step, data=msgspec.msgpack.encode(data), stops=stops, warnings=warnings
-    )
-    tx.create(op)
+    op = Operation(id=new_id(), spec=spec, data=msgspec.msgpack.encode(data), stops=stops, warnings=warnings)
+    tx.create(_at_step(op, step))
     return tx.view.operations.find(op.id)
 
 
@@ -176,17 +177,17 @@ def require_idle(view: View, volume_id: str) -> None:
 
 
 def require_upgraded(node: Node, needed_format: int = features.VOLUME_JOBS) -> None:
-    """Raises FailedPrecondition if the node's release does not know the data format ``needed_format`` (format N
+    """Raises Refusal if the node's release does not know the data format ``needed_format`` (format N
     came with release 0.N). The default is the first format with jobs on volumes.
     """
     if read_by(node.description) < needed_format:
         name = node.display_name
-        raise FailedPrecondition(f"{name} runs an earlier release of pyswarm: upgrade it first")
+        raise Refusal(f"{name} runs an earlier release of pyswarm", "upgrade it first")
 
 
 def title(op: Operation) -> str:
     """Returns the operation's name for messages, such as ``move of h1/data``."""
-    return f"{op.spec.kind} of {op.spec.name}"
+    return operation_title(op.spec.kind, op.spec.name)
 
 
 def data_of(op: Operation, of: type[T]) -> T:
@@ -207,12 +208,26 @@ def decoded(data: bytes, of: type[T]) -> T:
         raise FailedPrecondition(f"a node's response cannot be decoded: {exc}") from exc
 
 
-def advanced(op: Operation, step: str, data: msgspec.Struct | None = None, **fields: Any) -> Operation:
+def advanced(op: Operation, step: Stage | str, data: msgspec.Struct | None = None, **fields: Any) -> Operation:
     """Returns the operation at its next step, which may have the same name. ``data`` replaces its stored state,
     and ``fields`` its other fields.
     """
     stored = op.data if data is None else msgspec.msgpack.encode(data)
-    return replace(op, step=step, data=stored, sequence=op.sequence + 1, retries=0, **fields)
+    return replace(_at_step(op, step), data=stored, sequence=op.sequence + 1, retries=0, **fields)
+
+
+def _at_step(op: Operation, step: Stage | str) -> Operation:
+    """Returns the operation with the words and the stage of a step. Its own words keep its stage."""
+    if isinstance(step, Stage):
+        return replace(op, step=words_of(step), noted_stage=step)
+    return op if step == op.step else replace(op, step=step, noted_stage=None)
+
+
+def stage_of(op: Operation) -> Stage:
+    """Returns the stage of an operation whose kind has stages. Raises KeyError if the operation has none."""
+    if op.stage is None:
+        raise KeyError(op.step)
+    return op.stage
 
 
 def with_step_retried(op: Operation) -> Operation:
@@ -222,16 +237,28 @@ def with_step_retried(op: Operation) -> Operation:
 
 def completed(op: Operation, result: str = "") -> Operation:
     """Returns the operation marked as completed, with its result."""
-    return replace(op, state=OperationState.COMPLETED, step="", data=b"", stops=(), result=result)
+    return replace(_at_step(op, ""), state=OperationState.COMPLETED, data=b"", stops=(), result=result)
 
 
-def aborted(op: Operation, error: str) -> Operation:
+def aborted(op: Operation, error: str, causes: Iterable[ErrorCause] = ()) -> Operation:
     """Returns the operation marked as aborting: it has failed with ``error`` or, if that is empty, was cancelled.
     The tasks that it has stopped may start at once. An operation that is not running is returned as it is.
     """
     if op.state is not OperationState.RUNNING:
         return op
-    return replace(op, state=OperationState.ABORTING, sequence=op.sequence + 1, stops=(), error=error)
+    return replace(
+        op,
+        state=OperationState.ABORTING,
+        sequence=op.sequence + 1,
+        stops=(),
+        error=error,
+        noted_causes=tuple(dict.fromkeys(causes)),
+    )
+
+
+def aborted_by(op: Operation, error: PyswarmError) -> Operation:
+    """Returns the operation as aborting with the text and the causes of an error."""
+    return aborted(op, str(error), causes_of(error))
 
 
 def cleaned_up(op: Operation, warnings: Sequence[str] = ()) -> Operation:

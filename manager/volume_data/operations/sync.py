@@ -10,6 +10,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from pyswarm.common.causes import Stage
 from pyswarm.common.types import Volume
 from pyswarm.common.types.baseline import EditOrder
 from pyswarm.common.types.operation import Operation, OperationSpec, StreamEnd
@@ -21,7 +22,6 @@ from pyswarm.manager.volume_data.operations.steps import Order, Run
 from pyswarm.proto import jobs as actions
 
 KIND = "sync"
-_RECEIVING, _WRITING = "receiving", "writing"
 
 
 class _Data(msgspec.Struct, frozen=True):
@@ -36,7 +36,7 @@ def begin(tx: Transaction, volume: Volume, sender: StreamEnd) -> Operation:
     """
     name = on_host(hostname_of(tx.view, volume), volume.spec.name)
     spec = OperationSpec(kind=KIND, name=name, labels=volume.spec.labels, volumes=(volume.id,))
-    return steps.begin(tx, spec, _Data(volume.node_id, volume.spec.name, sender), _RECEIVING)
+    return steps.begin(tx, spec, _Data(volume.node_id, volume.spec.name, sender), Stage.RECEIVING)
 
 
 def next_step(_view: View, op: Operation) -> Run:
@@ -46,11 +46,11 @@ def next_step(_view: View, op: Operation) -> Run:
     """
 
     def then(_tx: Transaction, results: Sequence[bytes]) -> Operation:
-        if op.step == _RECEIVING:
-            return steps.advanced(op, _WRITING, stops=op.spec.volumes, is_committed=True)
+        if op.stage is Stage.RECEIVING:
+            return steps.advanced(op, Stage.WRITING, stops=op.spec.volumes, is_committed=True)
         return steps.completed(op, "nothing was written: the volume has changed" if results[0] else "")
 
-    order = _order(op, actions.RECEIVE_EDITS) if op.step == _RECEIVING else _order(op, actions.WRITE_EDITS)
+    order = _order(op, actions.RECEIVE_EDITS) if op.stage is Stage.RECEIVING else _order(op, actions.WRITE_EDITS)
     return Run([order], then)
 
 

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.labels import HOST_LABEL
-from pyswarm.common.errors import AlreadyExists, FailedPrecondition
+from pyswarm.common.errors import AlreadyExists, FailedPrecondition, Refusal
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Service, Task, Volume
 from pyswarm.common.types.node import NodeStatus
 from pyswarm.manager.consensus.state import View
@@ -120,7 +120,7 @@ def candidate_nodes(view: View, lost: Volume) -> list[Node]:
 
 
 def require_open(group: Group, node: Node) -> None:
-    """Raises FailedPrecondition if a service of the group could not start tasks on the node, as it does not match
+    """Raises Refusal if a service of the group could not start tasks on the node, as it does not match
     the service or takes no new tasks. A move there would stop the tasks for nothing.
     """
     for service in group.services.values():
@@ -129,10 +129,10 @@ def require_open(group: Group, node: Node) -> None:
         hostname, name = node.description.hostname, service.spec.name
         if mismatch := fitness.mismatch(node):
             remedy = "choose another node" if fitness.meets_constraints(node) else _remedy(service)
-            raise FailedPrecondition(f"{hostname} {mismatch}: {remedy}")
-        raise FailedPrecondition(
-            f"{hostname} takes no new tasks, so {name} could not start there: run "
-            f"{quoted_command('pyswarm node update --availability active', node.id)} first"
+            raise Refusal(f"{hostname} {mismatch}", remedy)
+        raise Refusal(
+            f"{hostname} takes no new tasks, so {name} could not start there",
+            f"run {quoted_command('pyswarm node update --availability active', node.id)} first",
         )
 
 

@@ -93,7 +93,8 @@ def begin(
         return ProjectData(parts=tuple(parts), waits_for=awaited)
     parts, ready = [], []
     for candidate in candidates:
-        reason = reasons[candidate.volume.id]
+        found = reasons[candidate.volume.id]
+        reason = _NOT_MEASURED if found is None else found
         if not reason and (op := steps.running_on(view, candidate.volume.id)) is not None:
             reason = f"the {with_display_names(view, steps.title(op))} is in progress"
         parts.append(data.with_newest_backup(view, candidate.volume, reason))
@@ -185,10 +186,10 @@ def _size_bytes(candidate: _Candidate, measurements: Measurements) -> int | None
 
 def _why_left_out(
     view: View, candidate: _Candidate, request: ProjectBackupRequest, measurements: Measurements
-) -> str:
+) -> str | None:
     """Returns why the requested backup of a project leaves out this volume because of its host, its size or an
     obstacle to the default backup schedule, or else an empty text. Running operations on the volume are not
-    checked here.
+    checked here. Returns None if the volume has to be measured first.
     """
     volume = candidate.volume
     if (reason := _host_obstacle(view, volume)) or not request.is_automatic:
@@ -197,7 +198,7 @@ def _why_left_out(
         return _stored_obstacle(view, candidate)
     size_bytes = _size_bytes(candidate, measurements)
     if size_bytes is None:
-        return _NOT_MEASURED
+        return None
     if large.is_large(view, size_bytes):
         return _why_large_is_left_out(
             view, candidate, size_bytes, is_measured=volume.id in measurements.sizes_bytes
@@ -224,15 +225,15 @@ def _why_large_is_left_out(view: View, candidate: _Candidate, size_bytes: int, *
 
 
 def _awaited(
-    view: View, candidates: Sequence[_Candidate], reasons: Mapping[str, str], measurements: Measurements
+    view: View, candidates: Sequence[_Candidate], reasons: Mapping[str, str | None], measurements: Measurements
 ) -> str:
     """Returns words for what has to end before a project's backup can start: a running backup, or the measuring of
-    some volumes. Empty if nothing does. ``reasons`` says by volume ID why a volume is left out.
+    some volumes. Empty if nothing does. ``reasons`` says by volume ID what ``_why_left_out`` does.
     """
-    taken = [candidate.volume for candidate in candidates if not reasons[candidate.volume.id]]
+    taken = [candidate.volume for candidate in candidates if reasons[candidate.volume.id] == ""]
     if running := data.running_backup(view, taken):
         return running
-    unmeasured = [candidate.volume for candidate in candidates if reasons[candidate.volume.id] == _NOT_MEASURED]
+    unmeasured = [candidate.volume for candidate in candidates if reasons[candidate.volume.id] is None]
     if taken:
         unmeasured = [volume for volume in unmeasured if volume.id not in measurements.slow]
     if unmeasured:

@@ -17,6 +17,7 @@ from itertools import takewhile
 import msgspec
 from msgspec.structs import replace
 
+from pyswarm.common.causes import Stage
 from pyswarm.common.command_lines import command_line, option, quoted_command
 from pyswarm.common.compatibility import features
 from pyswarm.common.docker.labels import STACK_LABEL
@@ -38,8 +39,6 @@ from pyswarm.manager.volume_data.operations.steps import Order, Run, WaitForChan
 from pyswarm.manager.volume_data.projects import data
 
 KIND = "project-restore"
-_RESTORING, _STOPPING, _CHECKING = "restoring beside the data", "stopping the services", "checking the volumes"
-_SWAPPING, _STARTING = "swapping", "starting the services"
 #: How many services one transaction starts. It also needs room for the changes that put their starts in order.
 _MAX_STARTED = MAX_CHANGES // 4
 
@@ -97,7 +96,7 @@ def _begin(
     one volume's data. Returns the former. A volume is skipped if one of the ``failed`` earlier restores has
     already given it the planned data.
     """
-    op, part_ids = steps.begin(tx, spec, state, _RESTORING), []
+    op, part_ids = steps.begin(tx, spec, state, Stage.RESTORING_PARTS), []
     for planned in plans:
         earlier = next(
             (attempt for attempt in failed if _has_planned_data(tx.view, planned, attempt, replaced)), None
@@ -114,7 +113,7 @@ def _begin(
         tx.update(replace(part, spec=replace(part.spec, parent=op.id, labels=spec.labels)))
         part_ids.append(part.id)
     time = replaced or replacement.time_in_name(tx.now)
-    tx.update(steps.advanced(op, _RESTORING, replace(state, part_ids=tuple(part_ids)), result=time))
+    tx.update(steps.advanced(op, Stage.RESTORING_PARTS, replace(state, part_ids=tuple(part_ids)), result=time))
     return tx.view.operations.find(op.id)
 
 
@@ -135,7 +134,7 @@ def _failed_swaps(view: View, project: str) -> list[Operation]:
     def is_stopped_since(op: Operation) -> bool:
         return all(stop and stop.at <= op.updated_at for stop in stops)
 
-    return [op for op in failed if op.step == _SWAPPING and is_stopped_since(op)]
+    return [op for op in failed if op.stage is Stage.SWAPPING and is_stopped_since(op)]
 
 
 def _has_planned_data(view: View, planned: ReplacementPlan, op: Operation, replaced: str) -> bool:
@@ -182,28 +181,28 @@ def next_step(view: View, op: Operation) -> Run | WaitForChange:
     stored objects, as a separate operation for each volume gives nodes their jobs.
     """
     state = steps.data_of(op, _State)
-    if op.step == _STARTING:
+    if op.stage is Stage.STARTING_SERVICES:
         return _change(lambda tx: _start(tx, op, state))
     parts = [view.operations.find(part_id) for part_id in state.part_ids]
     failed = [part for part in parts if part.state is not OperationState.RUNNING]
-    if op.step == _SWAPPING:
-        if waited := [part for part in parts if part not in failed and part.step != replacement.STARTING]:
+    if op.stage is Stage.SWAPPING:
+        if waited := [part for part in parts if part not in failed and part.stage is not Stage.STARTING_TASKS]:
             return WaitForChange(f"the {steps.title(waited[0])}")
         if failed and not _is_of_project(op) and (stop := _stop(view, op, state, _users(view, parts))):
             return stop
         return _change(lambda tx: _swapped(tx, op, state, parts))
     if failed:
         return _change(lambda tx: _give_up(tx, op, state, _error_of(failed[0])))
-    if op.step == _STOPPING:
+    if op.stage is Stage.STOPPING_SERVICES:
         stop = _stop(view, op, state, data.services_of(view, op.spec.name))
-        return stop or _change(lambda tx: _continue_parts(tx, op, state, _CHECKING))
-    awaited = replacement.STAGED if op.step == _RESTORING else replacement.CHECKED
-    if waited := [part for part in parts if part.step != awaited]:
+        return stop or _change(lambda tx: _continue_parts(tx, op, state, Stage.CHECKING_PARTS))
+    awaited = Stage.STAGED if op.stage is Stage.RESTORING_PARTS else Stage.CHECKED
+    if waited := [part for part in parts if part.stage is not awaited]:
         return WaitForChange(f"the {steps.title(waited[0])}")
-    if op.step == _RESTORING:
+    if op.stage is Stage.RESTORING_PARTS:
         # A cancellation from here on would leave the services stopped.
-        return _change(lambda _tx: steps.advanced(op, _STOPPING, is_committed=True))
-    return _change(lambda tx: _continue_parts(tx, op, state, _SWAPPING))
+        return _change(lambda _tx: steps.advanced(op, Stage.STOPPING_SERVICES, is_committed=True))
+    return _change(lambda tx: _continue_parts(tx, op, state, Stage.SWAPPING))
 
 
 def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
@@ -298,7 +297,9 @@ def _give_up(tx: Transaction, op: Operation, state: _State, error: str) -> Opera
     """
     for part in list(_running_parts(tx.view, state)):
         tx.update(steps.aborted(part, ""))
-    return steps.advanced(op, _STARTING, replace(state, error=f"{error}; no data was changed"), stops=())
+    return steps.advanced(
+        op, Stage.STARTING_SERVICES, replace(state, error=f"{error}; no data was changed"), stops=()
+    )
 
 
 def _swapped(tx: Transaction, op: Operation, state: _State, parts: Sequence[Operation]) -> Operation:
@@ -320,7 +321,11 @@ def _swapped(tx: Transaction, op: Operation, state: _State, parts: Sequence[Oper
         start = f", and then run {' and '.join(commands)}" if commands else ""
         remedy = f"the services stay stopped: repeat the command{start}"
         return steps.aborted(op, f"{_error_of(failed[0])}; {remedy}")
-    return steps.completed(op, op.result) if state.stays_stopped else steps.advanced(op, _STARTING, stops=())
+    return (
+        steps.completed(op, op.result)
+        if state.stays_stopped
+        else steps.advanced(op, Stage.STARTING_SERVICES, stops=())
+    )
 
 
 def _start(tx: Transaction, op: Operation, state: _State) -> Operation:
@@ -339,5 +344,5 @@ def _start(tx: Transaction, op: Operation, state: _State) -> Operation:
             started_ids.append(service.id)
     start_in_order(tx, started_ids)
     if left:
-        return steps.advanced(op, _STARTING, replace(state, stopped_ids=tuple(left)))
+        return steps.advanced(op, Stage.STARTING_SERVICES, replace(state, stopped_ids=tuple(left)))
     return steps.aborted(op, state.error) if state.error else steps.completed(op, op.result)

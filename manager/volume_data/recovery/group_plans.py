@@ -28,7 +28,7 @@ from msgspec.structs import replace
 from pyswarm.common.command_lines import in_quotes, quoted_command
 from pyswarm.common.docker.path_labels import CACHE, path_label
 from pyswarm.common.docker.recorded_paths import source_of
-from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.errors import Refusal
 from pyswarm.common.types import Node, NodeAvailability, Volume, VolumeSpec
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.host_loss import GroupPlan, LossObstacle, VolumePlan
@@ -443,9 +443,8 @@ class GroupPlanner:
             require_upgraded(node)
             require_paths(self._view, node, (volume.spec.name for volume in waiting))
             require_open(group, node)
-        except FailedPrecondition as exc:
-            cause, _, remedy = str(exc).partition(": ")
-            return LossObstacle(cause=cause, remedy=remedy)
+        except Refusal as exc:
+            return LossObstacle(cause=exc.obstacle, remedy=exc.remedy)
         for volume in waiting:
             if is_path(volume.spec.name):
                 if (problem := self._path_refusal(node, volume, waiting)) is not None:

@@ -23,12 +23,12 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from pyswarm.common.causes import DecisionCause
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.host_paths import may_hold_data
 from pyswarm.common.docker.labels import HOST_LABEL, STACK_LABEL
 from pyswarm.common.nodes.engine_support import needs_of, refusal
 from pyswarm.common.services.sidecars import owner_name
-from pyswarm.common.services.stop_reasons import NOT_RESTARTED
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Node, Service, Task, TaskState
 from pyswarm.common.types.host_loss import GroupPlan, HostLossPlan, LossObstacle, LossOutcome, ServicePlan
@@ -345,7 +345,7 @@ class LossPlanner:
 
     def _no_other_task_obstacle(self, service: Service) -> LossObstacle:
         tasks = (task for task in self._view.tasks.by_service(service.id) if self._remains(task.node_id))
-        if any(task.stop_reason.startswith(NOT_RESTARTED) for task in tasks):
+        if any(task.stop_cause is DecisionCause.NOT_RESTARTED for task in tasks):
             restart = quoted_command("pyswarm service update --force", service.spec.name)
             return LossObstacle(cause="its tasks on other hosts have ended", remedy=f"start them with {restart}")
         return self._no_host_obstacle(service, "it runs on no other host")

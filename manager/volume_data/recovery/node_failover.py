@@ -22,7 +22,7 @@ import msgspec
 from msgspec.structs import replace
 
 from pyswarm.common.command_lines import quoted_command
-from pyswarm.common.errors import FailedPrecondition, UpdateOutOfSequence
+from pyswarm.common.errors import FailedPrecondition, PyswarmError, UpdateOutOfSequence
 from pyswarm.common.types import Task
 from pyswarm.common.types.host_loss import GroupPlan, HostLossPlan, LossOutcome, VolumePlan
 from pyswarm.common.types.operation import Operation, OperationSpec, OperationState
@@ -234,6 +234,10 @@ def _step_of(
     # follow.
     stays = len(left) == len(group.plan.volumes) and not is_gone(view, state.node_id)
     without = partial(_without_group, op, state, group)
+
+    def on_error(error: PyswarmError) -> Operation:
+        return without(str(error))
+
     if part is not None and not part.state.ended:
         if stays and part.state is OperationState.RUNNING and not part.is_committed:
             return Run((), lambda tx, _results: _cancel(tx, op, group))
@@ -251,12 +255,12 @@ def _step_of(
         return Run((), lambda tx, _results: _interrupt(tx, op, move.id)) if is_running else None
     volume = _next_volume(view, left)
     if volume.is_cache:
-        room = making_room(view, op, group.plan.node_id, [volume.name], without)
-        return room or Run((), lambda tx, _results: _start_empty(tx, op, group, volume), on_error=without)
+        room = making_room(view, op, group.plan.node_id, [volume.name], on_error)
+        return room or Run((), lambda tx, _results: _start_empty(tx, op, group, volume), on_error=on_error)
     alike = [other for other in restoring if bool(other.large_bytes) == bool(volume.large_bytes)]
     if volume.backup_id and len(alike) >= MAX_RESTORES:
         return None
-    return Run((), lambda tx, _results: _begin_part(tx, op, state, group, volume), on_error=without)
+    return Run((), lambda tx, _results: _begin_part(tx, op, state, group, volume), on_error=on_error)
 
 
 def _next_volume(view: View, left: Sequence[VolumePlan]) -> VolumePlan:

@@ -6,9 +6,9 @@ from collections.abc import Callable, Iterator, Sequence
 
 from msgspec.structs import replace
 
-from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.causes import ErrorCause
+from pyswarm.common.errors import FailedPrecondition, causes_of
 from pyswarm.common.types import Volume
-from pyswarm.common.types.operation import HAS_LATER_ORDER
 from pyswarm.common.types.replication import Replication
 from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.volume_data.operations.jobs import JobRunner
@@ -34,7 +34,7 @@ class ReplicaOrders:
         try:
             return await self._jobs.run(key, sequence, orders, unreachable_s=UNREACHABLE_S)
         except FailedPrecondition as exc:
-            if str(exc).endswith(HAS_LATER_ORDER):
+            if ErrorCause.LATER_ORDER in causes_of(exc):
                 self._jobs.skip_ahead(sequence)  # The caller's next attempt then has a higher number.
             raise
 

@@ -6,6 +6,7 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
+from pyswarm.common.causes import Caused, SyncCause, caused
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.drbd.replication_network import REPLICATION_PORTS
 from pyswarm.common.types import TaskState, Volume
@@ -28,8 +29,8 @@ NO_HOST_AFTER = timedelta(seconds=30)
 NOT_CONNECTED_AFTER = timedelta(minutes=2)
 IN_USE_AFTER = timedelta(minutes=1)
 PROGRESS_INTERVAL = timedelta(seconds=3)
-TASKS_STOPPING = "its tasks to stop"
-_ConditionWithDetail = tuple[Condition, str]
+TASKS_STOPPING = Caused("its tasks to stop", SyncCause.TASKS_STOPPING)
+_ConditionWithDetail = tuple[Condition, str | Caused[SyncCause]]
 
 
 def status_of(
@@ -51,7 +52,7 @@ def status_of(
         or _condition_of_standby(volume, member, choice, standby_error, error)
         or _while_connecting(member, known, now, error)
     )
-    if detail == TASKS_STOPPING:
+    if caused(detail).cause is SyncCause.TASKS_STOPPING:
         condition, detail = _while_in_use(view, volume, known, now)
     is_new = known.condition is Condition.PENDING and now - (known.since or now) < NO_HOST_AFTER
     # Giving up the standby may end the primary's error.
@@ -69,9 +70,11 @@ def _updated_status(
     condition and detail. It adds the time since which that condition holds, the volume's size, and the progress of
     a resynchronization.
     """
-    condition, detail = found
+    condition, (detail, cause) = found[0], caused(found[1])
     is_same = condition is known.condition and (condition is not Condition.PENDING or detail == known.detail)
-    status = SyncStatus(condition=condition, since=known.since if is_same else now, detail=detail)
+    status = SyncStatus(
+        condition=condition, since=known.since if is_same else now, detail=detail, noted_cause=cause
+    )
     mounted = member.primary.copy if member.primary is not None and member.primary.copy.is_mounted else None
     status = replace(status, size_bytes=(mounted or known).size_bytes)
     if condition is not Condition.RESYNCHRONIZING:
@@ -91,10 +94,10 @@ def _while_in_use(view: View, volume: Volume, known: SyncStatus, now: datetime) 
     """
     listing = quoted_command("docker ps", option("-f", f"volume={volume.spec.name}"))
     error = f"a container that is no task uses it: stop what {listing} lists there"
-    is_late = known.detail == TASKS_STOPPING and now - (known.since or now) > IN_USE_AFTER
+    is_late = known.cause is SyncCause.TASKS_STOPPING and now - (known.since or now) > IN_USE_AFTER
     has_tasks = any(task.status.state is TaskState.RUNNING for task in tasks_using(view, volume))
-    if known.detail == error or (is_late and not has_tasks):
-        return Condition.PRIMARY_ERROR, error
+    if known.cause is SyncCause.FOREIGN_USE or (is_late and not has_tasks):
+        return Condition.PRIMARY_ERROR, Caused(error, SyncCause.FOREIGN_USE)
     return Condition.PENDING, TASKS_STOPPING
 
 

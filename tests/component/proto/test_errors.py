@@ -8,6 +8,7 @@ import grpc.aio
 import pytest
 
 from pyswarm.common import errors
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.errors import NotLeader, PyswarmError, Unavailable
 from pyswarm.proto.errors import MAX_DETAILS_BYTES, SessionInvalid, abort_with, error_from_rpc, was_never_sent
 
@@ -65,6 +66,12 @@ async def test_an_error_has_the_same_type_and_text_at_the_client(
     raiser[0].error = kind('Größe: 100 % of "web"')
     error = await through(raiser[1])
     assert (type(error), str(error)) == (kind, str(raiser[0].error))
+
+
+async def test_an_error_has_its_causes_at_the_client(raiser: tuple[Raiser, Any]) -> None:
+    raiser[0].error = errors.Unavailable("new words", ErrorCause.NO_ROOM, ErrorCause.DAMAGE)
+    error = await through(raiser[1])
+    assert (type(error), errors.causes_of(error)) == (errors.Unavailable, (ErrorCause.NO_ROOM, ErrorCause.DAMAGE))
 
 
 async def test_the_error_of_a_follower_contains_the_leaders_address(raiser: tuple[Raiser, Any]) -> None:

@@ -10,6 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from pyswarm.common.backupstores.requests import StoreRequest
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.image_volumes import added_volumes, keeps_image_volumes, new_name, with_declared
@@ -17,7 +18,7 @@ from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError, Unava
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import ContainerStatus, NodeState, Task, TaskState, timestamp
 from pyswarm.common.types.backup_store import Repository
-from pyswarm.common.types.operation import HAS_LATER_ORDER, JobOrder, NodeJobStatus
+from pyswarm.common.types.operation import JobOrder, NodeJobStatus
 from pyswarm.common.types.volume import TaskVolume
 from pyswarm.common.volumes.epochs import epoch_label
 from pyswarm.manager.consensus.state import Event, Store, View
@@ -112,7 +113,7 @@ class Network(QueryBroker):
     def _run(self, host: Host, order: JobOrder) -> NodeJobStatus:
         sequence, status = self._jobs.get((host.node_id, order.key), (-1, NodeJobStatus()))
         if order.sequence < sequence:
-            raise Unavailable(HAS_LATER_ORDER)
+            raise Unavailable("there is a later order", ErrorCause.LATER_ORDER)
         if order.sequence > sequence:
             job = Job(host, order, self.reach)
             if duration_s := job.duration_s():

@@ -1,9 +1,11 @@
 """The names of single containers, from the store's tasks to the resolver's answers."""
 
 from collections.abc import Sequence
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
+from support.causes import PAUSED, STOPPED
 
 from pyswarm.common.types import (
     ContainerSpec,
@@ -55,10 +57,10 @@ def task(
     )
 
 
-def standalone(number: int, *names: str, message: str = "") -> Task:
+def standalone(number: int, *names: str, **of_status: Any) -> Task:
     made = task(number, hostname=f"box-{number}")
     spec = replace(made.spec, network_attachment_spec=NetworkAttachmentSpec(names=names))
-    status = replace(made.status, message=message)
+    status = replace(made.status, **of_status)
     return replace(made, service_id="", service_name="", slot=0, spec=spec, status=status)
 
 
@@ -77,7 +79,7 @@ def found(*addrs: str) -> Answer:
 @pytest.mark.parametrize("name", ["db-1", "db.1", "db.1.t2", "2" * 12, "db-1.front", "db.1.t2.front"])
 def test_a_tasks_names_resolve_from_its_start_until_it_is_told_to_end(name: str) -> None:
     starting, running = task(2, TaskState.STARTING), task(2)
-    paused = replace(running, status=replace(running.status, message=TaskStatus.PAUSED))
+    paused = replace(running, status=replace(running.status, **PAUSED))
     for each in (starting, running, paused):
         assert ask(name, each) == found("10.0.0.2")
     assert ask(name, task(2, TaskState.READY)) in (None, found())
@@ -102,13 +104,13 @@ def test_a_successor_gets_a_name_once_it_is_healthy_or_alone(name: str) -> None:
 
 def test_a_container_finds_itself_before_its_start_is_known() -> None:
     assert ask("db-1", task(2, TaskState.PREPARING), own="10.0.0.2") == found("10.0.0.2")
-    restarted = standalone(2, "tool", message=TaskStatus.STOPPED)
+    restarted = standalone(2, "tool", **STOPPED)
     assert ask("tool", restarted, own="10.0.0.2") == found("10.0.0.2")
     assert ask("2.0.0.10.in-addr.arpa", restarted, qtype=PTR, own="10.0.0.2") == Answer(name="tool.front")
 
 
 def test_a_stopped_standalone_container_has_no_names() -> None:
-    tasks = standalone(2, "blue", "app", message=TaskStatus.STOPPED), standalone(3, "green", "app")
+    tasks = standalone(2, "blue", "app", **STOPPED), standalone(3, "green", "app")
     for name in ("app", "green", "box-3", "3" * 12):
         assert ask(name, *tasks) == found("10.0.0.3")
     for name in ("blue", "box-2"):

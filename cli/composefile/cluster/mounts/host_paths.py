@@ -14,7 +14,6 @@ from pyswarm.common.docker.recorded_paths import normalized
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import excerpt
 
-_EXCLUDED = "is excluded by its label"
 #: The volume settings that a path can have. The other settings need a volume with a file system of its own.
 _SETTINGS = ("backup-every", "backup-keep", "backup-to", "backup-max-pause", "cache")
 
@@ -28,6 +27,7 @@ class HostPath(NamedTuple):
     - ``left_out`` says why the swarm does not track the path, as words that follow "it", such as "is a socket". It
       is empty if the project shows no such reason. The host may still find one.
     - ``options`` are the path's settings, such as ``backup-every``, from the labels of all services.
+    - ``is_excluded`` says that a ``pyswarm.path.TARGET: exclude`` label, and no other reason, leaves the path out.
     """
 
     service: str
@@ -36,18 +36,12 @@ class HostPath(NamedTuple):
     has_data: bool
     left_out: str
     options: Mapping[str, str]
+    is_excluded: bool = False
 
     @property
     def is_wanted(self) -> bool:
         """Whether the swarm is to track and back up this bind-mounted host path like a volume."""
         return self.has_data and not self.left_out
-
-    @property
-    def is_excluded(self) -> bool:
-        """Whether a ``pyswarm.path.TARGET: exclude`` label, and no other reason, forbids the swarm to track and
-        back up this host path.
-        """
-        return self.left_out == _EXCLUDED
 
     @property
     def is_cache(self) -> bool:
@@ -132,10 +126,11 @@ def host_paths(
             why = why_left_out(path)
             if not why and name in spread:
                 why = "is mounted on several hosts"
-            if not why and any(label.is_excluded for label in given):
-                why = _EXCLUDED
+            is_excluded = not why and any(label.is_excluded for label in given)
+            if is_excluded:
+                why = "is excluded by its label"
             options = {key: text for label in given for key, text in label.options.items()}
-            found.append(HostPath(name, target, path, is_writable or is_included, why, options))
+            found.append(HostPath(name, target, path, is_writable or is_included, why, options, is_excluded))
     return found
 
 

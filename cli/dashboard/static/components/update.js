@@ -41,13 +41,12 @@ export function UpdateBadge({ status }) {
  * Returns the text that explains an update's state: its message, unless that only repeats the state, and the failed
  * task with its error if the update was paused or rolled back.
  */
-function reasonOf({ Status: { State, Message = "" }, Slots }) {
+function reasonOf({ Status: { State, Message = "", Pyswarm: { Cause, TaskID, Kept, DescribedTaskID, Failing } }, Slots }) {
   const failed = /^rollback|paused/.test(State) ? Slots.flatMap(({ Old, New }) => [New, Old]).filter((task) => task?.Error) : [];
-  const task = failed.find(({ ID }) => Message.includes(ID)) ?? failed[0];
-  const isPlain = /^(update|rollback) (in progress|completed)$/.test(Message) || (task && Message.includes("early termination"));
-  const kept = Message.match(/; (stays with .*)/s)?.[1];
-  const message = isPlain ? kept && `The service ${kept}.` : `${capitalized(Message)}.`;
-  const isDescribed = task && kept?.includes(`task ${task.ID} `);
+  const task = failed.find(({ ID }) => ID === TaskID) ?? failed[0];
+  const isPlain = !(Cause || Kept || Failing) || (task && Cause === "task-failed");
+  const message = isPlain ? Kept && `The service stays with ${Kept}.` : `${capitalized(Message)}.`;
+  const isDescribed = task?.ID === DescribedTaskID;
   return [message, task && !isDescribed && `${taskName(task.Name)} failed: ${taskError(task.Error)}`].filter(Boolean).join(" ");
 }
 

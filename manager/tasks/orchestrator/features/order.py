@@ -19,7 +19,7 @@ from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime
 from functools import partial
 
-from pyswarm.common.services.rollback_notes import ROLLED_BACK
+from pyswarm.common.causes import Caused, UpdateCause, UpdateFacts
 from pyswarm.common.services.sidecars import same_stack
 from pyswarm.common.types import Node, Service, Task
 from pyswarm.manager.access.users.isolation import find_dependency
@@ -50,13 +50,14 @@ def plan_from_other_services(view: View, service: Service, tasks: Sequence[Task]
         if steps := plan_sidecar(service, tasks, owner_tasks):
             return Plan(steps)
     if dependency := dependency_gone_back(view, service, now):
-        return Plan((Step(service, (act.RollBack(f"{ROLLED_BACK}: its dependency {dependency} went back"),)),))
+        facts = UpdateFacts(UpdateCause.DEPENDENCY_WENT_BACK, f"its dependency {dependency} went back")
+        return Plan((Step(service, (act.RollBack(facts),)),))
     if waits_after_recovery(service) and (renewals := renewal_steps(view, service, now)):
         return Plan(tuple(renewals))
     return None
 
 
-def awaited_services(view: View, service: Service, now: datetime) -> str:
+def awaited_services(view: View, service: Service, now: datetime) -> str | Caused[UpdateCause]:
     """Returns the text that says for which other services the service's new tasks, or only its update, must wait.
     The text is empty if they wait for none.
     """
@@ -84,7 +85,7 @@ def plan_service(
     tasks: Sequence[Task],
     nodes: Mapping[str, Node],
     now_s: float,
-    waits_for: str = "",
+    waits_for: str | Caused[UpdateCause] = "",
     overbooked: Collection[str] = frozenset(),
     leading_since_s: float = 0.0,
     *,

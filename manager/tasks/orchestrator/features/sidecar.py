@@ -8,7 +8,6 @@ sidecar's task has not failed.
 from collections.abc import Iterator, Sequence
 
 from pyswarm.common.services.sidecars import has_network, owner_name
-from pyswarm.common.services.stop_reasons import NETWORK_ENDED
 from pyswarm.common.types import Service, Task, TaskState
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.actions import Step
@@ -49,7 +48,7 @@ def _replace_cut_off(service: Service, wanted: Sequence[Task], owners: Sequence[
             continue
         last, detail = cut_off[-1], f"task {cut_off[-1].network_task_id}"
         actions: list[act.Action] = [
-            act.ChangeTask(task, TaskState.SHUTDOWN, NETWORK_ENDED, detail) for task in cut_off
+            act.ChangeTask(task, TaskState.SHUTDOWN, act.NETWORK_ENDED, detail) for task in cut_off
         ]
         # A global service fills its slots by itself, on the nodes that still fit.
         if len(cut_off) == len(tasks) and last.slot:
@@ -82,7 +81,9 @@ def _follow_slots(service: Service, tasks: Sequence[Task], owners: Sequence[Task
     known = {task.slot for task in owners if task.desired_state is not TaskState.REMOVE}
     stray = [n for n in sorted(slots.keys() - known) if any(task.is_wanted for task in slots[n])]
     for old, new in zip(stray, sorted(theirs - slots.keys()), strict=False):
-        removals = [act.ChangeTask(t, TaskState.REMOVE, t.stop_reason or NETWORK_ENDED) for t in slots[old]]
+        removals = [
+            act.ChangeTask(t, TaskState.REMOVE, act.stop_reason_or(t, act.NETWORK_ENDED)) for t in slots[old]
+        ]
         yield Step(service, (*removals, _successor(service, new, slots[old][-1], f"{name} has no slot {old}")))
 
 
@@ -93,7 +94,7 @@ def _successor(service: Service, slot: int, last: Task, detail: str) -> act.Crea
     return act.CreateTask(
         slot,
         TaskState.READY,
-        NETWORK_ENDED,
+        act.NETWORK_ENDED,
         detail=detail,
         held_for=f"task {last.id}, which stops",
         restarts=last.restarts if last.spec_version == service.spec_version else 0,

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from datetime import datetime
 from typing import NamedTuple
 
+from pyswarm.common.causes import Caused, UpdateCause
 from pyswarm.common.docker.secret_versions import number_of
 from pyswarm.common.docker.secrets_configs import FileKey
 from pyswarm.common.types import Service
@@ -44,7 +45,7 @@ class _SharedVersion(NamedTuple):
         return number_of(followed(self.dependency.spec.task_template)[self.file]) < number_of(self.version)
 
 
-def waits_for_versions(view: View, service: Service) -> str:
+def waits_for_versions(view: View, service: Service) -> str | Caused[UpdateCause]:
     """Returns a text that names the dependencies which must get a new secret or config version before the service.
 
     Returns an empty string if the service's update waits for none.
@@ -57,7 +58,7 @@ def waits_for_versions(view: View, service: Service) -> str:
         if _is_pending(view, shared) or (_went_back(view, shared) and tries_versions(service))
     }
     if paused := [name for name, status in awaited.items() if status is not None and status.state == PAUSED]:
-        return f"waiting for {min(paused)}, whose update is paused"
+        return Caused(f"waiting for {min(paused)}, whose update is paused", UpdateCause.AWAITS_PAUSED_UPDATE)
     return f"waiting for {', '.join(sorted(awaited))} to be updated" if awaited else ""
 
 

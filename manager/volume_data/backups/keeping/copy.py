@@ -7,6 +7,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from pyswarm.common.causes import ErrorCause, Stage
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.ids import new_id
 from pyswarm.common.text import one_line
@@ -22,7 +23,6 @@ from pyswarm.manager.volume_data.operations import steps
 from pyswarm.manager.volume_data.operations.steps import Order, Run
 from pyswarm.proto import jobs as actions
 
-_COPYING = "copying backups"
 _MAX_ERROR_CHARS = 400
 
 
@@ -49,7 +49,12 @@ def begin(tx: Transaction, batch: Batch, parent: str = "") -> Operation:
     )
     node_id = _copying_node_id(tx.view, (newest.repository.node_id, target.node_id))
     data = _Data(repository=newest.repository, target=target, node_id=node_id, backups=tuple(batch.backups))
-    return steps.begin(tx, spec, data, _COPYING if records.in_repository(tx.view, target) else records.CREATING)
+    return steps.begin(
+        tx,
+        spec,
+        data,
+        Stage.COPYING_BACKUPS if records.in_repository(tx.view, target) else Stage.CREATING_REPOSITORY,
+    )
 
 
 def _copying_node_id(view: View, ends: Sequence[str]) -> str:
@@ -72,14 +77,16 @@ def next_step(view: View, op: Operation) -> Run:
     order = CopyOrder(
         source=grant(view, data.repository, data.node_id, RepositoryAccess.READ, op.id),
         target=grant(view, data.target, data.node_id, RepositoryAccess.APPEND, op.id),
-        snapshot_ids=tuple(backup.snapshot.id for backup in data.backups) if op.step == _COPYING else (),
+        snapshot_ids=tuple(backup.snapshot.id for backup in data.backups)
+        if op.stage is Stage.COPYING_BACKUPS
+        else (),
         is_large=op.spec.is_large,
     )
 
     def then(tx: Transaction, results: Sequence[bytes]) -> Operation:
         result = steps.result_of(actions.COPY_BACKUPS, results[0])
-        if op.step == records.CREATING and not result.error:
-            return steps.advanced(op, _COPYING)
+        if op.stage is Stage.CREATING_REPOSITORY and not result.error:
+            return steps.advanced(op, Stage.COPYING_BACKUPS)
         for backup in data.backups:
             if (snapshot_id := result.snapshot_ids.get(backup.snapshot.id)) is not None:
                 _record_copy(tx, backup, data.target, snapshot_id)
@@ -89,7 +96,8 @@ def next_step(view: View, op: Operation) -> Run:
         # The record of a removed copy causes a pruning of the target, which frees what was written in vain.
         tx.create(records.dropped(_copy_of(left[0], data.target, left[0].snapshot.id)))
         error = one_line(result.error, _MAX_ERROR_CHARS) or "no matching ID found for a snapshot"
-        return steps.aborted(steps.advanced(op, op.step, replace(data, backup=left[0])), error)
+        causes = result.noted_causes if result.error else (ErrorCause.DAMAGE,)
+        return steps.aborted(steps.advanced(op, op.step, replace(data, backup=left[0])), error, causes)
 
     return Run([Order.of(data.node_id, actions.COPY_BACKUPS, order)], then)
 

@@ -15,11 +15,12 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from pyswarm.common.causes import ErrorCause, Stage
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.labels import STACK_LABEL, STACKS_LABEL
 from pyswarm.common.docker.recorded_paths import FILE_LABEL
-from pyswarm.common.errors import FailedPrecondition, PyswarmError
+from pyswarm.common.errors import FailedPrecondition, PyswarmError, causes_of
 from pyswarm.common.ids import new_id
 from pyswarm.common.text import abridged, one_line
 from pyswarm.common.types import Volume
@@ -50,7 +51,6 @@ from pyswarm.manager.volume_data.operations.steps import Order, Run, WaitForChan
 from pyswarm.proto import jobs as actions
 
 MAX_BACKUPS_PER_VOLUME = 1000
-_PREPARING, _CAPTURING, _COPYING, _RECORDING = "choosing a store", "capturing", "copying", "writing the record"
 #: The time allowed for unpausing containers, which counts toward the pause limit of a default backup.
 _UNPAUSE_S = 0.25
 _MAX_ERROR_CHARS = 400
@@ -83,6 +83,8 @@ class _Data(records.RepositoryUser, frozen=True, kw_only=True):
     unchanged_id: str = ""
     #: By name, why volumes have dropped out of the set.
     errors: dict[str, str] = {}
+    #: By name, what each of the ``errors`` says.
+    noted_causes: dict[str, tuple[ErrorCause, ...]] = {}
     #: The ID that the backup will get. It is set only for the backups of a project, whose client is told the IDs
     #: before the backups are stored.
     backup_id: str = ""
@@ -93,7 +95,7 @@ class _Data(records.RepositoryUser, frozen=True, kw_only=True):
 
     @property
     def members(self) -> list["_Data"]:
-        return [replace(self, others=(), errors={}), *self.others]
+        return [replace(self, others=(), errors={}, noted_causes={}), *self.others]
 
     @property
     def volume_id(self) -> str:
@@ -194,7 +196,7 @@ def begin_for_project(
         # The backup before a deployment must not make the commands fail that follow the deployment at once.
         is_preemptible=about.is_for_deployment,
     )
-    return steps.begin(tx, spec, data, _PREPARING, beside_kind=records.COMPARE)
+    return steps.begin(tx, spec, data, Stage.CHOOSING_STORE, beside_kind=records.COMPARE)
 
 
 def _data_for_member(tx: Transaction, member: sets.SetMember, max_pause_s: float) -> _Data:
@@ -234,7 +236,7 @@ def _begin(tx: Transaction, volumes: Sequence[Volume], data: _Data) -> Operation
     is_unasked = data.is_scheduled and not all(map(defaults.has_own_interval, volumes))
     is_preemptible = is_unasked and tx.can_store(features.DEFAULT_BACKUPS)
     spec = replace(_spec_of(volumes, data), is_preemptible=is_preemptible)
-    return steps.begin(tx, spec, data, _PREPARING, beside_kind=records.COMPARE)
+    return steps.begin(tx, spec, data, Stage.CHOOSING_STORE, beside_kind=records.COMPARE)
 
 
 def _spec_of(volumes: Sequence[Volume], data: _Data) -> OperationSpec:
@@ -261,7 +263,7 @@ def next_step(view: View, op: Operation) -> Run | WaitForChange:
     them, and then waits for the backup store.
     """
     data = steps.data_of(op, _Data)
-    if op.step == _PREPARING:
+    if op.stage is Stage.CHOOSING_STORE:
         return records.wait_for_pruning(view, op) or Run(
             (), lambda tx, _results: _with_repositories(tx.view, op, data)
         )
@@ -299,7 +301,7 @@ def next_step(view: View, op: Operation) -> Run | WaitForChange:
         inner_disks=inner_disks,
         max_sizes_bytes={member.spec.name: member.max_size_bytes for member in data.members},
     )
-    if op.step == _CAPTURING:
+    if op.stage is Stage.CAPTURING:
         return Run(
             [Order.of(data.node_id, actions.CAPTURE_VOLUMES, together)],
             lambda tx, results: _after_capture(tx, op, data, steps.result_of(actions.CAPTURE_VOLUMES, results[0])),
@@ -326,7 +328,7 @@ def _with_repositories(view: View, op: Operation, data: _Data) -> Operation:
     """
     backups = records.by_volume(records.distinct(view, records.listed(view)))
     members = []
-    errors = {}
+    errors, causes = {}, {}
     warnings: list[str] = []
     for member in data.members:
         try:
@@ -334,12 +336,15 @@ def _with_repositories(view: View, op: Operation, data: _Data) -> Operation:
         except PyswarmError as exc:
             if not data.others or data.backup_id:
                 raise
-            errors[member.spec.name] = str(exc)
+            errors[member.spec.name], causes[member.spec.name] = str(exc), causes_of(exc)
         else:
             members.append(replace(member, repository=repository))
             warnings += notes
     return _continue_with(
-        replace(op, warnings=tuple(dict.fromkeys(filter(None, warnings)))), data, members, errors
+        replace(op, warnings=tuple(dict.fromkeys(filter(None, warnings)))),
+        replace(data, noted_causes=causes),
+        members,
+        errors,
     )
 
 
@@ -371,8 +376,10 @@ def _continue_with(op: Operation, data: _Data, members: Sequence[_Data], errors:
     """
     if not members:
         return _failed_for(op, data, errors)
-    step = _CAPTURING if data.backup_id else _COPYING
-    return steps.advanced(op, step, replace(members[0], others=tuple(members[1:]), errors=errors))
+    step = Stage.CAPTURING if data.backup_id else Stage.COPYING
+    return steps.advanced(
+        op, step, replace(members[0], others=tuple(members[1:]), errors=errors, noted_causes=data.noted_causes)
+    )
 
 
 def _after_capture(tx: Transaction, op: Operation, data: _Data, result: BackupSetResult) -> Operation:
@@ -382,12 +389,12 @@ def _after_capture(tx: Transaction, op: Operation, data: _Data, result: BackupSe
     """
     if result.errors:
         _leave_to_large_backups(tx, data, result)
-        return _failed_for(op, data, result.errors)
+        return _failed_for(op, replace(data, noted_causes=result.noted_causes), result.errors)
     ids = []
     for member in data.members:
         is_unchanged = member.spec.name in result.unchanged
         ids.append(tx.view.backups.find(member.unchanged_id).original_id if is_unchanged else member.backup_id)
-    return steps.advanced(op, _COPYING, result=" ".join(ids))
+    return steps.advanced(op, Stage.COPYING, result=" ".join(ids))
 
 
 def _leave_to_large_backups(tx: Transaction, data: _Data, result: BackupSetResult) -> set[str]:
@@ -412,7 +419,8 @@ def _failed_for(op: Operation, data: _Data, errors: dict[str, str]) -> Operation
         names_by_error.setdefault(one_line(error, _MAX_ERROR_CHARS), []).append(name)
     reasons = [f"{', '.join(names)}: {error}" for error, names in names_by_error.items()]
     spec = replace(op.spec, volumes=tuple(volume_id(data.node_id, name) for name in errors))
-    return steps.aborted(replace(op, spec=spec), on_host(data.spec.hostname, ", ".join(reasons)))
+    causes = (cause for name in errors for cause in data.noted_causes.get(name, ()))
+    return steps.aborted(replace(op, spec=spec), on_host(data.spec.hostname, ", ".join(reasons)), causes)
 
 
 def _record_result(tx: Transaction, op: Operation, data: _Data, answer: bytes) -> Operation:
@@ -429,13 +437,15 @@ def _record_result(tx: Transaction, op: Operation, data: _Data, answer: bytes) -
             if (volume := defaults.after_backup(before, result, data.survey.size_bytes)) != before:
                 tx.update(volume)
             if result.snapshot is None and (max_pause_s := defaults.max_pause_s(volume)):
-                return steps.advanced(op, _COPYING, replace(data, max_pause_s=max_pause_s))
+                return steps.advanced(op, Stage.COPYING, replace(data, max_pause_s=max_pause_s))
     if result.snapshot is None:
-        return steps.aborted(op, f"{data.spec.hostname}: {one_line(result.error, _MAX_ERROR_CHARS)}")
+        return steps.aborted(
+            op, f"{data.spec.hostname}: {one_line(result.error, _MAX_ERROR_CHARS)}", result.noted_causes
+        )
     backup = _record(tx, op, data, result.snapshot, result, {})
     unrecorded.remove(tx, backup, result.earlier)
     op = replace(op, warnings=(*op.warnings, *_warnings(result, result.snapshot)))
-    return steps.advanced(op, _RECORDING, result=backup.id, is_committed=True)
+    return steps.advanced(op, Stage.RECORDING, result=backup.id, is_committed=True)
 
 
 def _record_set_result(tx: Transaction, op: Operation, data: _Data, result: BackupSetResult) -> Operation:
@@ -453,6 +463,8 @@ def _record_set_result(tx: Transaction, op: Operation, data: _Data, result: Back
         if member.spec.name in result.errors
     }
     members = [member for member in members if member.spec.name not in errors]
+    of_pauses = {name: outcome.noted_causes for name, outcome in result.made.items() if outcome.noted_causes}
+    data = replace(data, noted_causes=result.noted_causes | of_pauses | data.noted_causes)
     #: By name, the new pause limit of each member for which the pause was too short.
     limits_s: dict[str, float] = {}
     for member in members:
@@ -517,7 +529,7 @@ def _record_set(
     # The catalog ends the operation once it has written a record to the store of its first repository.
     waiting = replace(data, repository=backups[0].repository, others=tuple(members))
     ids = op.result or " ".join(backup.id for backup in backups)
-    return steps.advanced(op, _RECORDING, waiting, result=ids, is_committed=True)
+    return steps.advanced(op, Stage.RECORDING, waiting, result=ids, is_committed=True)
 
 
 def _warnings(result: BackupResult, snapshot: Snapshot) -> Iterator[str]:

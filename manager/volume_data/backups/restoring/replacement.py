@@ -15,15 +15,15 @@ and starts the tasks. ``replacement_plan.py`` decides beforehand whether that is
 import posixpath
 from collections.abc import Sequence
 from datetime import datetime
-from typing import Any, Final
+from typing import Any
 
 from msgspec.structs import replace
 
+from pyswarm.common.causes import Stage, TaskCause
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.compatibility import features
-from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.errors import FailedPrecondition, PyswarmError, causes_of
 from pyswarm.common.ids import new_id
-from pyswarm.common.services.stop_reasons import HELD
 from pyswarm.common.text import one_line
 from pyswarm.common.types import Task, TaskState, Volume, VolumeSpec
 from pyswarm.common.types.backup import Backup, RestoreOrder
@@ -55,16 +55,6 @@ from pyswarm.manager.volume_data.operations.steps import Order, Run, WaitForChan
 from pyswarm.manager.volume_data.roles import decisions
 from pyswarm.proto import jobs as actions
 from pyswarm.proto.jobs import JobKind
-
-PREPARING: Final = "checking the volume"
-RESTORING: Final = "restoring beside the volume"
-STOPPING: Final = "stopping its tasks"
-SWAPPING: Final = "swapping"
-CLEARING: Final = "clearing the outdated standby"
-STARTING: Final = "starting its tasks"
-#: The steps at which a part of a project's restore waits for the other parts.
-STAGED: Final = "restored"
-CHECKED: Final = "ready to swap"
 
 #: How often a node is asked to swap, as a swap that it did not confirm may have happened. Waiting for a node that
 #: is down uses up no attempt.
@@ -127,7 +117,7 @@ def begin(tx: Transaction, planned: ReplacementPlan) -> Operation:
     # succeed.
     is_stuck = running is not None and is_gone(tx.view, volume.node_id) and not _is_rescue(running, volume)
     warnings = restore_warnings(tx.view, [data.repository.volume_id])
-    return steps.begin(tx, spec, data, PREPARING, preempt=is_stuck, warnings=warnings)
+    return steps.begin(tx, spec, data, Stage.CHECKING_VOLUME, preempt=is_stuck, warnings=warnings)
 
 
 def time_in_name(at: datetime) -> str:
@@ -167,20 +157,20 @@ def _is_rescue(op: Operation, lost: Volume) -> bool:
 
 def next_step(view: View, op: Operation) -> Run | WaitForChange:
     """Returns the next step of the operation that replaces a volume's data, or what it waits for."""
-    if op.spec.parent and op.step in (STAGED, CHECKED, STARTING):
+    if op.spec.parent and op.stage in (Stage.STAGED, Stage.CHECKED, Stage.STARTING_TASKS):
         parent = view.operations.get(op.spec.parent)
         if parent is not None and parent.state is OperationState.RUNNING:
             return WaitForChange("the other volumes")
-        ended = steps.completed(op, op.result) if op.step == STARTING else steps.aborted(op, "")
+        ended = steps.completed(op, op.result) if op.stage is Stage.STARTING_TASKS else steps.aborted(op, "")
         return Run((), lambda _tx, _results: ended)
     decide = {
-        PREPARING: _prepare,
-        RESTORING: _restore,
-        STOPPING: _check_swap,
-        SWAPPING: _swap,
-        CLEARING: _clear_standby,
-        STARTING: _await_tasks,
-    }[op.step]
+        Stage.CHECKING_VOLUME: _prepare,
+        Stage.RESTORING_BESIDE: _restore,
+        Stage.STOPPING_TASKS: _check_swap,
+        Stage.SWAPPING: _swap,
+        Stage.CLEARING_STANDBY: _clear_standby,
+        Stage.STARTING_TASKS: _await_tasks,
+    }[steps.stage_of(op)]
     data = steps.data_of(op, _Data)
     return decide(view, op, data, _volume(view, data))
 
@@ -190,9 +180,9 @@ def continued(op: Operation) -> Operation:
     for the other volumes of a project: ``STAGED`` (ready to stop its tasks) or ``CHECKED`` (ready to swap the
     data).
     """
-    if op.step == STAGED:
+    if op.stage is Stage.STAGED:
         return _after_stop(op, steps.data_of(op, _Data))
-    return advanced(op, SWAPPING, is_committed=True)
+    return advanced(op, Stage.SWAPPING, is_committed=True)
 
 
 def cleanup(_view: View, op: Operation) -> Sequence[Order]:
@@ -201,7 +191,11 @@ def cleanup(_view: View, op: Operation) -> Sequence[Order]:
     the volume's.
     """
     data = steps.data_of(op, _Data)
-    return [] if op.step in (PREPARING, CLEARING, STARTING) else [_order(data, actions.DISCARD_REPLACEMENT)]
+    return (
+        []
+        if op.stage in (Stage.CHECKING_VOLUME, Stage.CLEARING_STANDBY, Stage.STARTING_TASKS)
+        else [_order(data, actions.DISCARD_REPLACEMENT)]
+    )
 
 
 def _volume(view: View, data: _Data) -> Volume:
@@ -223,7 +217,9 @@ def _after_stop(op: Operation, data: _Data) -> Operation:
     have to be stopped.
     """
     stops = tuple(volume_id(data.node_id, name) for name in (data.swap.name, data.swap.incoming))
-    return advanced(op, RESTORING if _restores_after_stop(data.swap) else STOPPING, stops=stops)
+    return advanced(
+        op, Stage.RESTORING_BESIDE if _restores_after_stop(data.swap) else Stage.STOPPING_TASKS, stops=stops
+    )
 
 
 def _staged(op: Operation, data: _Data) -> Operation:
@@ -231,14 +227,14 @@ def _staged(op: Operation, data: _Data) -> Operation:
     As a part of a project's restore it goes to the step ``STAGED``, to wait for the other volumes. Otherwise it
     goes on to stop them.
     """
-    return advanced(op, STAGED) if op.spec.parent else _after_stop(op, data)
+    return advanced(op, Stage.STAGED) if op.spec.parent else _after_stop(op, data)
 
 
 def _prepare(view: View, op: Operation, data: _Data, volume: Volume) -> Run:
     if volume.node_id != data.node_id and (room := making_room(view, op, data.node_id, [data.swap.name])):
         return room
     restores_now = data.swap.is_staged and not _restores_after_stop(data.swap)
-    following = advanced(op, RESTORING) if restores_now else _staged(op, data)
+    following = advanced(op, Stage.RESTORING_BESIDE) if restores_now else _staged(op, data)
     return Run([_order(data, actions.PREPARE_REPLACEMENT)], lambda _tx, _results: following)
 
 
@@ -247,7 +243,7 @@ def _restore(view: View, op: Operation, data: _Data, volume: Volume) -> Run | Wa
         volume=data.swap.incoming, settings=volume.settings, labels=volume.spec.labels, replaces=data.swap.location
     )
     job = restore.job(view, op, data.node_id, order, data.backup or data.sender)
-    following = advanced(op, STOPPING) if _restores_after_stop(data.swap) else _staged(op, data)
+    following = advanced(op, Stage.STOPPING_TASKS) if _restores_after_stop(data.swap) else _staged(op, data)
     return records.wait_for_pruning(view, op) or Run([job], lambda _tx, _results: following)
 
 
@@ -266,7 +262,7 @@ def _check_swap(_view: View, op: Operation, data: _Data, _volume_before: Volume)
         if tx.can_store(features.DATA_IDENTITY):
             mark = SetAside(reason=SetAsideReason.REPLACED, at=tx.now, uid=volume.uid, name=volume.spec.name)
             swap = replace(swap, set_aside=replace(mark, operation_id=op.spec.parent or op.id))
-        checked = advanced(op, CHECKED, replace(data, swap=swap))
+        checked = advanced(op, Stage.CHECKED, replace(data, swap=swap))
         return checked if op.spec.parent else continued(checked)
 
     return Run([_order(data, actions.CHECK_REPLACEMENT)], then)
@@ -279,10 +275,12 @@ def _swap(view: View, op: Operation, data: _Data, _volume: Volume) -> Run | Wait
     if data.node_id in view.nodes and is_gone(view, data.node_id):
         return WaitForChange(f"{view.nodes.display_name(data.node_id)}, which is down")
 
-    def retry(reason: str) -> Operation:
+    def retry(error: PyswarmError) -> Operation:
         if data.swap_attempts + 1 >= MAX_SWAP_ATTEMPTS:
-            return steps.aborted(op, f"{reason}; nothing was swapped unless volume {data.swap.kept} is new")
-        return advanced(op, SWAPPING, replace(data, swap_attempts=data.swap_attempts + 1))
+            return steps.aborted(
+                op, f"{error}; nothing was swapped unless volume {data.swap.kept} is new", causes_of(error)
+            )
+        return advanced(op, Stage.SWAPPING, replace(data, swap_attempts=data.swap_attempts + 1))
 
     return Run(
         [_order(data, actions.SWAP_REPLACEMENT)],
@@ -341,7 +339,7 @@ def _swapped(tx: Transaction, op: Operation, data: _Data, former: FormerData) ->
         kept_ref = on_host(tx.view.nodes.ref_of(data.node_id), data.swap.kept)
     return advanced(
         op,
-        CLEARING if standby_node_id else STARTING,
+        Stage.CLEARING_STANDBY if standby_node_id else Stage.STARTING_TASKS,
         data,
         spec=replace(op.spec, volumes=tuple(dict.fromkeys(locked))),
         stops=(),
@@ -371,7 +369,7 @@ def _forget_obstacles(tx: Transaction, volume: Volume) -> None:
     for claim in volume.claims:
         for task in list(tx.view.tasks.by_slot(claim.service_id, claim.slot or volume.node_id)):
             if task.is_wanted and not task.is_placed and task.status.err:
-                tx.update(replace(task, status=replace(task.status, err="")))
+                tx.update(replace(task, status=task.status.with_error("")))
 
 
 def _record_kept(tx: Transaction, data: _Data, before: Volume, other: Volume | None, former: FormerData) -> None:
@@ -414,7 +412,7 @@ def _clear_standby(view: View, op: Operation, data: _Data, volume: Volume) -> Ru
 
     If the standby's node does not answer, ``standby.decisions`` deals with the copy later.
     """
-    following, node_id = advanced(op, STARTING), data.standby_node_id
+    following, node_id = advanced(op, Stage.STARTING_TASKS), data.standby_node_id
     if is_gone(view, node_id):
         return Run((), lambda _tx, _results: following)
 
@@ -431,7 +429,7 @@ def _clear_standby(view: View, op: Operation, data: _Data, volume: Volume) -> Ru
     )
     mark = data.swap.set_aside and replace(data.swap.set_aside, reason=SetAsideReason.STANDBY)
     order = replace(replica_order(volume, node_id), set_aside=mark)
-    return Run([Order.of(node_id, action, order)], then, on_error=lambda _reason: following)
+    return Run([Order.of(node_id, action, order)], then, on_error=lambda _error: following)
 
 
 def _why_not_started(view: View, task: Task) -> str:
@@ -441,7 +439,7 @@ def _why_not_started(view: View, task: Task) -> str:
     service = view.services.get(task.service_id)
     if task.waiting_for and service is not None and service.dependencies_met is None:
         return task.waiting_for
-    return "" if task.status.err.startswith(HELD) else task.status.err
+    return "" if TaskCause.HELD in task.status.causes else task.status.err
 
 
 def _await_tasks(view: View, op: Operation, _data: _Data, volume: Volume) -> Run | WaitForChange:

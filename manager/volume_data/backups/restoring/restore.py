@@ -8,6 +8,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from pyswarm.common.causes import Stage
 from pyswarm.common.compatibility import features
 from pyswarm.common.docker.labels import SOURCE_LABEL
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition
@@ -38,7 +39,6 @@ from pyswarm.manager.volume_data.operations.steps import Order, Run, WaitForChan
 from pyswarm.manager.volume_data.returned_volumes import give_to_tasks
 from pyswarm.proto import jobs as actions
 
-_SETTING_ASIDE, _RESTORING = "renaming data that was given up", "restoring"
 _MAX_NAME_CHARS = 255
 
 
@@ -100,7 +100,7 @@ def begin(
         # The label tells the upload of a project's directory from a recovery.
         labels = {**labels, SOURCE_LABEL: spec.labels[SOURCE_LABEL]}
     about = OperationSpec(kind=records.RESTORE, name=name, labels=labels, volumes=locked)
-    step = _SETTING_ASIDE if replaces and given_up_on(tx.view, node.id, spec.name) else _RESTORING
+    step = Stage.SETTING_ASIDE if replaces and given_up_on(tx.view, node.id, spec.name) else Stage.RESTORING
     return steps.begin(tx, about, data, step, stops=(volume.id,), preempt=bool(replaces))
 
 
@@ -122,7 +122,7 @@ def next_step(view: View, op: Operation) -> Run | WaitForChange:
     """
     data = steps.data_of(op, _Data)
     volume = data.volume
-    if op.step == _SETTING_ASIDE and (removed := given_up_on(view, volume.node_id, volume.spec.name)):
+    if op.stage is Stage.SETTING_ASIDE and (removed := given_up_on(view, volume.node_id, volume.spec.name)):
         return _set_aside(op, removed)
     if (room := making_room(view, op, volume.node_id, [volume.spec.name])) is not None:
         return room
@@ -136,7 +136,7 @@ def _set_aside(op: Operation, removed: RemovedVolume) -> Run:
         forget_given_up(tx, removed)
         name = one_line(steps.result_of(actions.SET_ASIDE_BY_NAME, results[0]), _MAX_NAME_CHARS)
         note = f"the data that was given up in {op.spec.name} is kept there as {name}"
-        return replace(steps.advanced(op, _RESTORING), warnings=(note,) if name else ())
+        return replace(steps.advanced(op, Stage.RESTORING), warnings=(note,) if name else ())
 
     order = ReplicaOrder(uid=removed.uid, name=removed.name, epoch=removed.epoch + 1)
     return Run([Order.of(removed.given_up_on, actions.SET_ASIDE_BY_NAME, order)], then)

@@ -1,9 +1,11 @@
 """Tells users which copies of a volume exist outside its host, or why there are none. Pure."""
 
+import enum
 from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from pyswarm.common.causes import Caused
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.types import Volume, VolumeInfo
@@ -14,6 +16,17 @@ from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
 from pyswarm.manager.resources.volume_records.naming import backed_up_bytes, display_name
 from pyswarm.manager.volume_data.backups import defaults, large, records
 from pyswarm.manager.volume_data.backupstores.choice import has_other_host, is_elsewhere, stores_of
+
+
+class Gap(enum.StrEnum):
+    """Why a volume has no copy outside its host, or gets no newer one."""
+
+    #: The default schedule cannot pause the volume's containers for long enough, or finds no room.
+    OBSTACLE = enum.auto()
+    NO_OTHER_HOST = enum.auto()
+    NOT_UPGRADED = enum.auto()
+    OTHER = enum.auto()
+
 
 NOT_ASKED = "it has neither a backup schedule nor a standby"
 MISSING = "it is missing on its host"
@@ -31,28 +44,34 @@ def protection_of(view: View, volume: Volume, backups: Sequence[Backup]) -> Prot
     copy or a newer one, for example that there is no other host. A failed attempt is not among these reasons.
     ``backups`` are the volume's good backups (``records.existing``).
     """
+    return protection_and_gap(view, volume, backups)[0]
+
+
+def protection_and_gap(view: View, volume: Volume, backups: Sequence[Backup]) -> tuple[Protection, Gap | None]:
+    """Returns what ``protection_of`` does, and the cause of its ``problem``."""
     every_s = defaults.interval_s(view, volume, backups)
     current = of_present_data(volume, backups)
     has = {
         "backup": any(is_elsewhere(view, backup.repository, volume.node_id) for backup in current),
         "standby": _has_standby(view, volume),
     }
-    copies, node, problem = tuple(filter(has.__getitem__, has)), view.nodes.get(volume.node_id), ""
+    copies, node = tuple(filter(has.__getitem__, has)), view.nodes.get(volume.node_id)
+    problem: Caused[Gap] = Caused("")
     is_default = defaults.applies(view, volume, backups)
     if is_default and (obstacle := defaults.obstacle_of(volume)) in OBSTACLES:
-        problem = OBSTACLES[obstacle]
+        problem = Caused(OBSTACLES[obstacle], Gap.OBSTACLE)
     elif is_default and (large_obstacle := large.stored_obstacle(view, volume)) is not None:
-        problem = large.reason(view, large_obstacle)
+        problem = Caused(large.reason(view, large_obstacle), Gap.OTHER)
     elif not copies:
         if Dataset(volume).is_missing_on_host:
-            problem = MISSING
+            problem = Caused(MISSING, Gap.OTHER)
         elif not has_other_host(view, volume.node_id) and not stores_of(view).stores:
-            problem = NO_OTHER_HOST
+            problem = Caused(NO_OTHER_HOST, Gap.NO_OTHER_HOST)
         elif not every_s and not volume.settings.standby:
-            problem = NOT_ASKED
+            problem = Caused(NOT_ASKED, Gap.OTHER)
         elif is_default and node is not None and read_by(node.description) < features.DEFAULT_BACKUPS:
-            problem = NOT_UPGRADED
-    return Protection(copies=copies, backup_every_s=every_s, problem=problem)
+            problem = Caused(NOT_UPGRADED, Gap.NOT_UPGRADED)
+    return Protection(copies=copies, backup_every_s=every_s, problem=problem.text), problem.cause
 
 
 def with_protection(view: View, volumes: list[VolumeInfo]) -> list[VolumeInfo]:

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from pyswarm.common.backupstores.damage import tells_of_damage
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.types.backup import Backup, BackupState
@@ -105,7 +105,7 @@ def doubted_by(view: View, op: Operation) -> Backup | None:
     """
     if op.state is not OperationState.ABORTING or op.spec.kind == records.VERIFY:
         return None
-    if not records.uid_of(op) or not tells_of_damage(op.error):
+    if not records.uid_of(op) or ErrorCause.DAMAGE not in op.causes:
         return None
     data = data_of(op, _Reader)
     good = [backup for backup in records.in_repository(view, data.repository) if backup.is_good]

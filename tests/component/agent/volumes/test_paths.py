@@ -14,7 +14,7 @@ from pyswarm.agent.volumes.paths import host as paths_host
 from pyswarm.agent.volumes.paths import inspection
 from pyswarm.common.docker.recorded_paths import FILE_LABEL
 from pyswarm.common.errors import FailedPrecondition, VolumeInUse
-from pyswarm.common.types.hosts import NO_ANSWER, PathState
+from pyswarm.common.types.hosts import PathState
 from pyswarm.common.types.move import MovedVolume
 from pyswarm.common.types.replacement import STAGING_SUFFIX, Swap
 from pyswarm.common.types.replication import ReplicaOrder
@@ -275,7 +275,7 @@ async def test_a_path_that_hangs_holds_up_no_other_and_takes_one_thread(
     try:
         for _ in range(2):
             infos = await host.paths.inspect([hanging, str(host.srv / "app")])
-            assert [info.refusal for info in infos] == [NO_ANSWER, ""]
+            assert [(info.noted_silence, bool(info.refusal)) for info in infos] == [(True, True), (False, False)]
         assert calls == [hanging]
     finally:
         released.set()

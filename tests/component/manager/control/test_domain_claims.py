@@ -11,6 +11,7 @@ from support.htpasswd import BCRYPT, MD5
 from support.own_certificates import certificate_pem, new_key, own_certificate
 from support.stack_world import Response, StackWorld, file_spec, labels, stack_world
 
+from pyswarm.common.causes import UpdateCause, UpdateFacts
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.compatibility.node_formats import with_format
@@ -334,7 +335,9 @@ async def test_an_automatic_rollback_closes_the_path_that_the_update_added(world
     for domains in ("b.test", "b.test,a.test/admin"):
         await put(world, with_options("adm", domains, allow="192.0.2.1"))
     stored = world.store.view.services.find("adm")
-    await world.store.update(lambda tx: tx.update(roll_back(tx, stored, RollBack("failed"))))
+    await world.store.update(
+        lambda tx: tx.update(roll_back(tx, stored, RollBack(UpdateFacts(UpdateCause.TASK_FAILED, task_id="t1"))))
+    )
     assert await closed(world) == ["a.test/admin"]
 
 

@@ -13,6 +13,7 @@ from support.control import service_spec
 from support.managers import RaftSeat, Seat, TestCluster, eventually, running_cluster
 from support.shorthand_client import ShorthandClient
 
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.compatibility.formats import encode_spec
 from pyswarm.common.errors import (
     AlreadyExists,
@@ -40,7 +41,7 @@ from pyswarm.manager.control import requests
 from pyswarm.proto.control import calls
 from pyswarm.proto.control.calls import CREATE_SERVICE, GET, LIST_OPERATIONS
 from pyswarm.proto.errors import error_from_rpc, was_never_sent
-from pyswarm.proto.roles import UNKNOWN_CALLER, RoleInterceptor
+from pyswarm.proto.roles import RoleInterceptor
 from pyswarm.proto.v1 import control_pb2
 
 
@@ -149,7 +150,7 @@ async def test_a_restarted_leader_without_state_does_not_count_as_the_leader(
 
     def forgetful(self: RoleInterceptor, method: str, peer: PeerIdentity, metadata: Mapping[str, str]) -> None:
         if forward.FORWARDED_KEY in metadata and started_again.is_set():
-            raise Unavailable(f"{UNKNOWN_CALLER} {peer.node_id} yet, or no longer")
+            raise Unavailable(f"who is {peer.node_id}?", ErrorCause.UNKNOWN_CALLER)
         check(self, method, peer, metadata)
 
     monkeypatch.setattr(RoleInterceptor, "check", forgetful)
@@ -244,6 +245,8 @@ class _HandingOverSeat:
 
     def no_leader(self) -> str:
         return "nobody leads"
+
+    why_no_leader = no_leader
 
     async def remove(self, node_id: str) -> None:
         if self._seat.is_leader and self._seat.node_id == node_id:

@@ -5,13 +5,13 @@ from typing import Any
 
 import pytest
 from msgspec.structs import replace
+from support.causes import stopped_for
 from support.status_world import NOW, checked_status, node, running, service, view_of
 from support.virtual_clock import VirtualClock
 
 from pyswarm.common.docker.labels import DOMAIN_ERRORS_LABEL
 from pyswarm.common.domains.labels import PROXY_LABEL
 from pyswarm.common.errors import Unavailable
-from pyswarm.common.services.stop_reasons import NOT_RESTARTED
 from pyswarm.common.types import Domain, DomainTarget, Endpoint, Task, TaskState, timestamp
 from pyswarm.common.types.domain_certificate import CertifiedKey, DomainCertificate
 from pyswarm.common.types.domain_status import ListeningPort
@@ -28,6 +28,7 @@ from pyswarm.manager.monitoring.usage.ledger import Ledger
 from pyswarm.manager.resources.domains.availability import still_valid
 from pyswarm.manager.resources.domains.metrics import domain_metrics
 from pyswarm.manager.resources.domains.status import DomainStatuses
+from pyswarm.manager.tasks.orchestrator.actions import not_restarted
 
 HTTP = [ListeningPort(80, is_loopback=False)]
 #: The engine's resolver listens in every container.
@@ -223,7 +224,7 @@ async def test_a_site_whose_last_task_has_exited_with_code_0_is_an_error(site: S
         spec=template,
         status=replace(site.tasks[0].status, state=TaskState.COMPLETE),
         desired_state=TaskState.SHUTDOWN,
-        stop_reason=f"{NOT_RESTARTED}its restart condition is {condition}",
+        **stopped_for(not_restarted(f"its restart condition is {condition}")),
     )
     site.tasks = [exited]
     assert await site.during(120, REFUSED) == ["Service web has exited"]

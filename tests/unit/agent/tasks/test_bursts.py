@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from support.causes import PAUSED
 from support.virtual_clock import VirtualClock
 
 from pyswarm.agent.tasks.bursts import LocalTask, are_in_burst, is_routine
@@ -32,7 +33,7 @@ def local(status: TaskStatus, task_id: str = "other", service: str = "web", desi
         (TaskStatus(state=TaskState.RUNNING, image_volumes={"/data": "v"}), "running", False),
         (STOPPED, "running", False),
         (UNHEALTHY, "running", False),
-        (TaskStatus(state=TaskState.RUNNING, message=TaskStatus.PAUSED), "running", False),
+        (TaskStatus(state=TaskState.RUNNING, **PAUSED), "running", False),
         (TaskStatus(state=TaskState.FAILED), "running", False),
         (TaskStatus(state=TaskState.REJECTED), "ready", False),
     ],

@@ -43,7 +43,7 @@ def filled(cls: type, **fields: Any) -> Any:
 
     def value(kind: inspect.Type) -> Any:
         match kind:
-            case inspect.StructType():
+            case inspect.StructType() | inspect.DataclassType():
                 return kind.cls(**{field.name: value(field.type) for field in kind.fields})
             case inspect.UnionType():
                 return value(kind.types[0])

@@ -83,7 +83,9 @@ class Daemon:
         if method == "POST":
             self.specs.append(body)
             if len(self.specs) <= self._conflicts:
-                raise DaemonError(500, "rpc error: code = Unknown desc = update out of sequence")
+                raise DaemonError(
+                    500, "rpc error: code = Unknown desc = update out of sequence", "update_out_of_sequence"
+                )
             return None
         if path == "/tasks":
             wanted = json.loads((query or {})["filters"])

@@ -11,6 +11,7 @@ from support.state_objects import add, service
 from support.store import local_store
 from support.virtual_clock import VirtualClock
 
+from pyswarm.common.causes import DecisionCause, TaskCause
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT, decode_spec, encode_spec, format_of, is_marked
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import (
@@ -49,6 +50,7 @@ from pyswarm.common.types import (
     User,
 )
 from pyswarm.common.types.service import ServiceExtras
+from pyswarm.common.types.task import PastFailure, TaskEvent, TaskStatus
 from pyswarm.common.types.volume import TaskVolume
 from pyswarm.manager.consensus.state import Store, entry
 from pyswarm.manager.consensus.state.machine import Machine
@@ -148,9 +150,24 @@ def test_new_fields_of_tasks_are_where_their_table_looks_for_them() -> None:
     for name in ("image_key", "replaces", "domain_port"):
         del hints[name]
         assert LiveTaskTable()._format_of(replace(Task(id="t"), **{name: "x"})) == 3
-    for name in ("must_listen", "may_start_slowly", "past_failures"):
+    for name in ("must_listen", "may_start_slowly"):
         del hints[name]
         assert LiveTaskTable()._format_of(replace(Task(id="t"), **{name: "x"})) == 8
+    del hints["past_failures"], hints["noted_cause"], hints["noted_stop_cause"], hints["history"]
+    assert LiveTaskTable()._format_of(Task(id="t", past_failures=(PastFailure(),))) == 8
+    past = PastFailure(status=TaskStatus(noted_causes=(TaskCause.EVICTED,)))
+    for causes in (
+        {"past_failures": (past,)},
+        {"noted_cause": DecisionCause.NODE_FITS},
+        {"noted_stop_cause": DecisionCause.ENDED},
+        {"history": (TaskEvent(noted_cause=DecisionCause.TAKES_ROOM),)},
+    ):
+        assert LiveTaskTable()._format_of(Task(id="t", **causes)) == 9
+    assert [
+        name
+        for name, hint in get_type_hints(TaskEvent, include_extras=True).items()
+        if hasattr(hint, "__metadata__")
+    ] == ["noted_cause"]
     del hints["build_architecture"], hints["paths"]
     assert LiveTaskTable()._format_of(Task(id="t", paths=("/srv/a",))) == 5
     assert LiveTaskTable()._format_of(Task(id="t", build_architecture="arm64")) == 5

@@ -4,11 +4,11 @@ from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
+from support.causes import stopped_for
 
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.labels import STACK_LABEL
-from pyswarm.common.services.stop_reasons import NOT_RESTARTED
 from pyswarm.common.types import (
     Cluster,
     ManagerStatus,
@@ -30,6 +30,7 @@ from pyswarm.manager.consensus.state import entry
 from pyswarm.manager.consensus.state.view import LiveView
 from pyswarm.manager.monitoring.notify import alerts
 from pyswarm.manager.monitoring.notify.reboot_effects import reboots_explain_lost_quorum
+from pyswarm.manager.tasks.orchestrator.actions import Reason, not_restarted
 
 STORED = Notifications(targets=(NotifyTarget(name="ops"),), reboot_silences=(RebootSilence("n1", timestamp(600)),))
 
@@ -113,14 +114,14 @@ def test_which_problems_wait_for_the_reboot(
     assert timers.present == ({} if is_held_back else {problem_id: 10})
 
 
-@pytest.mark.parametrize(("replicas", "stop_reason"), [(0, ""), (1, f"{NOT_RESTARTED}it has completed")])
+@pytest.mark.parametrize(("replicas", "stop_reason"), [(0, ""), (1, not_restarted("it has completed"))])
 def test_a_service_that_did_not_run_anyway_does_not_silence_its_stack(
-    view: LiveView, replicas: int, stop_reason: str
+    view: LiveView, replicas: int, stop_reason: Reason
 ) -> None:
     mode = ServiceMode(replicated=ReplicatedMode(replicas=replicas))
     spec = ServiceSpec(name="blog_setup", labels={STACK_LABEL: "blog"}, mode=mode)
     view.tables["service"].put(Service(id="blog_setup", spec=spec))
-    view.tables["task"].put(replace(task("blog_setup", 1, "n1", TaskState.COMPLETE), stop_reason=stop_reason))
+    view.tables["task"].put(replace(task("blog_setup", 1, "n1", TaskState.COMPLETE), **stopped_for(stop_reason)))
 
     crash = problem("service/blog_web", "blog_web")
     assert observed(alerts.Timers(0), crash, view, 10).present == {crash.id: 10}

@@ -5,6 +5,7 @@ from datetime import UTC, datetime
 import pytest
 from msgspec.structs import replace
 
+from pyswarm.common.causes import UpdateCause, UpdateFacts
 from pyswarm.common.docker.labels import DOMAIN_ALLOW_LABEL, PORTS_ALLOW_LABEL
 from pyswarm.common.domains.options import MAX_ALLOWED_NETWORKS
 from pyswarm.common.services.published_ports import kept_by_automatic_rollback
@@ -47,11 +48,12 @@ def test_the_kept_list_is_no_longer_than_the_limit() -> None:
 
 
 def test_the_status_names_what_stays_after_a_rollback_was_paused_and_resumed() -> None:
-    note, now = f"; stays with the new restrictions in {PORTS_ALLOW_LABEL}", datetime(2024, 1, 1, tzinfo=UTC)
-    status = plan_rollback.rolling_back(now, f"update rolled back: it failed{note}")
+    kept = f"the new restrictions in {PORTS_ALLOW_LABEL}"
+    note, now = f"; stays with {kept}", datetime(2024, 1, 1, tzinfo=UTC)
+    status = plan_rollback.rolling_back(now, UpdateFacts(UpdateCause.TASK_FAILED, task_id="x", kept=kept))
     service = Service(id="s1", spec=ServiceSpec(), update_status=status)
 
-    pause = plan_rollback.when_failed(service, ": no task came up for 1m0s")
+    pause = plan_rollback.when_failed(service, UpdateFacts(UpdateCause.NO_PROGRESS, "no task came up for 1m0s"))
     assert isinstance(pause, SetUpdateStatus)
     assert pause.status.message == f"rollback paused: no task came up for 1m0s{note}"
     resumed = plan_rollback.with_new_deadline(replace(service, update_status=pause.status), now)
@@ -59,14 +61,17 @@ def test_the_status_names_what_stays_after_a_rollback_was_paused_and_resumed() -
 
 
 @pytest.mark.parametrize(
-    ("cause", "kept"),
+    ("facts", "kept"),
     [
-        (": its dependency db went back", ": its dependency db went back"),
-        (" due to failure or early termination of task x", ""),
+        (
+            UpdateFacts(UpdateCause.DEPENDENCY_WENT_BACK, "its dependency db went back"),
+            ": its dependency db went back",
+        ),
+        (UpdateFacts(UpdateCause.TASK_FAILED, task_id="x"), ""),
     ],
 )
-def test_a_completed_rollback_names_its_cause_unless_a_task_records_it(cause: str, kept: str) -> None:
+def test_a_completed_rollback_names_its_cause_unless_a_task_records_it(facts: UpdateFacts, kept: str) -> None:
     now = datetime(2024, 1, 1, tzinfo=UTC)
-    status = plan_rollback.rolling_back(now, f"update rolled back{cause}")
+    status = plan_rollback.rolling_back(now, facts)
     service = Service(id="s1", spec=ServiceSpec(), update_status=status)
     assert plan_rollback.completed(service, now).message == f"rollback completed{kept}"

@@ -12,6 +12,7 @@ from support.control_calls import CONTEXT
 from support.pki import Pki
 from support.rejoining_hosts import OLD, SETTLE_S, Hosts
 
+from pyswarm.common.causes import Caused, NodeCause
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound
 from pyswarm.common.security.credentials import credentials_in, with_credentials
 from pyswarm.common.security.node_proof import sign_proof
@@ -19,7 +20,6 @@ from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import NodeAvailability, VolumeInfo, timestamp
 from pyswarm.common.types.backup import Backup, Snapshot
 from pyswarm.common.types.backup_store import Repository
-from pyswarm.common.types.node import RESTORED_MESSAGE
 from pyswarm.common.types.replication import Replication
 from pyswarm.daemon.membership.former_nodes import proofs_for, save_proof
 from pyswarm.daemon.state import Folders
@@ -107,7 +107,7 @@ async def test_a_former_manager_may_have_left_long_before_the_restore(hosts: Hos
     await hosts.database("data")
     proof = hosts.proof()
     await hosts.clock.advance(3600)
-    await hosts.lose(RESTORED_MESSAGE)
+    await hosts.lose(Caused("it was a manager before the swarm was restored", NodeCause.NOT_RESTORED))
     await hosts.join("again", proof)
     assert await hosts.places() == {1: "again"}
 

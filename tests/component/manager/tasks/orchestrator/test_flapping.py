@@ -6,8 +6,8 @@ import pytest
 from support.swarm import Swarm
 from support.user import User
 
+from pyswarm.common.causes import DecisionCause
 from pyswarm.common.types import SECOND_NS, NodeAvailability, RestartPolicy, Task, TaskState, UpdateConfig
-from pyswarm.manager.tasks.orchestrator.actions import NOT_RESTARTED
 
 SETTLE_S = 2.0
 #: Longer than any delay and monitor period here.
@@ -40,7 +40,7 @@ async def test_a_task_that_failed_and_is_not_restarted_is_not_tried_again(
     await user.update("web", replicas=2, image="crash", update_config=GENTLY, restart_policy=policy)
     await swarm.clock.advance(CALM_S)
     tasks = tasks_of(swarm, user, "web")
-    refused = [t for t in tasks.values() if t.stop_reason.startswith(NOT_RESTARTED)]
+    refused = [t for t in tasks.values() if t.stop_cause is DecisionCause.NOT_RESTARTED]
     assert sorted(t.slot for t in refused) == [1, 2]
     assert len(tasks) == 2 + 2 * tried
     assert user.states("web") == ["running", "running"]

@@ -19,6 +19,7 @@ from support.plans import mode_of
 from support.swarm import SoleLeader, Swarm, service_spec
 from support.user import User
 
+from pyswarm.common.causes import DecisionCause
 from pyswarm.common.types import (
     SECOND_NS,
     EndpointSpec,
@@ -43,7 +44,6 @@ from pyswarm.manager.control.nodes import NodeHandlers
 from pyswarm.manager.resources.volume_records import give_up_volume
 from pyswarm.manager.tasks.orchestrator import Orchestrator
 from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
-from pyswarm.manager.tasks.orchestrator.actions import NOT_RESTARTED
 
 replace = msgspec.structs.replace
 NODES = 3
@@ -419,7 +419,7 @@ class Services(RuleBasedStateMachine):
         run = service.job_status.job_iteration.index if service.job_status is not None else None
         reached = TaskState.COMPLETE if spec.mode.is_job else TaskState.RUNNING
         there = [t for t in tasks if t.is_wanted and t.status.state is reached]
-        refused = [t for t in tasks if t.stop_reason.startswith(NOT_RESTARTED)]
+        refused = [t for t in tasks if t.stop_cause is DecisionCause.NOT_RESTARTED]
         left = {str(t.slot_key) for t in refused} - {str(t.slot_key) for t in tasks if t.is_wanted}
         assert all(t.job_iteration == run for t in tasks)
         assert not rollback.is_active(service), service.update_status

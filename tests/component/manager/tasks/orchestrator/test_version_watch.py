@@ -5,6 +5,7 @@ from msgspec.structs import replace
 from support.secret_owner import Owner, secret_owner
 from support.swarm import SETTLE_S, Swarm
 
+from pyswarm.common.causes import TaskCause
 from pyswarm.common.types import (
     SECOND_NS,
     Dependency,
@@ -91,7 +92,7 @@ async def test_crashes_after_the_first_minute_roll_nothing_back(owner: Owner) ->
 
 async def test_a_task_that_the_engine_stopped_rolls_nothing_back(owner: Owner) -> None:
     await rotated(owner)
-    await report(owner, TaskStatus(message=TaskStatus.INTERRUPTED))
+    await report(owner, TaskStatus().with_message("interrupted: the engine stopped it", TaskCause.INTERRUPTED))
     await owner.swarm.clock.advance(20)
     assert (owner.versions("web"), owner.states("web")) == ([2, 2], ["running"] * 2)
 

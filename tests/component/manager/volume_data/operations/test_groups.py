@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from support.moving_hosts import Hosts
 from support.swarm import service_spec
 
+from pyswarm.common.causes import Stage
 from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.labels import HOST_LABEL, PROJECT_LABEL
 from pyswarm.common.errors import FailedPrecondition
@@ -205,7 +206,7 @@ async def test_a_group_moves_as_one_to_a_node_with_room_for_the_sum(hosts: Hosts
 async def test_a_service_that_joins_during_the_last_round_waits_for_the_move(hosts: Hosts) -> None:
     await up(hosts, member("web", "data"))
     op = await hosts.move("h2")
-    await hosts.reach(op, move.FINISHING)
+    await hosts.reach(op, Stage.FINISHING)
     late = await ServiceChanges(hosts.store, hosts.clock).create(member("late", "data"))
     await hosts.clock.advance(1)
     assert ["move of volume data" in t.status.err for t in hosts.store.view.tasks.by_service(late.service.id)] == [

@@ -8,6 +8,7 @@ from support.control_calls import CONTEXT
 from support.moving_hosts import JOB_S, MIB, Hosts
 from support.swarm import service_spec
 
+from pyswarm.common.causes import Stage
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition
 from pyswarm.common.types import NodeAvailability, ServiceExtras, TaskState
 from pyswarm.common.types.operation import OperationState
@@ -39,8 +40,11 @@ async def test_a_slots_volumes_move_together_and_the_source_goes_last(hosts: Hos
     assert all(volume.uid and volume.has_data for volume in hosts.store.view.volumes.values())
 
 
-@pytest.mark.parametrize("step", [move.PREPARING, move.COPYING, move.FINISHING, move.SWITCHING, move.REMOVING])
-async def test_the_next_leader_completes_it(hosts: Hosts, step: str) -> None:
+@pytest.mark.parametrize(
+    "step",
+    [Stage.PREPARING_TARGET, Stage.COPYING, Stage.FINISHING, Stage.SWITCHING_TO_COPY, Stage.REMOVING_SOURCE],
+)
+async def test_the_next_leader_completes_it(hosts: Hosts, step: Stage) -> None:
     await hosts.add("h2")
     op = await hosts.move()
     await hosts.reach(op, step)
@@ -87,7 +91,7 @@ async def test_without_a_task_on_the_copy_it_is_checked_before_the_source_goes(
 async def test_it_can_be_cancelled_until_the_copy_is_verified(hosts: Hosts) -> None:
     await hosts.add("h2")
     op = await hosts.move()
-    await hosts.reach(op, move.FINISHING)
+    await hosts.reach(op, Stage.FINISHING)
     await hosts.clock.advance(JOB_S)
     waiting = [
         task.status.err for task in hosts.store.view.tasks.values() if task.status.state is TaskState.PENDING
@@ -96,7 +100,7 @@ async def test_it_can_be_cancelled_until_the_copy_is_verified(hosts: Hosts) -> N
     await hosts.control.cancel(pb.OperationRequest(ref=op.id), CONTEXT)
     assert ((await hosts.ended(op)).state, hosts.place()) == (OperationState.CANCELLED, "h1")
     op = await hosts.move()
-    await hosts.reach(op, move.SWITCHING)
+    await hosts.reach(op, Stage.SWITCHING_TO_COPY)
     with pytest.raises(FailedPrecondition, match="can no longer be cancelled"):
         await hosts.control.cancel(pb.OperationRequest(ref=op.id), CONTEXT)
 
@@ -104,7 +108,7 @@ async def test_it_can_be_cancelled_until_the_copy_is_verified(hosts: Hosts) -> N
 async def test_a_target_that_is_drained_meanwhile_stops_no_task(hosts: Hosts) -> None:
     await hosts.add("h2")
     op = await hosts.move()
-    await hosts.reach(op, move.COPYING)
+    await hosts.reach(op, Stage.COPYING)
     await hosts.agents.set_availability("node-h2", NodeAvailability.DRAIN)
     assert "h2 takes no new tasks" in (await hosts.ended(op)).error
     assert len(hosts.store.view.tasks.by_service("db")) == 1

@@ -137,6 +137,7 @@ def test_the_outcome_of_an_update_is_awaited_once_after_its_task_has_failed(
     state: str, note: str, text: str
 ) -> None:
     health, sick = ProjectHealth(["web"], snapshot(), START), task("web", "failed", Err="unhealthy")
+    sick["Status"]["Pyswarm"] = {"Causes": ["unhealthy"]}
     assert phase(health, 90, sick, UpdateStatus={"State": "updating"}) is Phase.RESTARTING
     update = {"State": state, "StartedAt": "now", "Message": f"a cause{note}"}
     assert phase(health, 91, sick, UpdateStatus=update) is Phase.FAILED

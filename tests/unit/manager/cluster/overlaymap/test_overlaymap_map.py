@@ -6,6 +6,7 @@ from typing import Any
 import msgspec
 import pytest
 from support.agents import a_network, a_task
+from support.causes import node_message
 from support.overlay_state import differences, overlay_state
 
 from pyswarm.common.docker.labels import STACK_LABEL
@@ -31,13 +32,13 @@ from pyswarm.common.types import (
     Volume,
 )
 from pyswarm.common.types.cluster import ClusterExtras
-from pyswarm.common.types.node import SUSPECT_MESSAGE
 from pyswarm.common.types.replication import Replication
 from pyswarm.common.types.synchronous import Roles, Stage, Synchronous
 from pyswarm.manager.cluster.overlaymap.entries import replicated_ports
 from pyswarm.manager.cluster.overlaymap.map import OverlayMap, withdraws
 from pyswarm.manager.consensus.state import Event
 from pyswarm.manager.consensus.state.tables import held_addresses
+from pyswarm.manager.tasks.dispatcher.liveness import SUSPECT_MESSAGE
 from pyswarm.overlay.etcd.codec import KeyLayout
 from pyswarm.overlay.etcd.model import EntryKey, OverlayState, ReplicatedPort, ServiceEntry
 from pyswarm.overlay.mesh.proxy import proxy_routes
@@ -47,7 +48,7 @@ from pyswarm.overlay.types.proxy import ProxyRoute
 STATES = [TaskState.PENDING, TaskState.ASSIGNED, TaskState.RUNNING, TaskState.RUNNING, TaskState.FAILED]
 STACKS = ("shop", "blog")
 READY = NodeStatus(state=NodeState.READY)
-SUSPECT = NodeStatus(state=NodeState.DISCONNECTED, message=SUSPECT_MESSAGE)
+SUSPECT = NodeStatus(state=NodeState.DISCONNECTED, **node_message(SUSPECT_MESSAGE))
 PORT = PortConfig(protocol="tcp", target_port=80, published_port=8080, publish_mode="ingress")
 
 

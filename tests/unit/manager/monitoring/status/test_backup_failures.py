@@ -1,7 +1,8 @@
-"""The remedy of a failed backup or copy follows from its error."""
+"""The remedy of a failed backup or copy follows from its error, also if an earlier release has written it."""
 
 import pytest
 
+from pyswarm.common import older_texts
 from pyswarm.manager.monitoring.status.backup_failures import failure_remedy
 
 
@@ -20,6 +21,6 @@ from pyswarm.manager.monitoring.status.backup_failures import failure_remedy
     ],
 )
 def test_the_remedy_names_only_the_cause_of_the_error(error: str, advice: str) -> None:
-    remedy = failure_remedy(error)
+    remedy = failure_remedy(older_texts.error_causes(error))
     assert advice in remedy
     assert ("space" in remedy) == ("space" in advice)

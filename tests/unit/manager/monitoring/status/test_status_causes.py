@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 from msgspec.structs import replace
+from support.causes import node_message
 from support.pki import Pki
 from support.status_world import (
     ago,
@@ -22,7 +23,7 @@ from support.status_world import (
 
 from pyswarm.common.security.credentials import as_reported, credentials_in, with_credentials
 from pyswarm.common.types import Cluster, Node, NodeAvailability, NodeRole, NodeSpec, NodeState, NodeStatus, User
-from pyswarm.common.types.node import SUSPECT_MESSAGE, VolumeSpace
+from pyswarm.common.types.node import VolumeSpace
 from pyswarm.common.types.paths import PathKind
 from pyswarm.common.types.service import GlobalService, ServiceMode
 from pyswarm.common.types.usage import NodeUsage
@@ -32,7 +33,7 @@ from pyswarm.manager.monitoring.status.nodes import NoLeader
 from pyswarm.manager.monitoring.status.tunnels import FailedPath
 from pyswarm.manager.monitoring.usage.ledger import Ledger
 from pyswarm.manager.monitoring.usage.metrics import node_metrics
-from pyswarm.manager.tasks.dispatcher.liveness import LEFT_MESSAGE
+from pyswarm.manager.tasks.dispatcher.liveness import LEFT_MESSAGE, SUSPECT_MESSAGE
 
 DB, WORKER, WEB = service("db"), service("worker", needs="db"), service("web", needs="worker")
 LOST = node("h3", is_down=True)
@@ -57,7 +58,7 @@ def test_a_lost_node_is_one_problem_with_the_services_that_need_it() -> None:
 
 def test_a_suspect_node_is_named_in_a_warning() -> None:
     status = status_of(
-        replace(node("h3"), status=NodeStatus(state=NodeState.DISCONNECTED, message=SUSPECT_MESSAGE))
+        replace(node("h3"), status=NodeStatus(state=NodeState.DISCONNECTED, **node_message(SUSPECT_MESSAGE)))
     )
     assert ([*titles(status)], status.healthy) == (["Node h3 is disconnected"], True)
 
@@ -100,7 +101,9 @@ def test_the_alert_of_a_node_that_is_down_agrees_with_the_status(role: NodeRole,
     spec = NodeSpec(
         role=role, availability=NodeAvailability.DRAIN if how == "drained" else NodeAvailability.ACTIVE
     )
-    down = replace(LOST, spec=spec, status=replace(LOST.status, message=LEFT_MESSAGE if how == "left" else ""))
+    down = replace(
+        LOST, spec=spec, status=replace(LOST.status, **node_message(LEFT_MESSAGE if how == "left" else ""))
+    )
     view = view_of(down, volume("h3"), *([DB, unplaced(DB, age_s=1)] if has_data else []))
     usage: Any = SimpleNamespace(ledger=Ledger(0))
     (metric,) = (each for each in node_metrics(view, usage) if each.name == "pyswarm_node_down_on_purpose")
@@ -132,7 +135,7 @@ def test_a_lost_manager_is_removed_with_one_command() -> None:
 
 
 def test_a_host_that_has_joined_again_is_not_told_to_join() -> None:
-    old = replace(LOST, id="old", status=replace(LOST.status, message=LEFT_MESSAGE))
+    old = replace(LOST, id="old", status=replace(LOST.status, **node_message(LEFT_MESSAGE)))
     assert status_of(old).problems[0].remedy == "Join the host again.", (
         "an older node of that name is another host"
     )

@@ -2,12 +2,13 @@
 
 import pytest
 from msgspec.structs import replace
+from support.causes import stopped_for
 from support.status_world import ago, failed, running, service, status_of, task, titles
 
 from pyswarm.common.docker.labels import SCHEDULE_LABEL
-from pyswarm.common.services.stop_reasons import NOT_RESTARTED
 from pyswarm.common.types import JobStatus, Service, TaskState, TaskStatus, Version
 from pyswarm.common.types.service import ReplicatedJob, ScheduleStatus, ServiceMode
+from pyswarm.manager.tasks.orchestrator.actions import not_restarted
 
 
 def in_second_run(schedule: str, overdue_s: float) -> Service:
@@ -19,7 +20,7 @@ def in_second_run(schedule: str, overdue_s: float) -> Service:
 
 def test_a_failed_run_is_reported_until_the_next_one_completes() -> None:
     job = in_second_run("@hourly", -60)
-    first = replace(failed(job, age_s=900), job_iteration=1, stop_reason=NOT_RESTARTED)
+    first = replace(failed(job, age_s=900), job_iteration=1, **stopped_for(not_restarted("")))
     (problem,) = status_of(job, first, running(job, age_s=600, job_iteration=2)).problems
     assert (problem.severity.value, problem.task_id) == ("error", first.id)
     done = task(job, TaskStatus(state=TaskState.COMPLETE), age_s=600, job_iteration=2)

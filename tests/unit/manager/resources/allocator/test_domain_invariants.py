@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from pyswarm.common.causes import UpdateCause, UpdateFacts
 from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import (
@@ -89,7 +90,7 @@ def test_an_automatic_rollback_brings_a_domain_back_unless_it_is_taken(view: Liv
     service = allocate_endpoint(view, labelled("a", "new.test"))
     service = replace(service, previous_spec=labelled("a", "shop.test").spec)
     view.services.put(service)
-    action = RollBack(message="failed")
+    action = RollBack(UpdateFacts(UpdateCause.TASK_FAILED, task_id="t1"))
     assert roll_back(Transaction(view, EPOCH), service, action).endpoint.domains == SHOP.domains
     view.services.put(allocate_endpoint(view, labelled("b", "shop.test")))
     stays = roll_back(Transaction(view, EPOCH), service, action)

@@ -5,6 +5,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.plans import NOW_S, mode_of, node_of, nodes_of, replace, service_of, summary, task_of
 
+from pyswarm.common.causes import DecisionCause
 from pyswarm.common.types import Service, Task, TaskState, TaskStatus, timestamp
 from pyswarm.manager.tasks.orchestrator.actions import ChangeTask, CreateTask
 from pyswarm.manager.tasks.orchestrator.features.order import plan_service
@@ -120,7 +121,7 @@ def test_a_job_keeps_its_limits_and_completes(
         fate = fates[step] if step < len(fates) else "complete"
         state = TaskState.ORPHANED if fate == "lost" else TaskState(fate)
         tasks[chosen.id] = replace(chosen, status=TaskStatus(state=state))
-    settled = {t.slot for t in tasks.values() if t.stop_reason.startswith("not restarted")}
+    settled = {t.slot for t in tasks.values() if t.stop_cause is DecisionCause.NOT_RESTARTED}
     assert not at_once or done | settled == set(range(1, total + 1))
 
 
@@ -136,5 +137,5 @@ def _carry_out(service: Service, tasks: dict[str, Task], now_s: float, step: int
             else:
                 assert isinstance(action, ChangeTask)
                 tasks[action.task.id] = replace(
-                    action.task, desired_state=action.desired, stop_reason=action.stop_reason
+                    action.task.with_stop_reason(action.stop_reason), desired_state=action.desired
                 )

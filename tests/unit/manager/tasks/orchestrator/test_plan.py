@@ -6,6 +6,7 @@ from datetime import timedelta
 import msgspec
 from support.plans import ran
 
+from pyswarm.common.causes import caused
 from pyswarm.common.types import (
     SECOND_NS,
     ContainerSpec,
@@ -99,9 +100,9 @@ def summary(result: Plan) -> list[tuple[object, ...]]:
     for step in result.steps:
         for action in step.actions:
             if isinstance(action, CreateTask):
-                found.append(("create", action.slot, action.desired.value, action.reason))
+                found.append(("create", action.slot, action.desired.value, caused(action.reason).text))
             elif isinstance(action, ChangeTask):
-                found.append(("change", action.task.id, action.desired.value, action.stop_reason))
+                found.append(("change", action.task.id, action.desired.value, caused(action.stop_reason).text))
             elif isinstance(action, SetUpdateStatus):
                 found.append(("status", action.status.state))
     return found
@@ -265,8 +266,8 @@ def test_the_restart_policy_decides() -> None:
         result = summary(plan(service, [ended]))
         assert (len(result) == 2) is replaced, (condition, state)
         if not replaced:
-            reason = result[0][3]
-            settled = replace(ended, desired_state=TaskState.SHUTDOWN, stop_reason=reason)
+            reason = plan(service, [ended]).steps[0].actions[0].stop_reason
+            settled = replace(ended.with_stop_reason(reason), desired_state=TaskState.SHUTDOWN)
             assert plan(service, [settled]).steps == (), "it stands for its slot"
     on_failure = make_service(1, condition="on-failure")
     orphan = make_task(on_failure, 1, "orphaned")

@@ -4,6 +4,7 @@ import msgspec
 import pytest
 from support.plans import node_of, nodes_of, ran, summary
 
+from pyswarm.common.services.update_messages import message_of
 from pyswarm.common.types import (
     SECOND_NS,
     ContainerSpec,
@@ -95,7 +96,7 @@ def statuses(result: Plan) -> list[str]:
             if isinstance(action, SetUpdateStatus):
                 found.append(f"{action.status.state}: {action.status.message}")
             elif isinstance(action, RollBack):
-                found.append(f"back: {action.message}")
+                found.append(f"back: {message_of('rollback_started', action.facts)}")
     return found
 
 

@@ -5,7 +5,9 @@ from typing import Any
 
 import msgspec
 import pytest
+from support.causes import stopped_for
 
+from pyswarm.common.causes import TaskCause
 from pyswarm.common.types import (
     Node,
     NodeAvailability,
@@ -46,7 +48,7 @@ def task(state: str, err: str = "", *, ago_s: float = 100, message: str = "", **
     at = NOW - timedelta(seconds=ago_s)
     ended = TaskState(state).ended
     status = TaskStatus(state=TaskState(state), err=err, message=message, timestamp=at)
-    own = {"desired_state": TaskState.SHUTDOWN, "stop_reason": act.ENDED} if ended else {}
+    own = {"desired_state": TaskState.SHUTDOWN, **stopped_for(act.ENDED)} if ended else {}
     known = {"service_id": "s", "service_name": "web", "slot": 1, "node_id": "n1", "created_at": at}
     return Task(**{"id": f"t{ago_s}", "status": status, **known, **own, **fields})
 
@@ -64,11 +66,12 @@ def said(*tasks: Task, of: Service | None = None) -> str:
 
 BAD = "Invalid signal: SIGFOO"
 RESTART: dict[str, Any] = {"reason": act.RESTART}
-GAVE_UP = act.NOT_RESTARTED + "restarted twice already"
+GAVE_UP = act.not_restarted("restarted twice already")
 
 
 def test_why_names_a_paused_container_and_the_command_that_unpauses_it() -> None:
-    paused = task("running", message=TaskStatus.PAUSED)
+    paused = task("running")
+    paused = msgspec.structs.replace(paused, status=paused.status.with_message("frozen", TaskCause.PAUSED))
     found = ask(paused)
     assert found is not None
     assert found.what == "paused on h1"
@@ -89,7 +92,7 @@ def test_why_names_the_next_attempt_and_earlier_failures() -> None:
 
 
 def test_a_task_that_was_rejected_while_held_is_replaced_after_its_delay() -> None:
-    own: dict[str, Any] = {"desired_state": TaskState.READY, "stop_reason": "", **RESTART}
+    own: dict[str, Any] = {"desired_state": TaskState.READY, **stopped_for(""), **RESTART}
     found = ask(task("rejected", BAD, ago_s=20), task("rejected", BAD, ago_s=6, **own))
     assert found is not None
     assert (found.what, found.text, found.due) == ("", f"rejected 2 times: {BAD}", NOW + timedelta(seconds=2))
@@ -99,7 +102,7 @@ def test_a_task_that_was_rejected_while_held_is_replaced_after_its_delay() -> No
 
 
 def test_only_consecutive_ends_of_the_same_kind_are_counted() -> None:
-    told = task("failed", "killed", ago_s=40, stop_reason="scaled down")
+    told = task("failed", "killed", ago_s=40, **stopped_for("scaled down"))
     failed = task("failed", "x", ago_s=30)
     rejected = task("rejected", "y\nmore", ago_s=20)
     assert last_failures([told, failed, rejected, task("new")]) == "rejected: y"
@@ -109,19 +112,19 @@ def test_only_consecutive_ends_of_the_same_kind_are_counted() -> None:
 
 def test_why_says_when_no_restarts_are_left() -> None:
     tasks = [task("failed", "task: non-zero exit (3)", ago_s=ago, **RESTART) for ago in (30, 20)]
-    last = task("failed", "task: non-zero exit (3)", ago_s=10, stop_reason=GAVE_UP, **RESTART)
+    last = task("failed", "task: non-zero exit (3)", ago_s=10, **stopped_for(GAVE_UP), **RESTART)
     end = "non-zero exit (3); not restarted: restarted twice already"
     assert said(task("failed", "x", ago_s=40), *tasks, last).endswith(f"failed 4 times: {end}")
     former = task("running", ago_s=90)
     assert said(former, last).endswith(f"{end}; the previous task keeps running")
-    done = task("complete", message="finished", stop_reason=act.NOT_RESTARTED + "it completed")
+    done = task("complete", message="finished", **stopped_for(act.not_restarted("it completed")))
     assert said(done) == "complete: finished; not restarted: it completed"
 
 
 @pytest.mark.parametrize("mode", [{"ReplicatedJob": {}}, {"GlobalJob": {}}])
 def test_why_says_that_a_failed_job_task_is_not_restarted(mode: dict[str, Any]) -> None:
     job = service(mode)
-    failed = task("failed", "boom", stop_reason=act.NOT_RESTARTED + "the restart condition is none")
+    failed = task("failed", "boom", **stopped_for(act.not_restarted("the restart condition is none")))
     assert said(failed, of=job) == "failed: boom; not restarted: the restart condition is none"
     assert ask(failed, task("complete", ago_s=1), of=job) is None
 

@@ -65,9 +65,8 @@ class World:
                     assert self.tasks[action.task.id] == action.task, "two actions for one task"
                     assert action.desired.rank > action.task.desired_state.rank
                     self.tasks[action.task.id] = replace(
-                        action.task,
+                        action.task.with_stop_reason(action.stop_reason) if action.stop_reason else action.task,
                         desired_state=action.desired,
-                        stop_reason=action.stop_reason or action.task.stop_reason,
                         updated_at=timestamp(self.now_s),
                     )
                 elif isinstance(action, SetUpdateStatus):
