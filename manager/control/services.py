@@ -48,7 +48,7 @@ from pyswarm.manager.control.validate.labels import service_label_warnings
 from pyswarm.manager.control.validate.ports_allow import port_warnings
 from pyswarm.manager.control.validate.sidecars import require_no_sidecar_gains_network
 from pyswarm.manager.control.validate.thread import run_check
-from pyswarm.manager.control.volumes.existing import record_existing
+from pyswarm.manager.control.volumes.existing import ExistingVolumes, find_existing
 from pyswarm.manager.control.volumes.mounted import MountedVolumes
 from pyswarm.manager.control.volumes.started_empty import empty_start_warnings
 from pyswarm.manager.control.volumes.warnings import VolumeWarnings
@@ -118,8 +118,9 @@ class ServiceControl:
         await self._mounted.require(spec, None)
         spec, warnings = await self._copies.settle(spec, None, context.entry_node_id)
         await self._find_platforms(spec, None, request.registry_auth)
-        warnings = [*warnings, *await self._find_data(spec, None)]
-        stored = await self._changes.create(spec, request.registry_auth)
+        existing = await find_existing(self._store.view, self._queries, spec, None)
+        warnings = [*warnings, *await self._empty_starts(spec, None)]
+        stored = await self._changes.create(spec, request.registry_auth, existing=existing)
         return _reply(stored, [*warnings, *await self._volume_warnings.of(stored.service, None)])
 
     @handles(calls.UPDATE_SERVICE)
@@ -145,8 +146,9 @@ class ServiceControl:
             may_resolve=bool(request.registry_auth_from),
         )
         await self._find_platforms(spec, present, auth, auth_from)
-        warnings = [*warnings, *await self._find_data(spec, present)]
-        stored = await self._changes.update(ref, version, spec, auth, auth_from)
+        existing = await find_existing(self._store.view, self._queries, spec, present)
+        warnings = [*warnings, *await self._empty_starts(spec, present)]
+        stored = await self._changes.update(ref, version, spec, auth, auth_from, existing=existing)
         return _reply(stored, [*warnings, *await self._volume_warnings.of(stored.service, present)])
 
     async def _find_platforms(
@@ -164,10 +166,9 @@ class ServiceControl:
             use_of(view, spec, auth.value), present
         )
 
-    async def _find_data(self, spec: ServiceSpec, present: Service | None) -> list[str]:
-        """Records the volumes that the hosts have for a service, and returns warnings about data that it lacks."""
-        warnings = await record_existing(self._store, self._queries, spec, present)
-        return warnings + await empty_start_warnings(self._store.view, self._queries, self._clock, spec, present)
+    async def _empty_starts(self, spec: ServiceSpec, present: Service | None) -> list[str]:
+        """Returns warnings about the data of removed volumes without which the service is about to start."""
+        return await empty_start_warnings(self._store.view, self._queries, self._clock, spec, present)
 
     @handles(calls.REMOVE_SERVICE)
     async def remove(self, request: pb.RemoveRequest, _context: HandlerContext) -> pb.WarningsReply:
@@ -188,9 +189,16 @@ class ServiceChanges:
     def _is_upgraded(self) -> bool:
         return self._store.can_store(features.MANAGED_VOLUMES)
 
-    async def create(self, spec: ServiceSpec, registry_auth: str = "", *, starts: bool = True) -> StoredService:
+    async def create(
+        self,
+        spec: ServiceSpec,
+        registry_auth: str = "",
+        *,
+        starts: bool = True,
+        existing: ExistingVolumes | None = None,
+    ) -> StoredService:
         """Validates and stores a new service, and returns it with warnings. A service without a name gets a random
-        name. If ``starts`` is false, a job service does not run now.
+        name. If ``starts`` is false, a job service does not run now. Its replicas may take ``existing`` volumes.
         """
         if not spec.name:
             services = self._store.view.services
@@ -207,7 +215,7 @@ class ServiceChanges:
                 tx.update(service := not_started(service, None, now))
             return service
 
-        return await self._store_service(build, "service create")
+        return await self._store_service(build, "service create", existing)
 
     async def update(
         self,
@@ -218,18 +226,25 @@ class ServiceChanges:
         auth_from: str = "",
         *,
         starts: bool = True,
+        existing: ExistingVolumes | None = None,
     ) -> StoredService:
         """Validates a new spec and gives it to a service. Returns the service with warnings.
 
         The current spec usually becomes the previous spec, the target of a rollback. The previous spec may stay
         instead while the current one is not yet known to work. If ``starts`` is false, a job service does not run
-        now and a stopped service stays stopped.
+        now and a stopped service stays stopped. New replicas may take ``existing`` volumes.
         """
         present = callers_view(self._store.view).services.find(ref)
         await run_check(specs.check_service, spec, present.spec)
 
         return await self._change(
-            ref, version, partial(changed_spec, spec), auth_in_request(registry_auth), auth_from, starts=starts
+            ref,
+            version,
+            partial(changed_spec, spec),
+            auth_in_request(registry_auth),
+            auth_from,
+            starts=starts,
+            existing=existing,
         )
 
     async def restart(self, ref: str, version: int) -> StoredService:
@@ -287,6 +302,7 @@ class ServiceChanges:
         is_rollback: bool = False,
         is_restart: bool = False,
         starts: bool = True,
+        existing: ExistingVolumes | None = None,
     ) -> StoredService:
         """Gives a service the spec that ``change`` returns, in one transaction. Updates, restarts and rollbacks
         share this.
@@ -336,35 +352,37 @@ class ServiceChanges:
             tx.update(changed)
             return changed
 
-        return await self._store_service(build, "service update")
+        return await self._store_service(build, "service update", existing)
 
-    async def _store_service(self, build: Callable[[Transaction], Service], reason: str) -> StoredService:
+    async def _store_service(
+        self, build: Callable[[Transaction], Service], reason: str, existing: ExistingVolumes | None
+    ) -> StoredService:
         """Commits the service that ``build`` puts into a transaction, and returns it with warnings.
 
         This retries briefly while a standalone container has one of the service's names, as a script may just have
         removed the container to replace it by the service.
         """
 
-        def checked(tx: Transaction) -> tuple[Service, Service | None]:
+        def checked(tx: Transaction) -> tuple[Service, Service | None, list[str]]:
             service = build(tx)
             stored = self._store.view.services.get(service.id)
             require_certificate(tx.view, service, stored)
             require_passwords(tx.view, service, stored)
             require_no_zone_secret(tx.view, service)
             update_closed_paths(tx, stored, service)
-            return service, stored
+            return service, stored, existing.claim(tx, service, stored) if existing is not None else []
 
         until_s = self._clock.monotonic() + REMOVED_TIMEOUT_S
         while True:
             try:
-                built, before = await self._store.update(checked, reason=reason)
+                built, before, warnings = await self._store.update(checked, reason=reason)
                 break
             except ContainerNameConflict:
                 if self._clock.monotonic() >= until_s:
                     raise
             await self._clock.sleep(REMOVED_POLL_S)
         view = callers_view(self._store.view, built)
-        warnings = [*cluster_checks.warnings(view, built.spec), *service_label_warnings(built.spec)]
+        warnings += [*cluster_checks.warnings(view, built.spec), *service_label_warnings(built.spec)]
         warnings += domain_warnings(view, built, before)
         warnings += port_warnings(built, before)
         if before is not None:

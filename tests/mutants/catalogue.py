@@ -32,6 +32,7 @@ import of_edits
 import of_elections
 import of_failover
 import of_firewall
+import of_first_claims
 import of_forwarder
 import of_identity
 import of_image_volumes
@@ -105,6 +106,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_updates.MUTANTS,
     *of_scheduler.MUTANTS,
     *of_start_gate.MUTANTS,
+    *of_first_claims.MUTANTS,
     *of_sidecars.MUTANTS,
     *of_sizes.MUTANTS,
     *of_trash.MUTANTS,

@@ -11,7 +11,7 @@ MUTANTS: tuple[Mutant, ...] = (
         (
             Edit("Namesakes.locate", "elif follows_by_name(service):", "elif False:"),
             Edit("_is_awaited", "return not service", "return False and not service"),
-            Edit("Namesakes._left_over", "if service.spec.mode.is_job:", "if True:"),
+            Edit("Namesakes.awaited_by", "if service.spec.mode.is_job:", "if True:"),
             Edit("StartGate.refusal", "elif owed:", "elif False:"),
         ),
         (_WALKS,),

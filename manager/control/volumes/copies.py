@@ -13,9 +13,9 @@ from pyswarm.common.causes import NodeCause
 from pyswarm.common.command_lines import command_line, quoted_command
 from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound
-from pyswarm.common.services.colocation import follows
+from pyswarm.common.services.colocation import follows, follows_by_name
 from pyswarm.common.text import excerpt
-from pyswarm.common.types import Node, Service, Volume, VolumeClaim, VolumeInfo, VolumeQuery
+from pyswarm.common.types import Node, Service, Task, Volume, VolumeClaim, VolumeInfo, VolumeQuery
 from pyswarm.common.types.hosts import PathState
 from pyswarm.common.types.why import VolumeCopy
 from pyswarm.common.volumes.names import is_path, on_host
@@ -23,6 +23,7 @@ from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.asked_nodes import asked_nodes, left_out
 from pyswarm.manager.control.handler_table import HandlerContext, handles
+from pyswarm.manager.control.volumes.first_claims import claim_found, slot_name, slot_numbers
 from pyswarm.manager.control.volumes.found import adopt_anonymous, adopt_found, adopt_renamed
 from pyswarm.manager.control.volumes.paths import adopt_copy
 from pyswarm.manager.nodes.queries import Answers, QueryBroker
@@ -35,9 +36,9 @@ from pyswarm.manager.resources.volume_records.copies import (
     recovery_command,
 )
 from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
-from pyswarm.manager.resources.volume_records.groups import group_of
+from pyswarm.manager.resources.volume_records.groups import Group, Slot, group_of, next_task
 from pyswarm.manager.resources.volume_records.links import is_acceptable
-from pyswarm.manager.resources.volume_records.mounts import claim_of
+from pyswarm.manager.resources.volume_records.mounts import claim_of, named_volumes
 from pyswarm.manager.resources.volume_records.outdated import forget_copy, outdated_on
 from pyswarm.manager.resources.volume_records.presence import as_inspected, inspect_paths
 from pyswarm.manager.resources.volume_records.relocation import with_other_data
@@ -78,7 +79,7 @@ class VolumeCopies:
         claimed = [(claim, volume) for claim, volume in _claimed(view, service) if slot in (None, claim.slot)]
         by_volume = []
         for claim, volume in claimed:
-            if entries := _with_copies(view, _slot_name(service, claim), volume, names):
+            if entries := _with_copies(view, slot_name(service, claim.slot), volume, names):
                 by_volume.append(entries)
         return [entry for entries in by_volume[:MAX_VOLUMES] for entry in entries]
 
@@ -114,13 +115,12 @@ class VolumeCopies:
                 lambda tx: _adopt_path(tx, name, target, names[target]), reason="volume adopt"
             )
             return pb.WarningsReply(warnings=found)
+        labels = {info.name: info.labels for info in answers.replies[target]}
         if not request.slot:
-            listed = await self._queries.ask(target, LIST_VOLUMES, VolumeQuery(name=name))
-            labels = next((info.labels for info in listed), {})
-            await self._store.update(lambda tx: adopt_found(tx, target, name, labels), reason="volume adopt")
+            await self._store.update(lambda tx: adopt_found(tx, target, name, labels[name]), reason="volume adopt")
             return pb.WarningsReply()
         notes = await self._store.update(
-            lambda tx: _adopt(tx, request.slot, name, target, names[target]), reason="volume adopt"
+            lambda tx: _adopt(tx, request.slot, name, target, names[target], labels), reason="volume adopt"
         )
         return pb.WarningsReply(warnings=notes)
 
@@ -198,20 +198,18 @@ def _claimed(view: View, service: Service) -> list[tuple[VolumeClaim, Volume]]:
     return sorted(found.values(), key=lambda pair: (pair[0].slot, pair[1].spec.name))
 
 
-def _slot_name(service: Service, claim: VolumeClaim) -> str:
-    # Users see the slots of jobs numbered from 0.
-    return f"{service.spec.name}.{claim.slot - service.spec.mode.is_job}"
-
-
 def _slots_using(view: View, node_id: str, name: str) -> list[str]:
-    """Returns the names of the replicas, such as ``db.1``, that keep data in the node's volume ``name``."""
+    """Returns the names of the replicas, such as ``db.1``, that keep data in the node's volume ``name``, or
+    whose first task is going to.
+    """
     volume = view.volumes.get(volume_id(node_id, name))
     if volume is None:
         return []
     slots = []
     for claim in volume.claims:
-        if claim.slot and (service := view.services.get(claim.service_id)) is not None:
-            slots.append(_slot_name(service, claim))
+        service = view.services.get(claim.service_id) or view.services.by_name(claim.service_name)
+        if claim.slot and service is not None and (claim.service_id or claim.slot in slot_numbers(view, service)):
+            slots.append(slot_name(service, claim.slot))
     return slots
 
 
@@ -291,10 +289,17 @@ def _recovery_hint(view: View, volume: Volume) -> str:
     return f"to {what}: {node_failover_command(view, volume) or recovery_command(view, volume, copy)}"
 
 
-def _adopt(tx: Transaction, slot_ref: str, name: str, target: str, names: Collection[str]) -> list[str]:
+def _adopt(
+    tx: Transaction,
+    slot_ref: str,
+    name: str,
+    target: str,
+    names: Collection[str],
+    labels: Mapping[str, Mapping[str, str]],
+) -> list[str]:
     """Gives the volume ``name`` of the node ``target`` to the replica or service that ``slot_ref`` names, such as
     ``db.1``. For an anonymous volume, ``slot_ref`` is ``PROJECT/SERVICE.REPLICA:PATH``. Returns notes for the
-    user. ``names`` are the volumes that the node has.
+    user. ``names`` are the volumes and paths that the node has, and ``labels`` the labels of its volumes by name.
     """
     view = tx.view
     if ":" in slot_ref:
@@ -305,7 +310,62 @@ def _adopt(tx: Transaction, slot_ref: str, name: str, target: str, names: Collec
     if stored is not None and mount is not None and not _is_slot(view, slot_ref):
         adopt_renamed(tx, stored, mount, slot_ref)
         return []
-    return _adopt_group(tx, _volume_of_slot(view, slot_ref, name), target, names)
+    service, number = _service_of(view, slot_ref), slot_ref.partition(".")[2]
+    volumes = {claim.slot: volume for claim, volume in _claimed(view, service) if volume.spec.name == name}
+    unplaced = {task.slot: task for task in _tasks_mounting(view, service, name) if task.slot not in volumes}
+    slots = [slot for slot in (*volumes, *unplaced) if number in ("", slot_name(service, slot).rpartition(".")[2])]
+    if not slots:
+        raise NotFound(f"{excerpt(slot_ref)} keeps no data in a volume called {name}")
+    if len(slots) > 1:
+        example = slot_name(service, min(slots))
+        raise InvalidArgument(f"{len(slots)} slots have a volume {name}: name one, as in {example}")
+    if slots[0] in volumes:
+        return _adopt_group(tx, volumes[slots[0]], target, names)
+    return _adopt_before_start(tx, unplaced[slots[0]], name, target, names, labels)
+
+
+def _tasks_mounting(view: View, service: Service, name: str) -> list[Task]:
+    """Returns a stand-in for the next task of each of the service's replicas that mounts the volume ``name``."""
+    tasks = (next_task(service, slot) for slot in slot_numbers(view, service))
+    return [task for task in tasks if not is_path(name) and any(v.name == name for v in named_volumes(task))]
+
+
+def _adopt_before_start(
+    tx: Transaction,
+    task: Task,
+    name: str,
+    target: str,
+    names: Collection[str],
+    labels: Mapping[str, Mapping[str, str]],
+) -> list[str]:
+    """Gives the volume ``name`` of the node ``target`` to a replica none of whose tasks has had a volume of that
+    name, together with the replica's other volumes there. ``task`` stands in for the replica's next task. Returns
+    notes for the user.
+    """
+    view, service = tx.view, tx.view.services.find(task.service_id)
+    mounted = named_volumes(task)
+    chosen = [volume for spec in mounted for volume in view.volumes.claimed_by(claim_of(task), spec.name)]
+    if not chosen:
+        # A project's volume or a restored volume would count for more than the claim.
+        located = VolumeIndex(view.volumes.values(), view.services.values()).volumes_for(task)
+        chosen = [volume for volume in located if follows_by_name(service) or Dataset(volume).is_from_restore]
+    notes = _adopt_group(tx, chosen[0], target, names) if chosen else []
+    node = view.nodes.find(target)
+    require_open(Group((Slot(service.id, task.slot),), {service.id: service}, ()), node)
+    for spec in mounted:
+        if spec.name not in labels or view.volumes.claimed_by(claim_of(task), spec.name):
+            continue
+        if not follows_by_name(service):
+            _require_unused(view, node, spec.name)
+        require_idle(view, volume_id(target, spec.name))
+        claim_found(tx, task, spec, target, labels[spec.name])
+    return notes
+
+
+def _require_unused(view: View, node: Node, name: str) -> None:
+    if users := _slots_using(view, node.id, name):
+        ref = on_host(node.description.hostname, name)
+        raise FailedPrecondition(f"{ref} holds the data of {', '.join(users)}: choose another copy")
 
 
 def _adopt_path(tx: Transaction, path: str, target: str, names: Collection[str]) -> list[str]:
@@ -350,10 +410,7 @@ def _adopt_group(tx: Transaction, first: Volume, target: str, names: Collection[
                 f"{hostname} has no volume {own}, which is used together with {name}: copy it there, or give it "
                 f"up with {quoted_command('pyswarm volume rm --force', on_host(volume.node_id, own))}"
             )
-        if users := _slots_using(view, target, own):
-            raise FailedPrecondition(
-                f"{on_host(hostname, own)} holds the data of {', '.join(users)}: choose another copy"
-            )
+        _require_unused(view, node, own)
         require_open(group, node)
         require_idle(view, volume.id)
         require_idle(view, volume_id(target, own))
@@ -375,19 +432,12 @@ def _is_slot(view: View, slot_ref: str) -> bool:
     return True
 
 
-def _volume_of_slot(view: View, slot_ref: str, name: str) -> Volume:
-    """Returns the volume ``name`` of a service's replica. ``slot_ref`` is like ``db.2``, or like ``db`` if only
-    one replica of that service has such a volume.
+def _service_of(view: View, slot_ref: str) -> Service:
+    """Returns the service that ``slot_ref`` names, as in ``db`` or ``db.2``. Raises FailedPrecondition if its
+    tasks do not follow their data.
     """
-    service_ref, _, number = slot_ref.partition(".")
-    service = view.services.find(service_ref)
+    service = view.services.find(slot_ref.partition(".")[0])
     if service.spec.mode.is_global or not follows(service.spec.pyswarm):
         reason = "is global" if service.spec.mode.is_global else "has --volume-placement free"
         raise FailedPrecondition(f"service {service.spec.name} {reason}, so its tasks use any host's volume")
-    slots = {_slot_name(service, c): volume for c, volume in _claimed(view, service) if volume.spec.name == name}
-    found = [volume for slot, volume in slots.items() if number in ("", slot.rpartition(".")[2])]
-    if not found:
-        raise NotFound(f"{excerpt(slot_ref)} keeps no data in a volume called {name}")
-    if len(found) > 1:
-        raise InvalidArgument(f"{len(found)} slots have a volume {name}: name one, as in {next(iter(slots))}")
-    return found[0]
+    return service

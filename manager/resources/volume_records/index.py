@@ -180,18 +180,21 @@ class VolumeIndex:
 
     def preferred(self, task: Task) -> frozenset[str]:
         """Returns the ids of the nodes to prefer for a task that follows its data, but may get new volumes. They
-        have a volume that the task's slot had under an earlier service, or else a volume that no service uses.
+        have a volume of the stack if the task is a job's, or else a volume that the task's slot had under an
+        earlier service, or else a volume that no service uses.
         """
         if not task.spec.container_spec.mounts or not self._follows(task):
             return frozenset()
-        earlier, unused = [], []
+        service = self._services.get(task.service_id)
+        of_stack, earlier, unused = [], [], []
         for spec in named_volumes(task):
             namesakes, planned = self._named(spec.name), self._planned.get(spec.name, {})
+            of_stack += namesakes.of_stack_for(service) if service is not None else []
             earlier += namesakes.of_slots[task.service_name].get(task.slot, [])
             unused += [volume for node_id, volume in namesakes.unused.items() if node_id not in planned]
         return frozenset(
             v.node_id
-            for v in earlier or unused
+            for v in of_stack or earlier or unused
             if v.id not in self._lacking_ids or not self._must_wait_for(task, v)
         )
 

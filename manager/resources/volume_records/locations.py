@@ -4,13 +4,14 @@
 2. In a Compose project, a name normally means one volume in the whole swarm, whichever service mounts it.
 3. Elsewhere, a name means a separate volume on each node. A slot without a claim gets the volume that it had under
    an earlier service of the same name, or else a restored volume, or else a volume that no service uses.
-4. Global services and services with ``--volume-placement free`` do not follow their data.
+4. A job waits only for a volume that it has used itself. It prefers the node of its stack's volume.
+5. Global services and services with ``--volume-placement free`` do not follow their data.
 
 ``start_gate.py`` checks each placement with rules of its own.
 """
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import cached_property
 from typing import NamedTuple
 
@@ -54,14 +55,18 @@ def is_in_use(volume: Volume, find: FindService, find_named: FindService) -> boo
     """Returns whether a replica of an existing service uses the volume, or is going to get it back. ``find``
     returns a service by its ID, and ``find_named`` by its name.
     """
+    return any(users_of_volume(volume, find, find_named))
+
+
+def users_of_volume(volume: Volume, find: FindService, find_named: FindService) -> Iterator[Service]:
+    """Yields the service of each replica that uses the volume, or is going to get it back."""
     for claim in volume.claims:
         service = find(claim.service_id) or find_named(claim.service_name)
         if service is None or not (claim.service_id or 0 < claim.slot <= max(service.spec.replicas, 1)):
             continue
         mounts = service.spec.task_template.container_spec.mounts
         if any(mount.source == volume.spec.name or has_template(mount.source) for mount in mounts):
-            return True
-    return False
+            yield service
 
 
 def needs_data(task: Task, volume: Volume, find: FindService) -> bool:
@@ -114,8 +119,26 @@ class Namesakes:
         restored = (volume for volume in self._volumes if Dataset(volume).is_from_restore)
         return [volume for volume in restored if Dataset(volume).removed_host is None or not volume.claims]
 
-    def _left_for(self, stack: str | None) -> list[Volume]:
-        """Returns the unused volumes for which a new slot waits if its mount has the label of this stack."""
+    def of_stack_for(self, job: Service) -> list[Volume]:
+        """Returns the volumes that the services in the job's stack use, apart from its jobs. The list is empty for
+        a service that is no job, or is in no stack.
+        """
+        stack = job.spec.labels.get(STACK_LABEL)
+        if not stack or not job.spec.mode.is_job:
+            return []
+        found = []
+        # No task starts on a volume of which a newer copy is known.
+        for volume in (volume for volume in self._volumes if not volume.replication.newer_node_id):
+            users = (user.spec for user in users_of_volume(volume, self._find, self._find_named))
+            if any(user.labels.get(STACK_LABEL) == stack and not user.mode.is_job for user in users):
+                found.append(volume)
+        return found
+
+    def awaited_by(self, service: Service, spec: VolumeSpec) -> list[Volume]:
+        """Returns the unused volumes for which new slots of the service wait if they have the mount ``spec``."""
+        if service.spec.mode.is_job:
+            return []
+        stack = spec.labels.get(STACK_LABEL)
         if stack not in self._left_by_stack:
             left = self._left_by_stack[stack] = []
             for volume in self.unused.values():
@@ -175,9 +198,7 @@ class Namesakes:
         """Returns the unused volumes of which a new slot has to take one, or None if the service has enough other
         slots without a volume to take them all.
         """
-        if service.spec.mode.is_job:
-            return None
-        volumes = [v for v in self._left_for(spec.labels.get(STACK_LABEL)) if v.node_id not in planned]
+        volumes = [v for v in self.awaited_by(service, spec) if v.node_id not in planned]
         if not volumes:
             return None
         name, mounts = service.spec.name, service.spec.task_template.container_spec.mounts

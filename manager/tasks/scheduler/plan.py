@@ -57,8 +57,9 @@ from pyswarm.manager.tasks.scheduler.spread import levels_of
 _HAS_DATA = "the data of its volumes is on this node"
 _HAS_PORTS = "clients expect its ports on this node"
 
-#: The batches of equal tasks, by what the tasks have in common apart from their spec.
-_Kinds = dict[tuple[object, ...], list[list[Task]]]
+#: The batches of equal tasks, by what the tasks have in common apart from their spec. The key begins with whether
+#: their volumes let them go to any node.
+_Kinds = dict[tuple[bool, tuple[object, ...]], list[list[Task]]]
 
 
 class SchedulerSnapshot:
@@ -226,9 +227,11 @@ def plan_placements(
                     _add_to_batch(task, kinds, snapshot)
                     yield None
     batches = []
-    for tasks in itertools.chain.from_iterable(kinds.values()):
-        with isolate(owner_of(tasks[0])):
-            batches.append((_batch_order(tasks[0], snapshot), tasks))
+    for (is_free, _), lists in kinds.items():
+        for tasks in lists:
+            with isolate(owner_of(tasks[0])):
+                # Tasks with data go first, so that no task that could run anywhere takes their room.
+                batches.append(((_batch_order(tasks[0], snapshot), is_free), tasks))
     for _, tasks in sorted(batches, key=lambda batch: batch[0]):
         with isolate(owner_of(tasks[0])):
             yield from _place_alike(tasks, snapshot, now_s)
@@ -240,9 +243,8 @@ def _add_to_batch(task: Task, kinds: _Kinds, snapshot: SchedulerSnapshot) -> Non
     owner = task.service_id or task.id
     # The swarm's log driver may have changed between two tasks of one spec.
     logs = task.log_driver.name if task.log_driver is not None else ""
-    lists = kinds.setdefault(
-        (owner, task.spec_version, task.ports, task.mesh_network_id, logs, snapshot.volumes.to_create(task)), []
-    )
+    kind = (owner, task.spec_version, task.ports, task.mesh_network_id, logs, snapshot.volumes.to_create(task))
+    lists = kinds.setdefault((snapshot.volumes.nodes_for(task) is None, kind), [])
     alike = next((tasks for tasks in lists if _is_alike(tasks[0].spec, task.spec)), None)
     if alike is None:
         lists.append([task])

@@ -227,6 +227,7 @@ class Host:
                 mountpoint=f"/volumes/{name}",
                 labels=each.labels if each.is_foreign else {**each.labels, VOLUME_LABEL: ""},
                 used_by=tuple(container.task.id for container in self.users(name)),
+                has_running_user=bool(each.foreign_use.running) or any(c.is_running for c in self.users(name)),
                 usage=VolumeUsage(size_bytes=each.size_bytes, file_system="btrfs") if each.size_bytes else None,
                 set_aside=each.set_aside,
                 trash_s=self._trash_s_for(each),

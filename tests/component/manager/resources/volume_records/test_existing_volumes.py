@@ -9,11 +9,13 @@ from support.volume_hosts import SERVICE, running
 
 from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
 from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import ContainerSpec, ServiceSpec, Task, TaskSpec
 from pyswarm.common.types.container import Mount, VolumeOptions
 from pyswarm.common.types.service import Placement, ReplicatedMode, ServiceMode
 from pyswarm.common.types.volume import ImageMount
-from pyswarm.manager.control.volumes.existing import record_existing
+from pyswarm.manager.control.services import ServiceChanges
+from pyswarm.manager.control.volumes.existing import find_existing
 from pyswarm.manager.resources.volume_records import VolumeIndex
 
 STACK = {STACK_LABEL: "shop"}
@@ -35,6 +37,12 @@ async def hosts_of(cluster: TestCluster, wanted: ServiceSpec) -> list[str]:
     task = Task(id="t", service_id=service.id, service_name=wanted.name, slot=1, spec=wanted.task_template)
     names = {node.id: node.description.hostname for node in view.nodes.values()}
     return [names[n] for n in index.nodes_for(task) or ()]
+
+
+async def warnings_about(cluster: TestCluster, wanted: ServiceSpec) -> list[str]:
+    """Creates the service, and returns the warnings."""
+    existing = await find_existing(cluster.store.view, cluster.managers[0].queries, wanted, None)
+    return (await ServiceChanges(cluster.store, SystemClock()).create(wanted, existing=existing)).warnings
 
 
 async def test_a_project_runs_where_the_only_volume_is_and_owns_it() -> None:
@@ -95,14 +103,12 @@ async def test_an_adoption_without_a_slot_may_be_repeated() -> None:
 async def test_a_stack_is_warned_of_several_volumes_and_of_silent_hosts() -> None:
     async with running(2) as (cluster, hosts):
         await cluster.add_worker("silent")
-        arguments = (cluster.store, cluster.managers[0].queries, spec("shop_db", STACK), None)
-        (warning,) = await record_existing(*arguments)
+        (warning,) = await warnings_about(cluster, spec("shop_db", STACK))
         assert warning.startswith("silent did not answer, and may have a volume shop_data")
         for host in hosts:
             host.has("shop_data")
-        (warning,) = await record_existing(*arguments)
-        assert warning.startswith("there is a volume shop_data on each of h1, h2")
-        assert not cluster.store.view.volumes.values()
+        (warning,) = await warnings_about(cluster, spec("shop_web", STACK))
+        assert warning.startswith("there is a volume shop_data on each of h1, h2, and shop_web.1 takes that on h1")
 
 
 async def test_an_anonymous_volume_goes_to_a_slot_also_when_that_is_repeated() -> None:
@@ -128,5 +134,5 @@ async def test_replicas_whose_volumes_are_not_looked_up_cause_a_warning() -> Non
     wanted = replace(spec("shop_db", STACK), task_template=TaskSpec(container_spec=container), mode=mode)
     async with running(1) as (cluster, (host,)):
         host.has("d2")
-        (warning,) = await record_existing(cluster.store, cluster.managers[0].queries, wanted, None)
+        (warning,) = await warnings_about(cluster, wanted)
     assert "only 100 replicas" in warning
