@@ -5,16 +5,16 @@ up the loop's other work for long. Snapshots are serialized and written on a thr
 """
 
 import asyncio
-import concurrent.futures
 from collections import deque
 from collections.abc import Callable
 
 from pyswarm.common.errors import NewerRelease, OutcomeUnknown, PyswarmError
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.runtime.threads import ThreadPool
 from pyswarm.manager.consensus.raft import effects as fx
 from pyswarm.manager.consensus.raft.entries import MEMBERSHIP, NO_OP, REGULAR, SnapshotInfo, decode_members
 from pyswarm.manager.consensus.raft.snapshots import SnapshotStore
-from pyswarm.manager.consensus.raft.types import LogPace, Member, RaftConfig, StateMachine
+from pyswarm.manager.consensus.raft.types import LOCAL_ERRORS, LogPace, Member, RaftConfig, StateMachine
 from pyswarm.manager.consensus.raft.waiters import Waiter
 
 log = get_logger("raft")
@@ -62,7 +62,7 @@ class Applier:
         self._bytes_since_snapshot = 0
         self._snapshot_wanted = False
         self._saving: asyncio.Future[None] | None = None
-        self._executor = concurrent.futures.ThreadPoolExecutor(1, "raft-snapshot")
+        self._executor = ThreadPool(1, "raft-snapshot")
         self._leading: fx.LeadershipGained | None = None
         self._readers: list[fx.ReadIndex] = []
         self._callbacks: list[Callable[[bool, int], None]] = []
@@ -166,7 +166,7 @@ class Applier:
             if kind == REGULAR:
                 try:
                     result = self._machine.apply(index, command[1:])
-                except NewerRelease:
+                except LOCAL_ERRORS:
                     raise
                 except Exception as exc:
                     log.exception("the state machine failed on an entry; it counts as applied", index=index)

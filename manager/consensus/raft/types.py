@@ -5,8 +5,11 @@ from typing import Protocol
 
 import msgspec
 
-from pyswarm.common.errors import PyswarmError
+from pyswarm.common.errors import NewerRelease, PyswarmError
 from pyswarm.manager.consensus.raft.generation import RaftGeneration
+
+#: The errors of applying an entry that may strike one manager alone. The other managers have applied the entry.
+LOCAL_ERRORS = (NewerRelease, MemoryError, OSError)
 
 
 class Member(msgspec.Struct, frozen=True):

@@ -1,8 +1,8 @@
 """The replicated state machine: applies entries, writes and reads snapshots, and validates the state.
 
-``apply`` raises nothing but NewerRelease. Any other exception would hit all managers at the same entry, and again
-at each start. NewerRelease is needed because a manager that is too old for an entry would apply it differently
-from the other managers, and so has to stop.
+``apply`` raises only ``LOCAL_ERRORS``, after which this manager would differ from the others, and so has to stop.
+Any other exception would hit all managers at the same entry, and again at each start, so it refuses the
+transaction.
 """
 
 import time
@@ -14,6 +14,7 @@ import msgspec
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.types import Task, Version
+from pyswarm.manager.consensus.raft.types import LOCAL_ERRORS
 from pyswarm.manager.consensus.state import entry as fmt
 from pyswarm.manager.consensus.state.entry import ObjectChange, TransactionOutcome, TransactionRecord
 from pyswarm.manager.consensus.state.event import Event
@@ -89,7 +90,9 @@ class Machine:
         except _EntryRefused as refusal:
             self._undo(done)
             outcome = refusal.outcome
-        except Exception as exc:  # noqa: BLE001 - nothing may escape: see the module's docstring
+        except LOCAL_ERRORS:
+            raise
+        except Exception as exc:  # noqa: BLE001 - see the module's docstring
             self._undo(done)
             outcome = _internal(f"log entry {index} cannot be applied: {type(exc).__name__}: {exc}")
         else:

@@ -281,3 +281,18 @@ def test_an_event_has_the_object_that_changed() -> None:
     web = service("s1", "web")
     assert Event("remove", web, None).obj is web
     assert Event("create", None, web).obj is web
+
+
+@pytest.mark.parametrize("error", [MemoryError, OSError])
+async def test_an_error_that_other_managers_may_not_have_is_no_refusal(
+    clock: VirtualClock, monkeypatch: pytest.MonkeyPatch, error: type[Exception]
+) -> None:
+    store, proposer = local_store(clock)
+    await add(store, service("s1", "web"))
+
+    def fail(*_args: object) -> None:
+        raise error
+
+    monkeypatch.setattr(entry, "decode_object", fail)
+    with pytest.raises(error):
+        Machine().apply(1, proposer.log[0])
