@@ -331,7 +331,7 @@ class Agent:
         self._worker.load(await self._journal.open())
         self._started = True
         self._backup_disk.remove_unfinished()
-        await self._synchronous.start()
+        self._tasks.keep(self._synchronous.start, "synchronous-volumes")
         self._tasks.keep(self._engine_monitor.run, "engine", longest_pause_s=_URGENT_PAUSE_S)
         self._tasks.keep(self._host.run, "host")
         if self._backup_sources is not None:

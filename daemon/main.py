@@ -24,7 +24,7 @@ from pyswarm.common.runtime.garbage import collect_regularly
 from pyswarm.common.runtime.log import configure_logging, get_logger
 from pyswarm.common.runtime.metrics import new_collectors
 from pyswarm.common.runtime.shared_failures import share_failures
-from pyswarm.common.runtime.threads import ThreadPool
+from pyswarm.common.runtime.threads import use_thread_pool
 from pyswarm.common.system.file_lock import take_lock
 from pyswarm.common.version import VERSION
 from pyswarm.daemon.cleaning import clean
@@ -72,7 +72,7 @@ def main(argv: Sequence[str] | None = None) -> None:
 
 async def run(options: DaemonOptions) -> None:
     """Runs the daemon until SIGTERM or SIGINT. Raises PyswarmError if it cannot start."""
-    asyncio.get_running_loop().set_default_executor(ThreadPool(thread_name_prefix="asyncio"))
+    use_thread_pool()
     notify = notify_socket()
     folders = Folders(options.data_dir, options.run_dir)
     folders.create()

@@ -21,6 +21,7 @@ from pyswarm.common.runtime.log import configure_logging, get_logger
 from pyswarm.common.runtime.parent_pipe import EXIT_IDLE, watch_parent
 from pyswarm.common.runtime.process_end import reason_file, reason_kept_in
 from pyswarm.common.runtime.shared_failures import share_failures
+from pyswarm.common.runtime.threads import use_thread_pool
 from pyswarm.gateway.app import make_app, make_runner
 from pyswarm.gateway.auth.tls_listener import OwnAuthority, TLSFiles, TLSListener
 from pyswarm.gateway.backend import Backend
@@ -57,6 +58,7 @@ async def serve(
     """
     stop = asyncio.Event()
     collect_regularly()
+    use_thread_pool()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)

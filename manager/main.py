@@ -31,6 +31,7 @@ from pyswarm.common.runtime.parent_pipe import (
 )
 from pyswarm.common.runtime.process_end import reason_kept_in
 from pyswarm.common.runtime.shared_failures import share_failures
+from pyswarm.common.runtime.threads import use_thread_pool
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.system.file_lock import take_lock
 from pyswarm.manager.consensus.raft import UnlockKeys
@@ -127,6 +128,7 @@ async def run(args: argparse.Namespace) -> None:
         stop.set()
 
     collect_regularly()
+    use_thread_pool()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, terminate)

@@ -10,7 +10,6 @@ import asyncio
 import os
 import sqlite3
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from pathlib import Path
 
@@ -22,6 +21,7 @@ from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.failures import describe
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.runtime.threads import ThreadPool
 from pyswarm.common.system import strict_path
 from pyswarm.common.types import Network, NetworkTransport, RegistryAuth, Task, TaskStatus
 
@@ -271,7 +271,7 @@ class TaskJournal:
         self._db = db
         self._clock = clock
         self._tasks = tasks
-        self._executor = ThreadPoolExecutor(max_workers=1, thread_name_prefix="agent-db")
+        self._executor = ThreadPool(max_workers=1, thread_name_prefix="agent-db")
         self._queue: list[Change] = []
         self._queued = 0
         self._written = 0

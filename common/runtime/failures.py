@@ -35,7 +35,7 @@ LOG_EVENT = "a part of pyswarm has failed"
 _LOG_INTERVAL_S = 60.0
 #: The most parts that are recorded as failing. A bug may strike each of thousands of objects.
 _MAX_PARTS = 1000
-_MAX_TRACEBACKS = 20
+MAX_TRACEBACKS = 20
 
 
 class FailingPart(msgspec.Struct, frozen=True):
@@ -105,11 +105,11 @@ class FailureRecord:
         self._parts: dict[tuple[str, FailedObject | None], FailingPart] = {}
         #: When each error was last logged, by the part's name and the error's summary.
         self._logged_at_s: dict[tuple[str, str], float] = {}
-        self._tracebacks: deque[KeptTraceback] = deque(maxlen=_MAX_TRACEBACKS)
+        self._tracebacks: deque[KeptTraceback] = deque(maxlen=MAX_TRACEBACKS)
 
     def report(self, part: str, error: BaseException, failed_object: FailedObject | None = None) -> FailingPart:
         """Records and logs an error that no code had expected. Returns the part's record."""
-        failing = self.note(part, error, failed_object)
+        failing, _ = self._record(part, error, failed_object)
         key, now_s = (part, failing.error), failing.last_s
         with self._lock:
             logged_at_s = self._logged_at_s.get(key)
@@ -128,7 +128,19 @@ class FailureRecord:
         return failing
 
     def note(self, part: str, error: BaseException, failed_object: FailedObject | None = None) -> FailingPart:
-        """Records an error that the caller has expected, and logs in its own words. Returns the part's record."""
+        """Records an error that the caller has expected, and logs in its own words. Returns the part's record.
+
+        Nobody expects that the error lasts. So it is logged as an unexpected error once it does.
+        """
+        failing, was_lasting = self._record(part, error, failed_object)
+        if failing.is_lasting and not was_lasting:
+            log.error(LOG_EVENT, part=part, reason=failing.error)
+        return failing
+
+    def _record(
+        self, part: str, error: BaseException, failed_object: FailedObject | None
+    ) -> tuple[FailingPart, bool]:
+        """Returns the part's new record, and whether its failure was lasting before."""
         summary, detail = describe(error)
         key, now_s = (part, failed_object), self.monotonic()
         failing = FailingPart(part, failed_object, summary, detail, time.time(), now_s, now_s)
@@ -142,7 +154,7 @@ class FailureRecord:
                 self._forget_old(now_s)
             if len(self._parts) < _MAX_PARTS or before is not None or failed_object is None:
                 self._parts[key] = failing
-        return failing
+        return failing, before is not None and before.is_lasting
 
     def succeeded(self, part: str, failed_object: FailedObject | None = None) -> None:
         """Records that a part has done its work, so that its failure is over."""

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import msgspec
 
-from pyswarm.common.runtime.failures import FAILURES, FailingPart, KeptTraceback
+from pyswarm.common.runtime.failures import FAILURES, MAX_TRACEBACKS, FailingPart, KeptTraceback
 from pyswarm.common.types import timestamp
 from pyswarm.common.types.failures import Failure
 
@@ -40,11 +40,14 @@ def write_json(path: Path, content: object) -> None:
 
 async def share_failures(run_dir: Path, process: str) -> None:
     """Writes the failures of this process into its file whenever they have changed, until it is cancelled. The
-    file of an earlier process stays until this process has a failure, so that its tracebacks outlast a restart.
+    tracebacks of an earlier process stay in the file, so that they outlast a restart.
     """
-    written = SharedFailures()
+    written = _read(run_dir, process)
+    earlier = [kept for kept in written.tracebacks if kept not in FAILURES.tracebacks()]
+    # The failing parts of the earlier process count until they are forgotten, or this process has a failure.
+    written = SharedFailures([], written.tracebacks)
     while True:
-        present = SharedFailures(FAILURES.failing(), FAILURES.tracebacks())
+        present = SharedFailures(FAILURES.failing(), [*earlier, *FAILURES.tracebacks()][-MAX_TRACEBACKS:])
         if present != written:
             write_json(failures_dir(run_dir) / f"{process}.json", present)
             written = present
@@ -55,11 +58,15 @@ def read_failing_parts(run_dir: Path, process: str) -> list[FailingPart]:
     """Returns the failing parts that ``process`` has shared last, some of which may be forgotten by now. Raises
     OSError.
     """
+    return _read(run_dir, process).parts
+
+
+def _read(run_dir: Path, process: str) -> SharedFailures:
     try:
         content = (failures_dir(run_dir) / f"{process}.json").read_bytes()
-        return msgspec.json.decode(content, type=SharedFailures).parts
+        return msgspec.json.decode(content, type=SharedFailures)
     except (FileNotFoundError, msgspec.DecodeError):  # During an upgrade, the file may be of another release.
-        return []
+        return SharedFailures()
 
 
 def as_failure(process: str, failing: FailingPart) -> Failure:

@@ -4,7 +4,7 @@ import asyncio
 import threading
 import time
 from collections.abc import Callable
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor  # noqa: TID251
 from typing import ParamSpec, TypeVar
 
 from pyswarm.common.runtime.failures import Isolation
@@ -35,6 +35,11 @@ class ThreadPool(ThreadPoolExecutor):
             raise
         accepted.set_result(None)
         return future
+
+
+def use_thread_pool() -> None:
+    """Makes a `ThreadPool` the running loop's default executor, which ``asyncio.to_thread`` uses."""
+    asyncio.get_running_loop().set_default_executor(ThreadPool(thread_name_prefix="asyncio"))
 
 
 async def run_in_own_thread(work: Callable[[], T], name: str) -> T:

@@ -13,6 +13,7 @@ import socket
 from collections.abc import Callable, Collection, Iterable
 
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Finding
 from pyswarm.overlay.antispoof import kernel
@@ -27,6 +28,7 @@ from pyswarm.overlay.loops.passloop import PassLoop
 from pyswarm.overlay.types.findings import FAILED
 
 log = get_logger("overlay")
+_PART = "overlay.antispoof-table"
 
 #: The pause between passes, which limits their rate while containers start and end.
 _PAUSE_S = 0.2
@@ -171,8 +173,10 @@ class AntiSpoofing:
             try:
                 found = await self._thread.run(lambda: self._reconciler.run(reports, compare=compare))
             except OverlayError as exc:
+                FAILURES.note(_PART, exc)
                 self._failed(str(exc).splitlines()[0])
                 return
+            FAILURES.succeeded(_PART)
             self._failures, self._last_error = 0, ""
             self._on_repaired(found)
 

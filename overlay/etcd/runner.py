@@ -26,6 +26,7 @@ NOT_INSTALLED = "etcd is not installed: apt-get install etcd-server"
 _STOP_TIMEOUT_S = 1.0
 _RETRY_FIRST_S, _RETRY_LONGEST_S = 0.5, 10.0
 _STEADY_AFTER_S = 30.0
+_PART = "etcd.process"
 #: After etcd has run for this long, its earlier failures are no longer reported.
 _STARTED_AFTER_S = 5.0
 _REPORT_AFTER_FAILURES = 3
@@ -160,7 +161,9 @@ class EtcdRunner:
             await asyncio.shield(self._end_process())
         if self._clock.monotonic() - self._started_s > _STEADY_AFTER_S:
             self._forget_failures()
-        return f"etcd ended with code {exited.result()}: {self._last_logged_error()}"
+        ended = f"etcd ended with code {exited.result()}"
+        # The log of a process that a signal has ended says nothing about the cause.
+        return ended if exited.result() < 0 else f"{ended}: {self._last_logged_error()}"
 
     async def _spawn(self, wanted: EtcdAssignment) -> ChildProcess | None:
         """Starts etcd with the leader's settings ``wanted``, and returns its process. Returns None if etcd is not
@@ -203,13 +206,14 @@ class EtcdRunner:
         """
         self._failures += 1
         self._failure = failure
-        FAILURES.note("etcd.process", Unavailable(failure))
+        FAILURES.note(_PART, Unavailable(failure))
         log.warning("etcd does not run", reason=failure, attempt=self._failures)
         await wait_at_most(self._changed, self._clock, self._backoff.next_s())
 
     def _forget_failures(self) -> None:
         self._failures = 0
         self._backoff.reset()
+        FAILURES.succeeded(_PART)
 
     @property
     def _log_file(self) -> Path:

@@ -47,6 +47,7 @@ from pyswarm.overlay.types.proxy import ProxyRoute
 log = get_logger("overlay")
 
 _STALE_FLOWS = "overlay.stale-flows"
+_PAUSE_WHILE_FAILING_S = 1.0
 _DEBOUNCE_S = 0.01
 _BUSY_FACTOR = 4.0  # a stream of new states takes a fifth of a core
 _PAUSE_CREDIT_S = 0.5  # one or two passes, as a starting task needs, cause no pause
@@ -145,6 +146,8 @@ class Forwarding:
         self._hurry = asyncio.Event()
         self._retries = TaskGroupOwner("overlay-retries")
         self._retrying = False
+        #: The state with which a pass has failed last.
+        self._failed_state: OverlayState | None = None
 
     def start(self) -> None:
         """Starts the listener for kernel notifications, the worker threads and the reconciliation loops. The loops
@@ -381,7 +384,11 @@ class Forwarding:
         """Waits briefly before a reconciliation, so that more changes can accumulate, unless it was requested as
         urgent. Changes come in bursts, and a reconciliation for each would keep a core busy.
         """
-        await wait_at_most(self._hurry, self._clock, self._pace.pause_s(self._clock.monotonic()))
+        pause_s = self._pace.pause_s(self._clock.monotonic())
+        if self._retrying and self._desired.state is self._failed_state and not self._has_changes:
+            # The kernel reports the changes of a failed pass, which would begin the next pass at once.
+            pause_s = max(pause_s, _PAUSE_WHILE_FAILING_S)
+        await wait_at_most(self._hurry, self._clock, pause_s)
         self._hurry.clear()
 
     async def _pass_and_retry(self) -> None:
@@ -402,6 +409,7 @@ class Forwarding:
             # A mesh whose tunnel fails still reaches the clear tasks.
             self._report_routes(state.synced if in_order and state is not None else None)
         if not in_order or outcome.failures:
+            self._failed_state = state
             self._retry_later()
             return
         if compare:

@@ -126,7 +126,10 @@ class Nft:
         failed, output, error = _in_program("--json", *_NUMERIC.options, "list", kind, family, table, *name)
         if failed and _MISSING not in error:
             raise _refusal(error)
-        return [] if failed else json_objects(output)
+        try:
+            return [] if failed else json_objects(output)
+        except OverlayError as exc:
+            raise OverlayError(f"the table {family} {table} cannot be read: {exc}") from exc
 
     def tables(self) -> list[tuple[str, str]]:
         """Returns the family and name of each table that a command can name. Raises OverlayError."""

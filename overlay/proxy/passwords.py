@@ -14,12 +14,12 @@ import hmac
 import os
 from collections import Counter
 from collections.abc import AsyncIterator, Mapping
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
 
+from pyswarm.common.runtime.threads import ThreadPool
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.proxy.logins import ANSWER_TIMEOUT_S, PASSWORDS_SOCKET, LoginVerdict
 from pyswarm.overlay.proxy.state import digest
@@ -49,7 +49,7 @@ class PasswordChecker:
     def __init__(self, run_dir: Path) -> None:
         self._path = run_dir / PASSWORDS_SOCKET
         self.passwords: Mapping[str, Mapping[str, str]] = {}
-        self._thread = ThreadPoolExecutor(1, "passwords")
+        self._thread = ThreadPool(1, "passwords")
         self._queues: dict[tuple[str, ...], _Queue] = {}
         self._waiting: Counter[str] = Counter()
         self._recent: dict[str, bool] = {}

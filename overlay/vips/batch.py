@@ -130,6 +130,7 @@ def apply_batch(
             job.have = job.want  # the container's end will be reported; nothing is left to do here
         except OverlayError as exc:
             job.have, job.error = None, str(exc)
+            FAILURES.note(_PART, exc, FailedObject("task", job.client_id))
         except Exception as exc:  # noqa: BLE001
             # A container's root may put anything into its namespace, which must not affect the other containers.
             job.have, job.error = None, _report(job, exc)
@@ -140,6 +141,7 @@ def apply_batch(
             continue
         except OverlayError as exc:
             job.flows_error = str(exc)
+            FAILURES.note(_PART, exc, FailedObject("task", job.client_id))
         except Exception as exc:  # noqa: BLE001 - the results of the other jobs must not be lost
             job.flows_error = _report(job, exc)
         if not (job.error or job.flows_error):

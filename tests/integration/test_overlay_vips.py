@@ -9,9 +9,11 @@ from support.managers import eventually
 from support.vips import ADDRS, VIP, Container, bring, state
 from support.virtual_clock import VirtualClock
 
+from pyswarm.common.runtime.failures import FailureRecord
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux.netns import entered
 from pyswarm.overlay.linux.nft import Nft
+from pyswarm.overlay.vips.batch import ClientContainer, TableJob, apply_batch
 from pyswarm.overlay.vips.messages import VipMessages
 from pyswarm.overlay.vips.namespace import Namespace, NamespaceGone
 from pyswarm.overlay.vips.plan import TABLE, VipTable
@@ -40,6 +42,15 @@ def test_a_virtual_ip_without_tasks_refuses_connections_at_once(container: Conta
     bring(namespace, {VIP: ADDRS[:1]}, {VIP: ()})
     with container.server(ADDRS[0]):
         assert container.connect(VIP) == ADDRS[0]
+
+
+def test_a_table_that_cannot_be_loaded_is_recorded_as_a_failure(
+    container: Container, failures: FailureRecord
+) -> None:
+    client = ClientContainer(frozenset({"10.9.0.99"}), frozenset({"app"}), container.pid)
+    apply_batch([TableJob("t1", client, {VIP: ADDRS}, 0)], frozenset(), lambda _client_id: None)
+    (failing,) = failures.failing()
+    assert (failing.failed_object.id, "none of the container's addresses" in failing.error) == ("t1", True)
 
 
 async def test_more_containers_than_fit_into_a_batch_are_loaded(

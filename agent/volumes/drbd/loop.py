@@ -15,8 +15,9 @@ from pyswarm.common.errors import PyswarmError, VolumeInUse
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, wait_at_most
 from pyswarm.common.runtime.backoff import Backoff
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.runtime.failures import describe
+from pyswarm.common.runtime.failures import FAILURES, describe
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.synchronous import DrbdConnection, DrbdCopy, SyncOrder, SyncReport
 
 log = get_logger("volumes")
@@ -25,6 +26,7 @@ log = get_logger("volumes")
 #: the progress of a resynchronization, or for the end of a container.
 _PROGRESS_POLL_S, _TASKS_POLL_S, _IDLE_POLL_S = 2.0, 0.5, 30.0
 _RETRY_FIRST_S, _RETRY_LONGEST_S = 0.2, 5.0
+_PART = "agent.synchronous-copy"
 #: The steps that hang if the device freezes meanwhile. They run in a task of their own.
 _FILE_SYSTEM_STEPS = (DrbdStep.MOUNT, DrbdStep.UNMOUNT, DrbdStep.EVICT, DrbdStep.GROW)
 #: The steps that are taken even while another step hangs, as only they can end the freeze.
@@ -101,12 +103,14 @@ class VolumeLoop:
         """Reads the state of this host's DRBD copy, reports it, and takes the next step towards the state that the
         managers want, again and again until it is cancelled.
         """
+        volume = FailedObject("volume", self.files.name)
         while True:
             self._woken.clear()
             try:
                 delay_s = await self._advance()
             except (PyswarmError, OSError) as exc:
                 log.warning("a synchronous copy cannot be read", volume=self.files.name, reason=str(exc))
+                FAILURES.note(_PART, exc, volume)
                 self._end_release(str(exc))
                 delay_s = _RETRY_LONGEST_S
             except Exception as exc:
@@ -114,6 +118,8 @@ class VolumeLoop:
                 self._is_state_unknown = True
                 self._end_release(describe(exc)[0])
                 raise
+            else:
+                FAILURES.succeeded(_PART, volume)
             if delay_s:
                 await wait_at_most(self._woken, self._clock, delay_s)
 

@@ -23,6 +23,7 @@ from pyswarm.common.errors import InvalidArgument, PyswarmError
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, wait_at_most
 from pyswarm.common.runtime.backoff import Backoff
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.synchronous import (
@@ -191,6 +192,7 @@ class SynchronousVolumes(Replicas):
                 await self._host.drbd.follow(self._on_event)
             except (PyswarmError, OSError) as exc:
                 log.warning("the events of DRBD cannot be followed", reason=str(exc))
+                FAILURES.note("agent.drbd-events", exc)
             await self._clock.sleep(backoff.next_s())
 
     def _on_event(self, resource_name: str) -> None:

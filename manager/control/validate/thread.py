@@ -4,18 +4,18 @@ import asyncio
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVarTuple
 from weakref import WeakValueDictionary
 
 from pyswarm.common.errors import PyswarmError
+from pyswarm.common.runtime.threads import ThreadPool
 from pyswarm.common.security.origin import ORIGIN
 
 Args = TypeVarTuple("Args")
 
 _TURN_S = 0.05
 #: One thread, as each further one would only take the interpreter lock from the event loop more often.
-_THREAD = ThreadPoolExecutor(1, "spec-checks")
+_THREAD = ThreadPool(1, "spec-checks")
 #: A lock for each user, by the user's certificate. A user has one check at a time in the thread's queue, so that
 #: callers take turns.
 _LOCKS: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()

@@ -93,6 +93,8 @@ def _part_problem(view: View, of_part: Sequence[NodeFailure], *, is_limited: boo
         objects = {_object_name(view, f) or f"{f.failure.object_kind} {f.failure.object_id}" for f in of_part}
         title += f" for {abridged(sorted(objects), MAX_NAMED)}"
         cause = "It is tried again regularly. What already runs stays as it is, and all other objects go on."
+        if failure.process == "daemon":
+            cause += " A service that has failed since the daemon's start may have no names or ports on this host."
     service_ids = {service_id for found in of_part for service_id in _service_ids(view, found)}
     services = filter(None, map(view.services.get, service_ids))
     return Problem(

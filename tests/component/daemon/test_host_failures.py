@@ -98,6 +98,18 @@ def test_failures_of_many_objects_do_not_hide_a_stopped_manager(tmp_path: Path, 
     assert {failure.kind for failure in host.current()} == {FailureKind.PART}
 
 
+async def test_tracebacks_outlast_a_restart_and_the_next_failure(tmp_path: Path, failures: FailureRecord) -> None:
+    for record, part in ((failures.report, "earlier"), (failures.note, "later")):
+        failures.clear()
+        record(part, ValueError("a bug"))
+        sharing = asyncio.create_task(share_failures(tmp_path, "daemon"))
+        await eventually(
+            lambda part=part: part in [failing.part for failing in read_failing_parts(tmp_path, "daemon")], part
+        )
+        sharing.cancel()
+    assert "ValueError: a bug" in (tmp_path / "failures" / "daemon.json").read_text()
+
+
 async def test_the_failure_of_a_child_is_reported_until_it_is_forgotten(
     tmp_path: Path, failures: FailureRecord, now_s: list[float]
 ) -> None:

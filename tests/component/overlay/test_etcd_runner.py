@@ -4,6 +4,7 @@ from pathlib import Path
 
 from support.virtual_clock import VirtualClock
 
+from pyswarm.common.runtime.failures import FailureRecord
 from pyswarm.overlay.etcd.installed import InstalledEtcd
 from pyswarm.overlay.etcd.plan import EtcdAssignment
 from pyswarm.overlay.etcd.runner import LOG_CHECK_INTERVAL_S, LOG_LIMIT_BYTES, NOT_INSTALLED, EtcdRunner
@@ -22,7 +23,9 @@ def a_runner(tmp_path: Path, data_dir: Path, clock: VirtualClock) -> EtcdRunner:
     )
 
 
-async def test_an_etcd_whose_folder_cannot_be_made_is_reported_and_started_later(tmp_path: Path) -> None:
+async def test_an_etcd_whose_folder_cannot_be_made_is_reported_and_started_later(
+    tmp_path: Path, failures: FailureRecord
+) -> None:
     clock, in_the_way = VirtualClock(), tmp_path / "data"
     in_the_way.touch()
     runner = a_runner(tmp_path, in_the_way / "etcd", clock)
@@ -36,6 +39,10 @@ async def test_an_etcd_whose_folder_cannot_be_made_is_reported_and_started_later
         await clock.advance(60)
         # This is found out after the folder was made.
         assert runner.trouble == NOT_INSTALLED
+        assert [failing.part for failing in failures.failing()] == ["etcd.process"]
+        runner.apply(None)
+        await clock.advance(1)
+        assert failures.failing() == []
     finally:
         await runner.stop()
 

@@ -269,6 +269,19 @@ async def test_a_state_is_not_in_effect_while_published_ports_cannot_be_put_in_o
     assert following.told == [(1, 2)]
 
 
+async def test_the_kernels_reports_do_not_repeat_a_failing_pass_without_a_pause(following, clock) -> None:
+    following.reconciler.failure = OverlayError("nftables refused it")
+    following.desired.take(WITH_A_PORT)
+    for _ in range(100):  # until the pause between the retries has grown
+        await clock.advance(0.1)
+        following.forwarding.resync()
+    looks = following.networks.looks
+    for _ in range(50):
+        await clock.advance(0.1)
+        following.forwarding.resync()
+    assert following.networks.looks - looks <= 7
+
+
 async def test_a_pass_does_not_wait_behind_the_search_of_a_container_that_stops(host, monkeypatch):
     ends = threading.Event()
     monkeypatch.setattr("pyswarm.overlay.forwarding.service.delete_flows", lambda _search: ends.wait(10))

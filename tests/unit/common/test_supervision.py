@@ -14,7 +14,7 @@ from support.managers import eventually
 
 from pyswarm.common.errors import NotLeader, Unavailable
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
-from pyswarm.common.runtime.failures import FORGOTTEN_AFTER_S, FailureRecord, Isolation, describe
+from pyswarm.common.runtime.failures import FORGOTTEN_AFTER_S, LOG_EVENT, FailureRecord, Isolation, describe
 from pyswarm.common.runtime.process_end import read_reason
 from pyswarm.common.runtime.threads import ThreadPool, keep_in_thread
 from pyswarm.common.types.failures import FailedObject
@@ -109,6 +109,16 @@ def test_a_repeated_error_is_logged_once_a_minute_and_with_one_traceback() -> No
         for now_s[0] in range(0, 130, 10):
             record.report("part", ValueError("a bug"))
     assert ["exception" in line for line in lines] == [True, False, False]
+
+
+def test_an_expected_error_is_logged_as_a_failure_once_it_lasts() -> None:
+    now_s = [0.0]
+    record = FailureRecord(lambda: now_s[0])
+    with capture_logs() as lines:
+        for now_s[0] in range(0, 130, 10):
+            record.note("part", Unavailable("the kernel refuses it"))
+            assert len(lines) == (now_s[0] >= 60)
+    assert (lines[0]["event"], lines[0]["reason"]) == (LOG_EVENT, "the kernel refuses it")
 
 
 def test_a_bug_for_thousands_of_objects_does_not_hide_the_failure_of_a_loop() -> None:

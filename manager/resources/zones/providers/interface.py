@@ -5,9 +5,9 @@ A provider's module has the function ``connect(request: ZoneRequest) -> Provider
 
 import re
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple, Protocol
 
+from pyswarm.common.runtime.threads import ThreadPool
 from pyswarm.manager.resources.zones.protocol import Failure, RecordChange, RecordSet
 
 #: The timeout that the providers' libraries get. dnspython applies it to a whole zone transfer or update. For the
@@ -63,7 +63,7 @@ def write_each(write_one: Callable[[RecordChange], None], changes: Sequence[Reco
             return Failure(change.name, change.type, reason_of(exc))
         return None
 
-    with ThreadPoolExecutor(_PARALLEL_REQUESTS) as pool:
+    with ThreadPool(_PARALLEL_REQUESTS) as pool:
         return [failure for failure in pool.map(attempt, changes) if failure is not None]
 
 
