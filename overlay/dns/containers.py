@@ -270,7 +270,7 @@ class ContainerListeners:
         async def new_socket(_family: socket.AddressFamily, kind: socket.SocketKind) -> socket.socket:
             return await self._query_thread.run(partial(redirect.socket_to_engine, kind))
 
-        return Upstream(lambda: [ENGINE_RESOLVER], try_s=_ENGINE_TIMEOUT_S, new_socket=new_socket)
+        return Upstream(lambda: [ENGINE_RESOLVER], timeout_s=_ENGINE_TIMEOUT_S, new_socket=new_socket)
 
     def _sockets_in(self, client_id: str) -> NewSocket | None:
         """Returns what creates sockets in a container's network namespace, or None if the resolver does not listen
@@ -278,8 +278,8 @@ class ContainerListeners:
         """
         redirects = [found.redirect for found in list(self._listeners.values()) if found.client_id == client_id]
 
-        async def new_socket(_family: socket.AddressFamily, kind: socket.SocketKind) -> socket.socket:
-            return await self._query_thread.run(partial(redirects[-1].socket_to_network, kind))
+        async def new_socket(family: socket.AddressFamily, kind: socket.SocketKind) -> socket.socket:
+            return await self._query_thread.run(partial(redirects[-1].socket_to_network, family, kind))
 
         return new_socket if redirects else None
 

@@ -7,8 +7,7 @@ on the host. From there the query goes to the container's own name servers or, i
 name that looks like a service's is not sent to those servers for a client on an encrypted network
 (`Resolver._would_leak`), unless the server is on such a network too.
 
-A name server on one of the container's overlay networks is asked from the container's namespace. All hosts have
-the same address on such a network, so a response to the host would not leave the server's own host.
+`overlay.dns.own_servers` decides from where a container's own name servers are asked.
 """
 
 import asyncio
@@ -25,6 +24,7 @@ from pyswarm.overlay.dns.answers import NXDOMAIN, A, Answer, ClusterNames, may_b
 from pyswarm.overlay.dns.index import NameIndex
 from pyswarm.overlay.dns.messages import DnsQuery
 from pyswarm.overlay.dns.metrics import DnsMetrics
+from pyswarm.overlay.dns.own_servers import is_encrypted, way_to
 from pyswarm.overlay.dns.upstream import NewSocket, Upstream
 from pyswarm.overlay.etcd.model import NetworkEntry, OverlayState
 from pyswarm.overlay.types.network import RESOLVER_NAME
@@ -262,33 +262,21 @@ class Resolver:
 
     async def _forward(self, query: DnsQuery, source: str, *, tcp: bool) -> bytes:
         client = self._client(source)
-        servers = client.upstreams if client else ()
-        networks = self._networks_of_servers(client) if client else {}
-        if client is not None and self._would_leak(query, client):
-            servers = tuple(addr for addr in networks if networks[addr].transport is NetworkTransport.ENCRYPTED)
-            if not servers:
-                return self._write(query, Answer(rcode=NXDOMAIN))
-        sockets_for = {}
-        if networks and (new_socket := self.sockets_in(self._client_ids.get(source, source))):
-            sockets_for = dict.fromkeys(networks, new_socket)
+        servers = []
+        if client is not None:
+            networks, addrs = self._known_networks(client), client.upstreams
+            if self._would_leak(query, client):
+                addrs = tuple(addr for addr in addrs if is_encrypted(addr, networks))
+                if not addrs:
+                    return self._write(query, Answer(rcode=NXDOMAIN))
+            in_container = self.sockets_in(self._client_ids.get(source, source)) if addrs else None
+            servers = [way_to(addr, networks, in_container) for addr in addrs]
         self._metrics.forwarded.inc()
-        packet = await self._upstream.ask(query, tcp=tcp, servers=servers, sockets_for=sockets_for)
+        packet = await self._upstream.ask(query, tcp=tcp, servers=servers)
         if packet is None:
             self._metrics.unanswered.inc()
             return messages.failure(query)
         return packet
-
-    def _networks_of_servers(self, client: _Client) -> dict[str, NetworkEntry]:
-        """Returns those of a client's name servers that are on the client's overlay networks, in their order and
-        each with its network.
-        """
-        found = {}
-        for server in client.upstreams:
-            for network in self._known_networks(client):
-                is_in_subnet = ipaddress.ip_address(server) in ipaddress.ip_network(network.subnet)
-                if is_in_subnet and server != network.gateway:  # The gateway is the host itself.
-                    found[server] = network
-        return found
 
     def _known_networks(self, client: _Client) -> list[NetworkEntry]:
         known = self._state.networks if self._state is not None else {}

@@ -7,17 +7,23 @@ import re
 import secrets
 import socket
 import struct
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
 from pyswarm.overlay.dns import messages
 from pyswarm.overlay.dns.messages import DnsQuery
 
 Server = tuple[str, int]
 NewSocket = Callable[[socket.AddressFamily, socket.SocketKind], Awaitable[socket.socket]]
+_Attempt = Callable[[], Coroutine[None, None, bytes | None]]
 
-TRY_S = 1.5
+#: How long a name server may take for its answer. Docker Engine's resolver waits as long.
+TIMEOUT_S = 4.0
+#: How long a silent name server delays the query to the next server.
+NEXT_AFTER_S = 1.5
 MAX_SERVERS = 3
 PORT = 53
 #: The zone of an IPv6 address is a device. ``getaddrinfo`` raises UnicodeError for other names than these.
@@ -72,51 +78,92 @@ async def _host_socket(family: socket.AddressFamily, kind: socket.SocketKind) ->
     return socket.socket(family, kind)
 
 
+class ContainerServer(NamedTuple):
+    """One of a container's own name servers.
+
+    ``in_container`` creates sockets in the container's network namespace, from where the server is asked first. If
+    that brings no answer within ``host_after_s``, or fails, the server is asked from the host too. With None,
+    the server is never asked from the host. Without ``in_container``, it is asked only from the host.
+    """
+
+    addr: str
+    in_container: NewSocket | None = None
+    host_after_s: float | None = None
+
+
 class Upstream:
-    """Forwards DNS queries to upstream name servers, trying one after the other for at most ``try_s`` each.
-    ``new_socket`` creates the sockets, and so decides from which network namespace the queries are sent.
+    """Forwards DNS queries to upstream name servers. Each server has ``timeout_s`` for its answer, but the next
+    server is asked too after ``next_after_s``. ``new_socket`` creates the sockets, and so decides from which
+    network namespace the queries are sent.
     """
 
     def __init__(
         self,
         servers: Callable[[], Sequence[Server]],
         *,
-        try_s: float = TRY_S,
+        timeout_s: float = TIMEOUT_S,
+        next_after_s: float = NEXT_AFTER_S,
         port: int = PORT,
         new_socket: NewSocket = _host_socket,
     ) -> None:
         self._new_socket = new_socket
         self._servers = servers
-        self.try_s = try_s
+        self.timeout_s = timeout_s
+        self.next_after_s = next_after_s
         self.port = port
 
-    async def ask(
-        self,
-        query: DnsQuery,
-        *,
-        tcp: bool,
-        servers: Sequence[str] = (),
-        sockets_for: Mapping[str, NewSocket] | None = None,
-    ) -> bytes | None:
-        """Forwards a query to the name servers in turn, and returns the first response that is not SERVFAIL,
-        NOTIMP or REFUSED, or else the last response. Returns None if no server responds. If ``servers`` are given,
-        the first three of them are asked instead of the default servers. ``sockets_for`` replaces ``new_socket``
-        for the servers whose addresses it has.
+    async def ask(self, query: DnsQuery, *, tcp: bool, servers: Sequence[ContainerServer] = ()) -> bytes | None:
+        """Forwards a query to the name servers, and returns the first response that is not SERVFAIL, NOTIMP or
+        REFUSED, or else the last response. Returns None if no server responds. If ``servers`` are given, the first
+        three of them are asked instead of the default servers.
         """
-        last = None
-        for server in [(addr, self.port) for addr in servers[:MAX_SERVERS]] or self._servers():
-            query_id = secrets.token_bytes(2)
-            request = query_id + query.packet[2:]
-            new_socket = (sockets_for or {}).get(server[0], self._new_socket)
-            try:
-                async with asyncio.timeout(self.try_s):
-                    packet = await _exchange(new_socket, server, request, query, tcp=tcp)
-            except OSError:
-                continue
-            last = query.packet[:2] + packet[2:]
-            if messages.rcode_of(packet) not in _TRY_NEXT:
-                break
-        return last
+
+        def attempt(server: Server, new_socket: NewSocket) -> _Attempt:
+            return partial(self._ask_one, server, new_socket, query, tcp=tcp)
+
+        def attempt_own(own: ContainerServer) -> _Attempt:
+            server = own.addr, self.port
+            first = attempt(server, own.in_container or self._new_socket)
+            if own.in_container is None or own.host_after_s is None:
+                return first
+            return partial(_first_answer, [first, attempt(server, self._new_socket)], own.host_after_s)
+
+        attempts = [attempt_own(own) for own in servers[:MAX_SERVERS]]
+        attempts = attempts or [attempt(server, self._new_socket) for server in self._servers()]
+        return await _first_answer(attempts, self.next_after_s)
+
+    async def _ask_one(self, server: Server, new_socket: NewSocket, query: DnsQuery, *, tcp: bool) -> bytes | None:
+        request = secrets.token_bytes(2) + query.packet[2:]
+        try:
+            async with asyncio.timeout(self.timeout_s):
+                packet = await _exchange(new_socket, server, request, query, tcp=tcp)
+        except OSError:
+            return None
+        return query.packet[:2] + packet[2:]
+
+
+async def _first_answer(attempts: Sequence[_Attempt], next_after_s: float) -> bytes | None:
+    """Returns the first response that is not a failure, or else the last response. Each attempt begins when an
+    earlier one has failed, or ``next_after_s`` after the one before it. The earlier attempts go on meanwhile.
+    """
+    if len(attempts) == 1:
+        return await attempts[0]()
+    last = None
+    waiting = list(attempts)
+    running: set[asyncio.Task[bytes | None]] = set()
+    async with asyncio.TaskGroup() as group:
+        while waiting or running:
+            if waiting:
+                running.add(group.create_task(waiting.pop(0)()))
+            timeout_s = next_after_s if waiting else None
+            done, running = await asyncio.wait(running, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
+            for packet in filter(None, (task.result() for task in done)):
+                if messages.rcode_of(packet) not in _TRY_NEXT:
+                    for task in running:
+                        task.cancel()
+                    return packet
+                last = packet
+    return last
 
 
 async def _exchange(new_socket: NewSocket, server: Server, request: bytes, query: DnsQuery, *, tcp: bool) -> bytes:

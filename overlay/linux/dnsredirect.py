@@ -32,13 +32,14 @@ from pyswarm.overlay.linux.nftmessages import (
     TABLE_FLAGS,
     TRANSPORT_HEADER,
     Message,
+    NatHook,
     TableSocket,
     compare,
     dnat,
     expression,
     name,
+    nat_chain,
     number,
-    output_nat_chain,
     packed,
     payload,
     protocol,
@@ -101,10 +102,10 @@ class DnsRedirect(NamedTuple):
         with self._entered():
             return with_high_descriptor(_bound_socket(kind))
 
-    def socket_to_network(self, kind: socket.SocketKind) -> socket.socket:
+    def socket_to_network(self, family: socket.AddressFamily, kind: socket.SocketKind) -> socket.socket:
         """Returns a new socket that reaches the container's networks as the container does. Raises OSError."""
         with self._entered():
-            return with_high_descriptor(socket.socket(socket.AF_INET, kind))
+            return with_high_descriptor(socket.socket(family, kind))
 
     def forget_earlier_flows(self, *, to_engine: bool) -> None:
         """Deletes the conntrack entries of the container's earlier UDP queries, so that clients that keep one
@@ -202,7 +203,7 @@ def _messages(udp_port: int, tcp_port: int) -> Iterator[Message]:
     """Yields the nftables messages that create the table which redirects DNS queries to these ports."""
     addr, port = addr_bytes(ENGINE_RESOLVER[0]), ENGINE_RESOLVER[1].to_bytes(2, "big")
     yield NEW_TABLE, CREATE, number(TABLE_FLAGS, _OWNER)
-    yield output_nat_chain(_CHAIN, _PRIORITY)
+    yield nat_chain(_CHAIN, NatHook.OUTPUT, _PRIORITY)
     for transport, new_port in ((socket.IPPROTO_UDP, udp_port), (socket.IPPROTO_TCP, tcp_port)):
         yield rule(
             _CHAIN,

@@ -5,6 +5,7 @@ need no translation, and can be reused for several containers. The numbers are t
 and ``NFTA_*``.
 """
 
+import enum
 import errno
 import socket
 from collections.abc import Iterable, Iterator, Sequence
@@ -23,7 +24,7 @@ _NEW_GENERATION, _GET_GENERATION = 0xA0F, 0xA10  # with the subsystem
 REGISTER = BE32.pack(1)
 VERDICT_REGISTER = BE32.pack(0)
 _EQUAL, DIFFERENT = BE32.pack(0), BE32.pack(1)
-_OUTPUT, _ACCEPT = BE32.pack(3), BE32.pack(1)
+_ACCEPT = BE32.pack(1)
 L4PROTO = 16  # NFT_META_*
 RANDOM = 1  # NFT_NG_*
 TABLE_FLAGS, CHAIN_NAME, RULE_CHAIN, SET_NAME = 2, 3, 2, 2
@@ -41,6 +42,15 @@ _SO_SNDBUFFORCE = 32
 
 Message = tuple[int, int, bytes]
 """Kind, flags, and attributes without the table's name."""
+
+
+class NatHook(enum.IntEnum):
+    """Where a NAT chain sees the first packet of each flow: of flows that arrive in the namespace, or of flows
+    that begin there.
+    """
+
+    PREROUTING = 0
+    OUTPUT = 3
 
 
 class TableSocket(NetfilterSocket):
@@ -148,11 +158,9 @@ def _elements(kind: int, flags: int, where: bytes, elements: Iterable[bytes]) ->
         yield kind, flags, where + attr(3 | NESTED, b"".join(listed[first : first + _ELEMENTS_AT_ONCE]))
 
 
-def output_nat_chain(chain: bytes, priority: int) -> Message:
-    """Returns the message that creates a NAT chain at the hook output. Such a chain sees the first packet of each
-    flow that begins in the namespace.
-    """
-    hook = attr(1, _OUTPUT) + attr(2, BE32.pack(priority & 0xFFFFFFFF))
+def nat_chain(chain: bytes, where: NatHook, priority: int) -> Message:
+    """Returns the message that creates a NAT chain."""
+    hook = attr(1, BE32.pack(where)) + attr(2, BE32.pack(priority & 0xFFFFFFFF))
     return NEW_CHAIN, CREATE, attr(3, chain) + attr(7, name("nat")) + attr(5, _ACCEPT) + attr(4 | NESTED, hook)
 
 

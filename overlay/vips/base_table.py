@@ -12,15 +12,15 @@ from pyswarm.overlay.linux import nftmessages as nft
 from pyswarm.overlay.linux.netfilter import BE64, NESTED, U32
 from pyswarm.overlay.linux.nftmessages import Message
 from pyswarm.overlay.linux.rtnetlink import attr
+from pyswarm.overlay.vips.base_chains import BASE_CHAINS, PRIORITY
 from pyswarm.overlay.vips.plan import COUNTER, REFUSE
 
 VIPS = nft.name("vips")
-_OUT, _REFUSE = nft.name("out"), nft.name(REFUSE)
-#: The priority of the nat chain. It runs before the engine's own rules, which do not know virtual IPs.
-_PRIORITY = -105
+_REFUSE = nft.name(REFUSE)
 _BALANCED_PROTOCOLS = (socket.IPPROTO_TCP, socket.IPPROTO_UDP, socket.IPPROTO_SCTP, socket.IPPROTO_ICMP)
-#: An anonymous set: the kernel chooses its name, and the rule refers to it by its id.
-_PROTOCOLS, _PROTOCOLS_ID = nft.name("__set%d"), 2
+#: An anonymous set: the kernel chooses its name, and a rule refers to it by its id. Each rule needs a set
+#: of its own.
+_PROTOCOLS, _FIRST_PROTOCOLS_ID = nft.name("__set%d"), 2
 #: The kernel requires an id for named sets too, but nothing refers to it.
 _NAMED_SET_ID = 1
 _MAX_TASKS = 65536
@@ -96,7 +96,7 @@ def _vips() -> Message:
     return _set(VIPS, _TYPE_IPADDR, _IPV4_BYTES, userdata, _map_to(_TYPE_VERDICT, 0), _NAMED_SET_ID)
 
 
-def _protocols() -> Iterator[Message]:
+def _protocols(set_id: int) -> Iterator[Message]:
     """Yields the netlink messages that create the anonymous set of load-balanced protocols: ``{ tcp, udp, sctp,
     icmp }``.
     """
@@ -105,9 +105,9 @@ def _protocols() -> Iterator[Message]:
     )
     flags = nft.number(_SET_FLAGS, _ANONYMOUS | _CONSTANT)
     size = attr(_SET_DESC | NESTED, nft.number(_SET_DESC_SIZE, len(_BALANCED_PROTOCOLS)))
-    yield _set(_PROTOCOLS, _TYPE_INET_PROTOCOL, 1, userdata, flags + size, _PROTOCOLS_ID)
+    yield _set(_PROTOCOLS, _TYPE_INET_PROTOCOL, 1, userdata, flags + size, set_id)
     elements = (nft.element(nft.value(nft.ELEMENT_KEY, bytes([protocol]))) for protocol in _BALANCED_PROTOCOLS)
-    yield from nft.put_elements(_PROTOCOLS, elements, nft.number(_ELEMENTS_SET_ID, _PROTOCOLS_ID))
+    yield from nft.put_elements(_PROTOCOLS, elements, nft.number(_ELEMENTS_SET_ID, set_id))
 
 
 def _counter() -> Message:
@@ -134,6 +134,21 @@ def _reject(kind: int, icmp_code: int = 0) -> bytes:
     return nft.expression("reject", nft.number(_REJECT_TYPE, kind) + attr(_REJECT_ICMP_CODE, bytes([icmp_code])))
 
 
+def _base_chains() -> Iterator[Message]:
+    """Yields the netlink messages that create the nat chains, each with the rule that looks up a virtual IP."""
+    for set_id, (chain, hook) in enumerate(BASE_CHAINS.items(), _FIRST_PROTOCOLS_ID):
+        yield nft.nat_chain(nft.name(chain), hook, PRIORITY)
+        yield from _protocols(set_id)
+        yield nft.rule(
+            nft.name(chain),
+            *_from_client(),
+            nft.protocol(),
+            _lookup(_PROTOCOLS, nft.number(nft.LOOKUP_SET_ID, set_id)),
+            nft.payload(nft.NETWORK_HEADER, offset=_IPV4_DADDR_OFFSET, size=_IPV4_BYTES),
+            _lookup(VIPS, attr(nft.LOOKUP_DREG, nft.VERDICT_REGISTER)),
+        )
+
+
 _NEW_TABLE = nft.NEW_TABLE, 0, nft.number(nft.TABLE_FLAGS, 0)
 BASE: tuple[Message, ...] = (
     _NEW_TABLE,  # or there might be no table to delete
@@ -141,16 +156,7 @@ BASE: tuple[Message, ...] = (
     _NEW_TABLE,
     _vips(),
     _counter(),
-    nft.output_nat_chain(_OUT, _PRIORITY),
-    *_protocols(),
-    nft.rule(
-        _OUT,
-        *_from_client(),
-        nft.protocol(),
-        _lookup(_PROTOCOLS, nft.number(nft.LOOKUP_SET_ID, _PROTOCOLS_ID)),
-        nft.payload(nft.NETWORK_HEADER, offset=_IPV4_DADDR_OFFSET, size=_IPV4_BYTES),
-        _lookup(VIPS, attr(nft.LOOKUP_DREG, nft.VERDICT_REGISTER)),
-    ),
+    *_base_chains(),
     (nft.NEW_CHAIN, nft.CREATE, attr(nft.CHAIN_NAME, _REFUSE)),
     nft.rule(_REFUSE, nft.protocol(), nft.compare(bytes([socket.IPPROTO_TCP])), _reject(_REJECT_TCP_RST)),
     nft.rule(_REFUSE, _reject(_REJECT_ICMP_UNREACH, _ICMP_PORT_UNREACHABLE)),

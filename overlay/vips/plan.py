@@ -3,8 +3,9 @@
 The rules:
 
 - Each container whose networks have virtual IPs has an nftables table in its own network namespace. For each new
-  connection that the container opens, the table turns a service's virtual IP into the address of a random ready
-  task. So the client's address stays unchanged, no proxy is involved, and a task can connect to its own service.
+  connection that the container opens or forwards, the table turns a service's virtual IP into the address of a
+  random ready task. So the client's address stays unchanged, no proxy is involved, and a task can connect to its
+  own service.
 - The virtual IP of a service without ready tasks refuses connections at once.
 - A table is loaded whole if it is missing or malformed, or if the kernel refuses a change. Otherwise it is changed
   only where it differs, each time in one transaction. So one more task costs the same, however many there are.
@@ -18,11 +19,12 @@ The table looks like this:
       map vips           virtual IP -> goto its chain, or refuse without ready tasks
       counter datagrams  flows other than TCP's that were routed to a task
       chain out          (nat, output) for TCP, UDP, SCTP and ICMP: ip daddr vmap @vips
+      chain forwarded    (nat, prerouting) the same rule, for clients behind the container
       chain refuse       reset or unreachable
       map t<hex>         one per virtual IP: its tasks' addresses, numbered from 0
       chain v<hex>       one per virtual IP: count all but TCP, then dnat to a random task
 
-It has only a nat chain, which the kernel consults for the first packet of a flow. A chain for all packets would
+It has only nat chains, which the kernel consults for the first packet of a flow. A chain for all packets would
 add 2 % to the time of each packet, whatever is in the chain.
 """
 
@@ -38,6 +40,7 @@ from pyswarm.overlay.etcd.model import EndpointEntry, EndpointKey, OverlayState
 from pyswarm.overlay.state.index import TermIndex
 from pyswarm.overlay.types.addresses import is_ipv4
 from pyswarm.overlay.types.flows import Flow
+from pyswarm.overlay.vips.base_chains import BASE_CHAINS, PRIORITY
 
 TABLE = "pswarm"
 COUNTER = "datagrams"
@@ -45,7 +48,7 @@ REFUSE = "refuse"
 #: Virtual IP -> the addresses of its ready tasks, in order.
 VipTable = Mapping[str, tuple[str, ...]]
 
-_HOOKS = {("out", "nat", -105)}
+_HOOKS = {(chain, "nat", PRIORITY) for chain in BASE_CHAINS}
 #: UDP and ICMP: flows without a connection.
 DATAGRAM_PROTOCOLS = (17, 1)
 
@@ -242,12 +245,13 @@ def _read_listing(objects: Iterable[Mapping[str, Any]]) -> _TableListing | None:
 
 def _table_of(listing: _TableListing) -> VipTable | None:
     """Returns the virtual IPs and their tasks in a listed table, or None if its chains, maps and counter are not
-    the expected ones. Removes the two fixed chains from ``listing``, and may raise for a malformed rule.
+    the expected ones. Removes the fixed chains from ``listing``, and may raise for a malformed rule.
     """
     mapped, chains, choices, hooks, counters = listing
     if counters != [COUNTER]:
         return None
-    if hooks != _HOOKS or [len(chains.pop(name, [])) for name in ("out", REFUSE)] != [1, 2]:
+    rule_counts = dict.fromkeys(BASE_CHAINS, 1) | {REFUSE: 2}
+    if hooks != _HOOKS or {name: len(chains.pop(name, [])) for name in rule_counts} != rule_counts:
         return None
     with_tasks = {vip: chain for vip, chain in mapped.items() if chain != REFUSE}
     if set(with_tasks.values()) != set(chains) or any(with_tasks[vip] != chain_of(vip) for vip in with_tasks):

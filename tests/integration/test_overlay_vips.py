@@ -53,6 +53,24 @@ def test_a_table_that_cannot_be_loaded_is_recorded_as_a_failure(
     assert (failing.failed_object.id, "none of the container's addresses" in failing.error) == ("t1", True)
 
 
+def test_a_client_behind_the_container_reaches_its_virtual_ips(container: Container) -> None:
+    namespace = Namespace.of_process(container.pid, ADDRS)
+    client = Container(addrs=())
+    try:
+        tunnel = f"ip link add tunnel up type veth peer name tunnel netns {client.pid}"
+        assert container.start("sh", "-ec", f"{tunnel}; ip addr add 192.0.2.1/24 dev tunnel").wait() == 0
+        route = "ip addr add 192.0.2.2/24 dev tunnel; ip link set tunnel up; ip route add default via 192.0.2.1"
+        assert client.start("sh", "-ec", route).wait() == 0
+        bring(namespace, {VIP: ()}, None)
+        with pytest.raises(ConnectionRefusedError):
+            client.connect(VIP)
+        bring(namespace, {VIP: ADDRS[:1]}, {VIP: ()})
+        with container.server(ADDRS[0]):
+            assert client.connect(VIP) == ADDRS[0]
+    finally:
+        client.end()
+
+
 async def test_more_containers_than_fit_into_a_batch_are_loaded(
     container: Container, monkeypatch: pytest.MonkeyPatch
 ) -> None:

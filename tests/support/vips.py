@@ -20,10 +20,10 @@ VIP = "10.9.0.250"
 
 
 class Container:
-    """A process in a network namespace of its own, which has two addresses."""
+    """A process in a network namespace of its own, which has the addresses ``addrs``."""
 
-    def __init__(self) -> None:
-        setup = "ip link set lo up; " + "".join(f"ip addr add {addr}/24 dev lo; " for addr in ADDRS)
+    def __init__(self, addrs: tuple[str, ...] = ADDRS) -> None:
+        setup = "ip link set lo up; " + "".join(f"ip addr add {addr}/24 dev lo; " for addr in addrs)
         self._process = subprocess.Popen(
             ["unshare", "-n", "sh", "-c", f"{setup} echo ready; exec sleep 600"], stdout=subprocess.PIPE, text=True
         )

@@ -78,7 +78,7 @@ def test_no_query_is_sent_from_the_namespace_of_a_socket_that_has_got_the_number
 
         monkeypatch.setattr(fcntl, "ioctl", namespace_of_another_socket)
         with pytest.raises(OSError, match="DNS sockets are closed"):
-            DnsRedirect(table, udp, tcp).socket_to_network(socket.SOCK_DGRAM)
+            DnsRedirect(table, udp, tcp).socket_to_network(socket.AF_INET, socket.SOCK_DGRAM)
 
 
 @pytest.mark.parametrize("turns", range(1, 6))

@@ -1,11 +1,12 @@
 """The resolver on real sockets of the loopback device, with a name server of the host."""
 
 import asyncio
+import errno
 import socket
 import struct
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import ExitStack, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -48,6 +49,7 @@ class HostServer(asyncio.DatagramProtocol):
 
     def __init__(self) -> None:
         self.silent = False
+        self.delay_s = 0.0
         self.asked: list[str] = []
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -68,7 +70,7 @@ class HostServer(asyncio.DatagramProtocol):
         if not self.silent:
             forged = bytes([reply[0] ^ 255]) + reply[1:-1] + b"\x07"
             self.transport.sendto(forged, addr)  # type: ignore[attr-defined]
-            self.transport.sendto(reply, addr)  # type: ignore[attr-defined]
+            asyncio.get_running_loop().call_later(self.delay_s, self.transport.sendto, reply, addr)  # type: ignore[attr-defined]
 
     async def connected(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         (size,) = struct.unpack("!H", await reader.readexactly(2))
@@ -221,8 +223,48 @@ async def test_without_name_servers_a_lookup_fails_at_once(bench: Bench) -> None
 async def test_a_silent_name_server_is_skipped(bench: Bench) -> None:
     bench.servers.insert(0, ("127.0.0.1", 9))
     assert addrs(await bench.ask("example.com")) == ["192.0.2.1"]
-    bench.host.silent, bench.upstream.try_s = True, 0.3
+    bench.host.silent, bench.upstream.timeout_s = True, 0.3
     assert (await bench.ask("example.com")).header.rcode == 2
+
+
+@contextmanager
+def silent_server() -> Iterator[Server]:
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
+        sock.bind(("127.0.0.1", 0))
+        yield sock.getsockname()
+
+
+async def test_an_answer_that_takes_three_seconds_arrives_although_the_next_server_is_asked(bench: Bench) -> None:
+    bench.host.delay_s = 3.0
+    with silent_server() as second:
+        bench.servers.append(second)
+        assert addrs(await bench.ask("example.com")) == ["192.0.2.1"]
+
+
+async def test_the_next_server_is_asked_before_a_dead_server_times_out(bench: Bench) -> None:
+    bench.upstream.timeout_s, bench.upstream.next_after_s = 60.0, 0.05
+    with silent_server() as first:
+        bench.servers.insert(0, first)
+        assert addrs(await bench.ask("example.com")) == ["192.0.2.1"]
+
+
+@pytest.mark.parametrize("is_reachable", [True, False])
+async def test_a_containers_own_server_is_asked_from_the_host_only_if_the_container_cannot_reach_it(
+    bench: Bench, is_reachable: bool
+) -> None:
+    sockets = []
+
+    async def in_container(family: socket.AddressFamily, kind: socket.SocketKind) -> socket.socket:
+        sockets.append(kind)
+        if not is_reachable:
+            raise OSError(errno.ENETUNREACH, "Network is unreachable")
+        return socket.socket(family, kind)
+
+    own_addr, bench.upstream.port = bench.servers.pop()
+    bench.resolver.sockets_in = {"own": in_container}.get
+    bench.resolver.set_client("own", [STRANGER], ["n1"], [own_addr])
+    assert addrs(await bench.ask("example.com", source=STRANGER)) == ["192.0.2.1"]
+    assert (sockets, bench.host.asked) == ([socket.SOCK_DGRAM], ["example.com."])
 
 
 @pytest.mark.parametrize("bench", [2.0], indirect=True)
@@ -268,7 +310,7 @@ async def test_before_the_first_state_a_name_of_the_cluster_gets_a_temporary_err
 
 async def test_a_container_with_too_many_questions_does_not_block_others(bench: Bench) -> None:
     bench.host.silent = True
-    bench.upstream.try_s = 60.0
+    bench.upstream.timeout_s = 60.0
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
         sock.bind((CLIENT, 0))
         for _ in range(MAX_OPEN_EACH + 20):

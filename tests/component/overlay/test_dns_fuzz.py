@@ -64,7 +64,7 @@ async def still_answers(bench: Bench) -> None:
 
 async def test_the_resolver_still_answers_after_thousands_of_malformed_questions(bench: Bench) -> None:
     bench.host.silent = True
-    bench.upstream.try_s = 0.05
+    bench.upstream.timeout_s = 0.05
     rng = random.Random(53)
     tasks = len(asyncio.all_tasks())
     tracemalloc.start()
@@ -88,7 +88,7 @@ async def test_the_resolver_still_answers_after_thousands_of_malformed_questions
 
 async def test_a_wrong_length_over_tcp_affects_only_that_connection(bench: Bench) -> None:
     bench.host.silent = True
-    bench.upstream.try_s = 0.05
+    bench.upstream.timeout_s = 0.05
     rng = random.Random(54)
     tasks = len(asyncio.all_tasks())
     for packet in mutants(rng, 200):

@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 
 from pyswarm.overlay.etcd.model import EndpointEntry, OverlayState, ServiceEntry, ServiceNetwork
 from pyswarm.overlay.types.flows import Flow
+from pyswarm.overlay.vips.base_chains import base_chains
 from pyswarm.overlay.vips.plan import (
     ReadyTasks,
     VipAction,
@@ -181,6 +182,8 @@ def listing(**changes: Any) -> list[dict[str, Any]]:
         "tasks": {"map": {"name": "t0a0001fa", "elem": [[0, TASK]]}},
         "counter": {"counter": {"name": "datagrams"}},
         "out": {"chain": {"name": "out", "type": "nat", "hook": "output", "prio": -105}},
+        "forwarded": {"chain": {"name": "forwarded", "type": "nat", "hook": "prerouting", "prio": -105}},
+        "rule0": {"rule": {"chain": "forwarded", "expr": [{}, {}]}},
         "refuse": {"chain": {"name": "refuse"}},
         "chain": {"chain": {"name": "v0a0001fa"}},
         "rule1": {"rule": {"chain": "out", "expr": [{}, {}]}},
@@ -192,11 +195,21 @@ def listing(**changes: Any) -> list[dict[str, Any]]:
     return [item for item in (objects | changes).values() if item is not None]
 
 
+@pytest.mark.parametrize(
+    ("release", "chains"),
+    [("5.4.0-216-generic", ["out"]), ("5.10.0-28-amd64", ["out", "forwarded"]), ("6.1", ["out", "forwarded"])],
+)
+def test_only_kernels_that_can_reject_forwarded_packets_get_their_chain(release: str, chains: list[str]) -> None:
+    assert list(base_chains(release)) == chains
+
+
 def test_the_table_of_virtual_ips_is_parsed() -> None:
     assert parse(listing()) == {VIP: (TASK,), "10.0.1.248": ()}
 
 
-@pytest.mark.parametrize("name", ["vips", "counter", "out", "rule1", "rule2", "rule3", "count", "dnat", "tasks"])
+@pytest.mark.parametrize(
+    "name", ["vips", "counter", "out", "forwarded", "rule0", "rule1", "rule2", "rule3", "count", "dnat", "tasks"]
+)
 def test_a_table_with_a_missing_part_is_not_ours(name: str) -> None:
     assert parse(listing(**{name: None})) is None
 

@@ -1,0 +1,50 @@
+"""Decides from where the name servers in a container's option ``dns`` are asked. Pure.
+
+- A server is asked from the container's network namespace, as Docker Engine does. So it may be on the container's
+  loopback device, on one of its networks, or behind its VPN.
+- A server that the container cannot reach is then asked from the host. That serves containers on internal
+  networks, and files that name a server on the host's loopback device.
+- A server on one of the container's overlay networks is never asked from the host. All hosts have the same address
+  on such a network, so the response would not leave the server's own host.
+- An address at which the container reaches pyswarm's resolver is asked only from the host, or the query would go
+  round in a circle.
+"""
+
+import ipaddress
+from collections.abc import Sequence
+
+from pyswarm.common.types import NetworkTransport
+from pyswarm.overlay.dns.upstream import TIMEOUT_S, ContainerServer, NewSocket
+from pyswarm.overlay.etcd.model import NetworkEntry
+from pyswarm.overlay.linux.dnsredirect import ENGINE_RESOLVER
+from pyswarm.overlay.types.network import RESOLVER_ADDR
+
+#: When a server that is silent towards the container is asked from the host. The answer should arrive before the
+#: next server is asked.
+HOST_AFTER_S = 1.0
+
+
+def way_to(addr: str, networks: Sequence[NetworkEntry], in_container: NewSocket | None) -> ContainerServer:
+    """Returns from where the server ``addr`` is asked for a container that is on these overlay ``networks``."""
+    if addr in (ENGINE_RESOLVER[0], RESOLVER_ADDR) or any(addr == network.gateway for network in networks):
+        return ContainerServer(addr)
+    if _network_of(addr, networks) is not None:
+        return ContainerServer(addr, in_container)
+    # On the loopback device, the kernel refuses a query at once if nothing listens. So a silent server is slow,
+    # and the host's server of that address is another program.
+    is_loopback = ipaddress.ip_address(addr).is_loopback
+    return ContainerServer(addr, in_container, TIMEOUT_S if is_loopback else HOST_AFTER_S)
+
+
+def is_encrypted(addr: str, networks: Sequence[NetworkEntry]) -> bool:
+    """Returns whether the server ``addr`` is a container on an encrypted network among ``networks``."""
+    network = _network_of(addr, networks)
+    return network is not None and network.transport is NetworkTransport.ENCRYPTED
+
+
+def _network_of(addr: str, networks: Sequence[NetworkEntry]) -> NetworkEntry | None:
+    """Returns the network on which ``addr`` is a container's address. A network's gateway is the host itself."""
+    for network in networks:
+        if addr != network.gateway and ipaddress.ip_address(addr) in ipaddress.ip_network(network.subnet):
+            return network
+    return None
