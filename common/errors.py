@@ -158,6 +158,12 @@ class InUse(PyswarmError):
     code = "in_use"
 
 
+class StillStopping(InUse):
+    """Raised if a network cannot be removed yet, only because its last tasks are still stopping."""
+
+    code = "still_stopping"
+
+
 class VolumeInUse(InUse):
     """Raised if a volume cannot be removed or changed because it is in use, for example by a container. Docker
     answers 409 here.
@@ -298,6 +304,7 @@ _BY_CODE: dict[str, type[PyswarmError]] = {
         ManagerUnreachable,
         WrongMembership,
         InUse,
+        StillStopping,
         VolumeInUse,
         UpdateOutOfSequence,
         SwarmLocked,

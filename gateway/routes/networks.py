@@ -25,8 +25,10 @@ from pyswarm.common.errors import (
     NotFound,
     PermissionDenied,
     PyswarmError,
+    StillStopping,
     Unavailable,
 )
+from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import ENGINE_NETWORKS, Network, NetworkSpec, Node, Task
 from pyswarm.gateway.auth.rights import USER, may_use_engine
 from pyswarm.gateway.backend import ASKED, BACKEND, Backend, Route, flag, json_response
@@ -321,8 +323,28 @@ async def remove(request: web.Request) -> web.StreamResponse:
         _require_known(request)
         await _refuse_bridge(backend, request.match_info["ref"])
         return await backend.forward(request)
-    await control.remove_network(network.id)
+    await _remove_after_its_tasks(control, network.id, backend.clock)
     return web.Response(status=204)
+
+
+async def _remove_after_its_tasks(control: ControlClient, network_id: str, clock: Clock) -> None:
+    """Removes a cluster network, and waits for its stopping tasks for as long as their grace periods allow. Each
+    call to the leader waits only for a short time, and the first call's wait serves as a margin.
+    """
+    deadline_s = None
+    while True:
+        try:
+            return await control.remove_network(network_id)
+        except StillStopping:
+            if deadline_s is None:
+                timeouts_s = [
+                    task.stop_timeout_s
+                    for task in await control.list_tasks()
+                    if any(attachment.network_id == network_id for attachment in task.networks)
+                ]
+                deadline_s = clock.monotonic() + max(timeouts_s, default=0.0)
+            elif clock.monotonic() >= deadline_s:
+                raise
 
 
 def _require_known(request: web.Request) -> None:

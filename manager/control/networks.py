@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from pyswarm.common.errors import AlreadyExists, InUse
+from pyswarm.common.errors import AlreadyExists, InUse, StillStopping
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
@@ -22,7 +22,8 @@ from pyswarm.manager.resources.allocator.transports import require_support
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
-#: How long the removal of a network waits for tasks that are stopping. It is twice Docker's grace period.
+#: How long one call to remove a network waits for tasks that are stopping. The gateway repeats the call for tasks
+#: with a longer grace period.
 STOPPING_TIMEOUT_S = 20.0
 STOPPING_POLL_S = 0.25
 #: How many services or containers an error names.
@@ -64,7 +65,8 @@ class NetworkControl:
     @handles(calls.REMOVE_NETWORK)
     async def remove(self, request: pb.RemoveRequest, context: HandlerContext) -> pb.Empty:
         """Removes a network that no service uses. Waits a limited time for tasks that still have addresses in it,
-        as scripts remove a service and its network one right after the other. Raises InUse if a task is left then.
+        as scripts remove a service and its network one right after the other. Raises InUse if a task is left then,
+        or its subclass StillStopping if it is worth waiting longer.
         """
         deadline_s = self._clock.monotonic() + min(STOPPING_TIMEOUT_S, context.timeout_s - COMMIT_RESERVE_S)
         containers_deadline_s = self._clock.monotonic() + REMOVED_TIMEOUT_S
@@ -72,14 +74,15 @@ class NetworkControl:
 
         def build(tx: Transaction) -> None:
             network = _removable(tx.view, request.ref)
-            user = _any_task_in(callers_view(tx.view), network)
+            users = callers_view(tx.view).tasks.by_network(network.id)
+            user = min(users, key=lambda task: _is_stopping(tx.view, task), default=None)
             if user is not None and user.is_attachment:
                 raise InUse(f"network {network.spec.name} is in use by {_containers_in(tx.view, network)}")
             if user is not None:
-                raise InUse(
+                raise (StillStopping if _is_stopping(tx.view, user) else InUse)(
                     f"network {network.spec.name} is in use by task {user.name} ({_state_in_words(tx.view, user)})"
                 )
-            if _any_task_in(tx.view, network) is not None:
+            if tx.view.tasks.by_network(network.id):
                 raise InUse(f"network {network.spec.name} is in use outside its stack")
             tx.delete(network)
 
@@ -118,8 +121,11 @@ def _uses_network(service: Service, network: Network) -> bool:
     return any(attachment.target == network.id for attachment in service.spec.task_template.networks)
 
 
-def _any_task_in(view: View, network: Network) -> Task | None:
-    return next(iter(view.tasks.by_network(network.id)), None)
+def _is_stopping(view: View, task: Task) -> bool:
+    """Returns whether a service's task has been told to stop, and its node can still carry that out."""
+    node = view.nodes.get(task.node_id)
+    is_down = node is not None and node.status.state is NodeState.DOWN
+    return task.desired_state.rank > TaskState.RUNNING.rank and not task.is_attachment and not is_down
 
 
 def _containers_in(view: View, network: Network) -> str:
@@ -148,4 +154,4 @@ def _state_in_words(view: View, task: Task) -> str:
     node = view.nodes.get(task.node_id)
     if node is not None and node.status.state is NodeState.DOWN:
         return f"its node {node.description.hostname} is down"
-    return "still stopping" if task.desired_state.rank > TaskState.RUNNING.rank else task.status.state.value
+    return "still stopping" if _is_stopping(view, task) else task.status.state.value

@@ -25,6 +25,8 @@ _COLUMNS = {
     "ID": "NETWORK ID", "Name": "NAME", "Driver": "DRIVER", "Scope": "SCOPE", "CreatedAt": "CREATED AT",
     "IPv6": "IPV6", "Internal": "INTERNAL", "Labels": "LABELS",
 }  # fmt: skip
+#: The daemon answers once the network's last tasks have stopped, and limits that wait by their grace periods.
+_REMOVE_TIMEOUT_S = 24 * 3600.0
 
 
 def _auxiliary(given: tuple[str, ...]) -> Iterator[tuple[str, dict[str, str]]]:
@@ -182,6 +184,7 @@ def inspect(client: Client, networks: tuple[str, ...], form: str | None, verbose
 @pass_client
 def rm(client: Client, networks: tuple[str, ...], force: bool) -> None:
     """Remove one or more networks."""
+    client = client.another(_REMOVE_TIMEOUT_S)
 
     def remove(ref: str) -> None:
         try:

@@ -8,6 +8,10 @@ import pytest
 from msgspec.structs import replace
 from support.requests import SPEC, Api
 
+from pyswarm.common.errors import StillStopping
+from pyswarm.common.types import Task, TaskNetwork
+from pyswarm.manager.control.networks import STOPPING_TIMEOUT_S
+
 
 @pytest.fixture
 def swarm(manager_api: Api) -> Api:
@@ -74,6 +78,27 @@ def bridge(name: str, made: str = "2026-05-01T12:00:00.123456789Z", **labels: st
         "Scope": "local",
         "Labels": labels,
     }
+
+
+@pytest.mark.parametrize(("stop_s", "status"), [(95, 204), (1000, 400)])
+async def test_removing_a_network_outlasts_the_grace_period_of_its_tasks(
+    swarm: Api, monkeypatch: pytest.MonkeyPatch, stop_s: float, status: int
+) -> None:
+    network_id = (await swarm("POST", "/networks/create", {"Name": "app", "Driver": "overlay"}))[1]["Id"]
+    task = Task(id="t1", networks=(TaskNetwork(network_id=network_id),), stop_grace_ns=90 * 10**9)
+    swarm.rig.control.tasks[task.id] = task
+    waited_s = 0.0
+
+    async def remove_as_the_leader(_ref: str) -> None:
+        nonlocal waited_s
+        waited_s += STOPPING_TIMEOUT_S
+        if waited_s < stop_s:
+            raise StillStopping("network app is in use by task web.1 (still stopping)")
+
+    monkeypatch.setattr(swarm.rig.control, "remove_network", remove_as_the_leader)
+    monkeypatch.setattr(swarm.rig.backend.clock, "monotonic", lambda: waited_s)
+    assert (await swarm("DELETE", "/networks/app"))[0] == status
+    assert 90 <= waited_s <= 90 + 2 * STOPPING_TIMEOUT_S
 
 
 async def test_pruning_removes_networks_that_no_service_uses(swarm: Api, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -12,6 +12,7 @@ from pyswarm.common.errors import (
     AlreadyExists,
     InUse,
     InvalidArgument,
+    StillStopping,
 )
 from pyswarm.common.ids import new_id
 from pyswarm.common.types import (
@@ -100,6 +101,28 @@ async def test_removing_a_network_waits_for_tasks_that_are_stopping(cluster: Tes
     assert not removal.done()
     await cluster.store.update(lambda tx: tx.delete(task))
     await removal
+
+
+@pytest.mark.parametrize(
+    ("desired", "error"), [([TaskState.REMOVE], StillStopping), ([TaskState.REMOVE, TaskState.RUNNING], InUse)]
+)
+async def test_the_error_of_a_removal_says_whether_waiting_helps(
+    cluster: TestCluster, monkeypatch: pytest.MonkeyPatch, desired: list[TaskState], error: type[InUse]
+) -> None:
+    monkeypatch.setattr("pyswarm.manager.control.networks.STOPPING_TIMEOUT_S", 0.0)
+    client = cluster.client()
+    app = await client.create_network(NetworkSpec(name="app"))
+    for slot, state in enumerate(desired, start=2):
+        network = TaskNetwork(network_id=app.id, addr=f"{app.subnet.rpartition('.')[0]}.{slot}/24")
+        status = TaskStatus(state=TaskState.RUNNING)
+        task = Task(
+            id=new_id(), service_name="web", slot=slot, status=status, desired_state=state, networks=(network,)
+        )
+        await put_task(cluster, task)
+    with pytest.raises(InUse) as caught:
+        await client.remove_network("app")
+    assert type(caught.value) is error
+    await cluster.store.update(lambda tx: [tx.delete(task) for task in list(tx.view.tasks.values())])
 
 
 async def test_a_new_service_waits_for_the_name_of_a_container_that_is_being_removed(
