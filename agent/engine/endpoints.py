@@ -5,6 +5,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from pyswarm.agent.engine.api import Attachment
+from pyswarm.common.network.interfaces import EGRESS_KEY, INTERFACE_OPTION, interface_names
 from pyswarm.common.types import ENGINE_NETWORKS, PortConfig, Task
 from pyswarm.common.types.container import DNSConfig
 from pyswarm.overlay.api import name_servers
@@ -38,12 +39,20 @@ def endpoint(attachment: Attachment, api: tuple[int, int]) -> dict[str, Any]:
 
 def endpoints(attachments: Sequence[Attachment], api: tuple[int, int], *, egress: bool) -> dict[str, Any]:
     """Returns the ``EndpointsConfig`` for creating a container, by network name. It has all of the container's
-    networks, or only the first if the API version accepts only one.
+    networks, or only the first if the API version accepts only one. With all networks, it also names their
+    interfaces.
     """
     if api < MAC_API:
         attachments, egress = attachments[:1], False
     found = {attachment.network.name: endpoint(attachment, api) for attachment in attachments}
-    return {**found, EGRESS: {}} if egress and found else found
+    if egress and found:
+        found[EGRESS] = {}
+    if found and api >= MAC_API:
+        options = {attachment.network.name: attachment.options for attachment in attachments}
+        for network, name in interface_names(options, egress=egress).items():
+            settings = found[EGRESS if network == EGRESS_KEY else network]
+            settings["DriverOpts"] = {**settings.get("DriverOpts", {}), INTERFACE_OPTION: name}
+    return found
 
 
 def port_bindings(task: Task) -> dict[str, list[dict[str, str]]]:

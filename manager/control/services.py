@@ -29,6 +29,7 @@ from pyswarm.manager.access.users.domains import require_own_domains
 from pyswarm.manager.access.users.volumes import require_no_adoption
 from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.handler_table import HandlerContext, handles
+from pyswarm.manager.control.interface_notices import interface_warnings
 from pyswarm.manager.control.nodes import require_version
 from pyswarm.manager.control.order import in_order_of
 from pyswarm.manager.control.replies import object_reply
@@ -385,6 +386,7 @@ class ServiceChanges:
         warnings += [*cluster_checks.warnings(view, built.spec), *service_label_warnings(built.spec)]
         warnings += domain_warnings(view, built, before)
         warnings += port_warnings(built, before)
+        warnings += interface_warnings(view, built, before)
         if before is not None:
             warnings += loss_warnings(self._store.view, view, before)
             warnings += ignored_address_warnings(built.spec, before.spec)

@@ -100,10 +100,9 @@ KEYS: dict[str, dict[str, KeySupport]] = {
         "devices": ADAPTED,
     },
     "services.*.networks.*": {
-        **_all(APPLIED, "aliases driver_opts ipv4_address"),
+        **_all(APPLIED, "aliases driver_opts interface_name ipv4_address"),
         "gw_priority": _ONE_GATEWAY,
         "priority": _ONE_GATEWAY,
-        "interface_name": KeySupport("ignored", "the engine names a task's interfaces"),
         "ipv6_address": _IPV4_ONLY,
         "link_local_ips": KeySupport("ignored", "a task has one address on each network"),
         "mac_address": _MAC_ADDRESS,

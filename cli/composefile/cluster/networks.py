@@ -8,6 +8,7 @@ from pyswarm.cli.composefile.stack.support import NETWORK_OPTIONS
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.composefile.syntax.value import InvalidValue
 from pyswarm.common.docker.object_names import check_alias, check_network_name
+from pyswarm.common.network.interfaces import INTERFACE_OPTION
 
 #: The option of a bridge network that names the address on which ports are published, unless a port names its own.
 BINDING_OPTION = "com.docker.network.bridge.host_binding_ipv4"
@@ -113,8 +114,8 @@ def attachments(
     """Returns the aliases and driver options of the service ``name`` on each of its networks, by the network's
     name in the Compose file.
 
-    Its ``container_name`` and the ``further_aliases``, which are by network too, become aliases. Raises
-    InvalidValue.
+    Its ``container_name`` and the ``further_aliases``, which are by network too, become aliases, and an
+    ``interface_name`` becomes a driver option. Raises InvalidValue.
     """
     service, found = services[name], {}
     for key, settings in service.get("networks", {}).items():
@@ -126,4 +127,6 @@ def attachments(
         for alias in (name, *aliases):
             check_at(check_alias, alias, "services", name, "networks", key, "aliases")
         found[key] = {**picked(given, ("driver_opts",)), "aliases": sorted(set(aliases) - {name})}
+        if interface := given.get("interface_name"):
+            found[key]["driver_opts"] = {**given.get("driver_opts", {}), INTERFACE_OPTION: interface}
     return found

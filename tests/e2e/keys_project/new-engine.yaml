@@ -9,3 +9,4 @@ services:
     networks:
       closed:
         driver_opts: {com.docker.network.endpoint.sysctls: net.ipv4.conf.IFNAME.log_martians=1}
+        interface_name: eth7

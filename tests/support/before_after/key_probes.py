@@ -215,6 +215,7 @@ PROBES: dict[str, list[KeyProbe]] = {
         ],
         ipv4_address=("back", "address", "172.30.91.1"),
         driver_opts=("back", "logs martians", "yes", "new engine"),
+        interface_name=("back", "has eth7", "yes", "new engine"),
     ),
     **_table(
         f"{_SERVICE}ports.*.",

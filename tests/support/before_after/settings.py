@@ -152,4 +152,5 @@ def _network(process: Path, container: Container) -> Iterator[tuple[str, str]]:
         )
     for name, value in sysctls.items():
         yield f"sysctl {name}", value
+    yield "has eth7", "yes" if " eth7:" in (process / "net/dev").read_text() else "no"
     yield "logs martians", "yes" if logs_martians else "no"

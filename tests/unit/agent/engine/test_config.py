@@ -85,7 +85,10 @@ def test_a_container_is_created_on_as_many_networks_as_the_api_version_allows() 
     assert old["NetworkingConfig"]["EndpointsConfig"] == {"app": {"IPAMConfig": {"IPv4Address": "10.77.1.5"}}}
     new = container_config(a_task("n1"), attachments, (1, 44))
     assert new["HostConfig"]["NetworkMode"] == "app"
-    assert new["NetworkingConfig"]["EndpointsConfig"] == {
+    endpoints = new["NetworkingConfig"]["EndpointsConfig"]
+    for settings in endpoints.values():
+        del settings["DriverOpts"]
+    assert endpoints == {
         "app": {"IPAMConfig": {"IPv4Address": "10.77.1.5"}, "MacAddress": "02:42:0a:4d:01:05"},
         "back": {"IPAMConfig": {"IPv4Address": "10.77.2.6"}},
         "docker_gwbridge": {},
@@ -93,6 +96,19 @@ def test_a_container_is_created_on_as_many_networks_as_the_api_version_allows() 
     shut_in = container_config(a_task("n1"), attachments, (1, 44), egress=False)
     assert set(shut_in["NetworkingConfig"]["EndpointsConfig"]) == {"app", "back"}
     assert "NetworkingConfig" not in container_config(a_task("n1"), [], (1, 44))
+
+
+def test_an_engine_that_would_choose_a_random_order_gets_the_names_of_the_interfaces() -> None:
+    attachments = [
+        Attachment(local(a_network("web")), "10.77.1.5", options={"a": "b"}),
+        Attachment(local(a_network("back")), "10.77.2.6"),
+    ]
+    endpoints = container_config(a_task("n1"), attachments, (1, 46))["NetworkingConfig"]["EndpointsConfig"]
+    assert {network: settings["DriverOpts"] for network, settings in endpoints.items()} == {
+        "docker_gwbridge": {"com.docker.network.endpoint.ifname": "eth0"},
+        "back": {"com.docker.network.endpoint.ifname": "eth1"},
+        "web": {"com.docker.network.endpoint.ifname": "eth2", "a": "b"},
+    }
 
 
 def test_the_engine_publishes_only_the_ports_of_mode_host() -> None:

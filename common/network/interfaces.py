@@ -1,0 +1,27 @@
+"""Names the network interfaces of a task's container. Pure.
+
+Docker Engines before 28 ignore these names, and choose the same names unless the user has given any. Later engines
+would choose a random order at each start.
+"""
+
+import itertools
+from collections.abc import Mapping
+
+#: The driver option of an attachment that names its interface.
+INTERFACE_OPTION = "com.docker.network.endpoint.ifname"
+#: The first major version of Docker Engine that applies that option.
+FIRST_NAMING_ENGINE = 28
+#: The key of the egress network in the result of `interface_names`.
+EGRESS_KEY = ""
+
+
+def interface_names(options: Mapping[str, Mapping[str, str]], *, egress: bool) -> dict[str, str]:
+    """Returns the interface on each network. ``options`` has the attachments' driver options by network name.
+
+    The user's own names stay. The egress network gets the first free name of ``eth0``, ``eth1`` and so on, and the
+    other networks follow in alphabetical order.
+    """
+    own = {network: name for network, given in options.items() if (name := given.get(INTERFACE_OPTION))}
+    free = (name for number in itertools.count() if (name := f"eth{number}") not in own.values())
+    networks = [EGRESS_KEY, *sorted(options)] if egress else sorted(options)
+    return {network: own.get(network) or next(free) for network in networks}
