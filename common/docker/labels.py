@@ -30,6 +30,9 @@ RESTORE_LABEL = "com.pyswarm.restore"
 MOVE_LABEL = "com.pyswarm.move"
 #: On each service that ``compose up`` has made, with the project's name.
 PROJECT_LABEL = "pyswarm.compose.project"
+#: On a service, as ``true`` or ``false``: whether the tasks of its stack reach its starting tasks while it has no
+#: healthy task. The default is true for a service of a Compose project.
+REACH_STARTING_LABEL = "pyswarm.network.reach-starting"
 #: With the name of a project that has moved in from Docker Compose: on the config that records how, on the
 #: services that a client has made by that record, and on networks that the move has created.
 MOVED_IN_LABEL = "pyswarm.compose.moved-in"

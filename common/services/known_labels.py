@@ -25,6 +25,7 @@ from pyswarm.common.docker.labels import (
     PORTS_ALLOW_LABEL,
     PROTECTION_LABELS,
     PUBLIC_ADDR_LABEL,
+    REACH_STARTING_LABEL,
     REBOOT_LABEL,
     SCHEDULE_LABELS,
     SSH_LABEL,
@@ -47,7 +48,7 @@ _OF_CONTAINERS = (
 #: The labels that have an effect, by the kind of object. Labels that pyswarm sets itself, and the
 #: ``pyswarm.path.*`` labels of Compose files, are not listed.
 KNOWN_LABELS: Final[dict[str, tuple[str, ...]]] = {
-    "service": (*_OF_CONTAINERS, *SCHEDULE_LABELS, PREFER_LOCAL_LABEL),
+    "service": (*_OF_CONTAINERS, *SCHEDULE_LABELS, PREFER_LOCAL_LABEL, REACH_STARTING_LABEL),
     "container": _OF_CONTAINERS,
     "volume": tuple(setting.label for setting in SETTINGS),
     "node": (DNS_LABEL, PROXY_LABEL, PUBLIC_ADDR_LABEL, REBOOT_LABEL, SSH_LABEL),

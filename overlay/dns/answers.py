@@ -23,6 +23,7 @@ import msgspec
 from pyswarm.common.types import NetworkTransport
 from pyswarm.overlay.etcd.model import EndpointEntry, EndpointKey, OverlayState, ServiceEntry, endpoint_name
 from pyswarm.overlay.state.index import TermIndex
+from pyswarm.overlay.state.peers import PeerAddrs, stack_of, starting_peers
 
 A, PTR, MX, AAAA, ANY = 1, 12, 15, 28, 255
 NOERROR, NXDOMAIN = 0, 3
@@ -107,8 +108,9 @@ class ClusterNames:
         self._state = _NOTHING
         self._endpoints = TermIndex[EndpointKey, EndpointEntry, str](_endpoint_names)
         self._services = TermIndex[str, ServiceEntry, str](_service_names)
-        # Caches the results of `_ranked` for the current state, by name and the client's isolated stack.
-        self._cache: dict[tuple[str, str], dict[_Rank, _Records]] = {}
+        # Caches the results of `_ranked` for the current state, by its arguments.
+        self._cache: dict[tuple[str, str, str | None], dict[_Rank, _Records]] = {}
+        self._peers: dict[str, PeerAddrs] = {}  # by stack
         self._subnets: list[ipaddress.IPv4Network | ipaddress.IPv6Network] = []
         self._network_ids: dict[str, set[str]] = {}  # by network name in lower case
         self._ranks: dict[str, int] = {}  # by network id
@@ -121,6 +123,7 @@ class ClusterNames:
         before, self._state = self._state, state
         self._endpoints.follow(state.endpoints)
         self._services.follow(state.services)
+        self._peers = starting_peers(state)
         if state.networks != before.networks:
             # Encrypted networks come first, then the order in which Docker searches a container's networks.
             networks = sorted(
@@ -134,30 +137,33 @@ class ClusterNames:
                 self._network_ids.setdefault(network.name.lower(), set()).add(network.network_id)
         self._cache.clear()
 
-    def _ranked(self, name: str, client_stack: str = "") -> dict[_Rank, _Records]:
+    def _ranked(self, name: str, client_stack: str = "", peers_of: str | None = None) -> dict[_Rank, _Records]:
         """Returns the addresses of the services and containers that have the DNS name ``name``, grouped by their
         precedence (`_Rank`) for a client.
 
         ``client_stack`` is the client's stack if that is isolated (it belongs to a user who may manage only
         certain stacks), and otherwise empty. The client's own stack comes first, and aliases in other isolated
-        stacks come last.
+        stacks come last. ``peers_of`` is the client's stack if the client reaches starting tasks of that stack.
         """
-        ranked = self._cache.get((name, client_stack))
+        ranked = self._cache.get((name, client_stack, peers_of))
         if ranked is None:
             holders = defaultdict[_Rank, tuple[list[ServiceEntry], list[EndpointEntry]]](lambda: ([], []))
             for service in self._services[name]:
                 holders[_rank(service, name, client_stack)][0].append(service)
             for endpoint in self._endpoints[name]:
                 holders[_rank(endpoint, name, client_stack)][1].append(endpoint)
-            ranked = {rank: self._find(name, *of_rank) for rank, of_rank in holders.items()}
+            peers = {} if peers_of is None else self._peers[peers_of]
+            ranked = {rank: self._find(name, *of_rank, peers) for rank, of_rank in holders.items()}
             if ranked:  # Unknown names are not cached, as there is no limit to their number.
-                self._cache[name, client_stack] = ranked
+                self._cache[name, client_stack, peers_of] = ranked
         return ranked
 
-    def _find(self, name: str, services: Sequence[ServiceEntry], endpoints: Sequence[EndpointEntry]) -> _Records:
+    def _find(
+        self, name: str, services: Sequence[ServiceEntry], endpoints: Sequence[EndpointEntry], peers: PeerAddrs
+    ) -> _Records:
         """Returns the addresses to which the DNS name ``name`` resolves, by network, given ``services`` and
         ``endpoints`` that have this name. On each network, a service takes precedence over a container with the
-        same name.
+        same name. The starting tasks in ``peers`` count as ready.
         """
         records, containers = _Records(), []
         placed = {(service.service_id, place.network_id) for service in services for place in service.networks}
@@ -167,17 +173,19 @@ class ClusterNames:
                 containers.append(endpoint)
             # The tasks of a service that is gone, or left the network, keep its name until they have ended.
             elif name != service_name or (endpoint.service_id, endpoint.network_id) not in placed:
-                records.add(endpoint.network_id, [endpoint.addr] if endpoint.ready else [])
+                is_peer = endpoint.addr in peers.get((endpoint.service_id, endpoint.network_id), ())
+                records.add(endpoint.network_id, [endpoint.addr] if endpoint.ready or is_peer else [])
         for service in services:
-            self._add_service(records, name, service)
+            self._add_service(records, name, service, peers)
         # A container has its names unless a service has them on that network.
         records.add_containers([endpoint for endpoint in containers if endpoint.network_id not in records.addrs])
         return records
 
-    def _add_service(self, records: _Records, name: str, service: ServiceEntry) -> None:
+    def _add_service(self, records: _Records, name: str, service: ServiceEntry, peers: PeerAddrs) -> None:
         for place in service.networks:
             aliases = [alias.lower() for alias in place.aliases]
             tasks = self._ready_tasks(service, place.network_id)
+            tasks += peers.get((service.service_id, place.network_id), ())
             if name in [f"tasks.{alias}" for alias in aliases]:
                 records.add(place.network_id, tasks)
             if name != service.name.lower() and name not in aliases:
@@ -241,28 +249,28 @@ class ClusterNames:
         # A hostname or an alias may be a public domain, whose other records are outside the cluster.
         if qtype not in (A, AAAA, MX, ANY) and not may_be_ours(labels):
             return None
-        stack = self._stack_at(own_addrs, networks)
+        client = self._endpoint_at(own_addrs, networks)
+        stack = (client.isolated_stack or "") if client is not None else ""
+        own_stack = stack_of(self._state, client)
+        peers_of = own_stack if own_stack in self._peers else None
         # The rank takes precedence over how the name is split, as an alias may be spelled like NAME.NETWORK.
         candidates: list[tuple[_Rank, _Records, frozenset[str]]] = []
         for name, named_networks in self._interpretations(labels):
             searched = networks if named_networks is None else networks & named_networks
-            for rank, records in self._ranked(name, stack).items():
+            for rank, records in self._ranked(name, stack, peers_of).items():
                 candidates.append((rank, records, searched))
         for _, records, searched in sorted(candidates, key=lambda candidate: candidate[0]):
             if (answer := self._addresses(records, searched, own_addrs)) is not None:
                 return answer if qtype in (A, ANY) else Answer()
         return None
 
-    def _stack_at(self, addrs: Collection[str], networks: frozenset[str]) -> str:
-        """Returns the name of the stack of the container that has one of ``addrs`` on one of ``networks``, if that
-        stack is isolated: it belongs to a user who may manage only certain stacks. Otherwise returns an empty
-        string.
-        """
+    def _endpoint_at(self, addrs: Collection[str], networks: frozenset[str]) -> EndpointEntry | None:
+        """Returns the endpoint that has one of ``addrs`` on one of ``networks``."""
         for addr in addrs:
             for endpoint in self._endpoints[_reverse_name(addr)]:
                 if endpoint.addr == addr and endpoint.network_id in networks:
-                    return endpoint.isolated_stack or ""
-        return ""
+                    return endpoint
+        return None
 
     def _addresses(self, records: _Records, networks: frozenset[str], own_addrs: Collection[str]) -> Answer | None:
         """Returns an answer with the name's addresses on the first of these networks that has any, so that no task

@@ -120,6 +120,9 @@ class EndpointEntry(msgspec.Struct, frozen=True):
     #: own names then resolve, unless a ready container on the network has the same name. Written only if true, and
     #: not for a task that is unhealthy, away or told to stop.
     started: bool | msgspec.UnsetType = msgspec.UNSET
+    #: Whether the tasks of the same stack reach this starting task while its service has no ready task. Written
+    #: only if true.
+    open_to_peers: bool | msgspec.UnsetType = msgspec.UNSET
     #: As ``ServiceEntry.isolated_stack``. A task keeps its names for a while after its service is removed.
     isolated_stack: str | msgspec.UnsetType = msgspec.UNSET
     #: The port to which proxies send requests, if they reach the task on this network. Written only once
@@ -194,6 +197,8 @@ class ServiceEntry(msgspec.Struct, frozen=True):
     #: Those of ``ports`` that are closed to IPv4 clients. Written only if there are any. In etcd, ``ports`` lacks
     #: them, because a host of release 0.5 would open them.
     ipv6_only_ports: tuple[PublishedPort, ...] | msgspec.UnsetType = msgspec.UNSET
+    #: The service's stack or Compose project. Written only if it has one.
+    stack: str | msgspec.UnsetType = msgspec.UNSET
 
     @property
     def uses_mesh(self) -> bool:

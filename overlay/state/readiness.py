@@ -27,7 +27,13 @@ def same_paths(state: OverlayState, before: OverlayState) -> bool:
         if endpoint is known:
             continue
         # A task gets its container's ID as a name when it starts, which concerns only DNS.
-        as_before = replace(endpoint, ready=known.ready, started=known.started, hostnames=known.hostnames)
+        as_before = replace(
+            endpoint,
+            ready=known.ready,
+            started=known.started,
+            hostnames=known.hostnames,
+            open_to_peers=known.open_to_peers,
+        )
         if endpoint.service_id in published or as_before != known:
             return False
     return True

@@ -237,7 +237,7 @@ def _surviving(former: Endpoints, wanted: Endpoints) -> Endpoints:
     # A task whose endpoint on an encrypted network is missing would be reached without encryption.
     incomplete = {task_id for _, task_id in wanted.keys() - former.keys()}
     return {
-        key: replace(former[key], ready=endpoint.ready)
+        key: replace(former[key], ready=endpoint.ready, open_to_peers=endpoint.open_to_peers)
         for key, endpoint in wanted.items()
         if endpoint.endpoint_id not in incomplete
     }

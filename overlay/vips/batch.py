@@ -36,6 +36,7 @@ class ClientContainer(msgspec.Struct):
     - ``away`` has the network and address of the tasks on hosts that have stopped reporting, as far as they were
       already added to ``stale``.
     - ``complaint`` is the error of the last attempt to update the table.
+    - ``is_planned`` says that the desired content of the table has been computed since the registration.
     """
 
     addrs: frozenset[str]
@@ -48,6 +49,7 @@ class ClientContainer(msgspec.Struct):
     stale: tuple[frozenset[str], frozenset[str]] = NO_FLOWS
     away: frozenset[tuple[str, str]] = frozenset()
     complaint: str = ""
+    is_planned: bool = False
 
     @property
     def exists(self) -> bool:

@@ -6,7 +6,8 @@ The rules:
   connection that the container opens or forwards, the table turns a service's virtual IP into the address of a
   random ready task. So the client's address stays unchanged, no proxy is involved, and a task can connect to its
   own service.
-- The virtual IP of a service without ready tasks refuses connections at once.
+- The virtual IP of a service without ready tasks refuses connections at once, except for the clients that reach
+  its starting tasks (`overlay.state.peers`).
 - A table is loaded whole if it is missing or malformed, or if the kernel refuses a change. Otherwise it is changed
   only where it differs, each time in one transaction. So one more task costs the same, however many there are.
 - Established connections stay with their task until the task is gone, or its host has stopped reporting.
@@ -38,6 +39,7 @@ import msgspec
 
 from pyswarm.overlay.etcd.model import EndpointEntry, EndpointKey, OverlayState
 from pyswarm.overlay.state.index import TermIndex
+from pyswarm.overlay.state.peers import PeerAddrs, stack_of, starting_peers
 from pyswarm.overlay.types.addresses import is_ipv4
 from pyswarm.overlay.types.flows import Flow
 from pyswarm.overlay.vips.base_chains import BASE_CHAINS, PRIORITY
@@ -110,6 +112,38 @@ def tables(
             table.update(by_network.get(network_id, {}))
         by_network_set[networks] = table
     return by_network_set
+
+
+def tables_of_peers(
+    state: OverlayState, clients: Mapping[str, frozenset[str]], usual: Mapping[frozenset[str], VipTable]
+) -> dict[str, VipTable]:
+    """Returns the tables of those tasks that also reach starting tasks of their stack. ``clients`` has the
+    networks of each container by its ID, and ``usual`` is the result of `tables`.
+    """
+    peers = starting_peers(state)
+    if not peers:
+        return {}
+    found: dict[str, VipTable] = {}
+    shared: dict[tuple[frozenset[str], str], VipTable] = {}
+    for client_id, networks in clients.items():
+        own = (state.endpoints.get((network_id, client_id)) for network_id in networks)
+        stack = stack_of(state, next(filter(None, own), None))
+        if stack is None or stack not in peers:
+            continue
+        if (networks, stack) not in shared:
+            shared[networks, stack] = _with_peers(usual[networks], state, peers[stack])
+        found[client_id] = shared[networks, stack]
+    return found
+
+
+def _with_peers(table: VipTable, state: OverlayState, peers: PeerAddrs) -> VipTable:
+    """Returns ``table`` with the starting tasks behind those virtual IPs that it has."""
+    result = dict(table)
+    for (service_id, network_id), addrs in peers.items():
+        for place in state.services[service_id].networks:
+            if place.network_id == network_id and place.vip in table:
+                result[place.vip] = tuple(filter(is_ipv4, addrs))
+    return result
 
 
 class VipAction(Enum):

@@ -34,7 +34,7 @@ from pyswarm.overlay.types.findings import FAILED, vip_findings
 from pyswarm.overlay.vips.batch import NO_FLOWS, ClientContainer, PairCache, TableJob, apply_batch
 from pyswarm.overlay.vips.losses import LossFinder
 from pyswarm.overlay.vips.namespace import Namespace
-from pyswarm.overlay.vips.plan import ReadyTasks, VipTable, can_wait, tables
+from pyswarm.overlay.vips.plan import ReadyTasks, VipTable, can_wait, tables, tables_of_peers
 from pyswarm.overlay.vips.starts import EarlyLoader, ExpectedStart
 
 log = get_logger("vips")
@@ -107,6 +107,8 @@ class VipService:
         self._starts = EarlyLoader(self._loaded_early)
         self._loop: asyncio.AbstractEventLoop | None = None
         self._wanted: dict[frozenset[str], VipTable] = {}
+        #: The tables that take the place of those in ``_wanted``, for the tasks that reach starting peers.
+        self._wanted_of_peers: dict[str, VipTable] = {}
         self._wanted_by: OverlayState | None = None
         self._ready = ReadyTasks()
         self._isolation = PlanIsolation("overlay.virtual-ips", StateSplitter())
@@ -301,11 +303,15 @@ class VipService:
         tables that only gain tasks and can wait.
         """
         is_planned = self._wanted_by is state and not self._isolation.is_retry_due
-        if is_planned and all(self._clients[client_id].networks in self._wanted for client_id in self._due):
+        if is_planned and all(self._clients[client_id].is_planned for client_id in self._due):
             return
-        before = self._wanted
-        self._wanted = self._isolation.plan(state, self._plan_tables)
+        before, of_peers_before = self._wanted, self._wanted_of_peers
+        self._wanted, self._wanted_of_peers = self._isolation.plan(state, self._plan_tables)
         self._wanted_by = state
+        for client_id, client in self._clients.items():
+            client.is_planned = True
+            if self._wanted_of_peers.get(client_id) != of_peers_before.get(client_id):
+                self._due.add(client_id)
         for networks, want in self._wanted.items():
             if networks in before and want == before[networks]:
                 self._wanted[networks] = before[networks]  # what is found for two tables is cached by identity
@@ -315,9 +321,15 @@ class VipService:
                 self._pending_additions.discard(networks)
                 self._due |= self._clients_on({networks})
 
-    def _plan_tables(self, state: OverlayState) -> dict[frozenset[str], VipTable]:
+    def _want(self, client_id: str) -> VipTable:
+        """Returns the desired content of a container's table."""
+        return self._wanted_of_peers.get(client_id) or self._wanted[self._clients[client_id].networks]
+
+    def _plan_tables(self, state: OverlayState) -> tuple[dict[frozenset[str], VipTable], dict[str, VipTable]]:
+        networks = {client_id: client.networks for client_id, client in self._clients.items()}
         try:
-            return tables(state, (client.networks for client in self._clients.values()), self._ready)
+            usual = tables(state, networks.values(), self._ready)
+            return usual, tables_of_peers(state, networks, usual)
         except BaseException:
             self._ready = ReadyTasks()  # The index may be half updated.
             raise
@@ -370,7 +382,7 @@ class VipService:
         is_same = PairCache(operator.eq)
         for client_id in sorted(self._due):
             client = self._clients[client_id]
-            want = self._wanted[client.networks]
+            want = self._want(client_id)
             if not client.exists:
                 self._due.remove(client_id)
             elif client.is_settled and is_same(client.have or _EMPTY, want):
@@ -388,7 +400,9 @@ class VipService:
         """
         starts = {}
         for client_id, client in self._clients.items():
-            if not client.exists and (table := self._wanted.get(client.networks)):
+            if not client.exists and (
+                table := self._wanted_of_peers.get(client_id) or self._wanted.get(client.networks)
+            ):
                 starts[client_id] = ExpectedStart(client.addrs, table)
         self._starts.expect(starts)
 

@@ -40,7 +40,9 @@ def may_wait(changed: Mapping[EntryKey, object], present: OverlayState, view: Vi
 def _is_routine(before: EndpointEntry, present: OverlayState) -> bool:
     after = present.endpoints.get((before.network_id, before.endpoint_id))
     if before.started:
-        return after == msgspec.structs.replace(before, ready=True, started=msgspec.UNSET)
+        return after == msgspec.structs.replace(
+            before, ready=True, started=msgspec.UNSET, open_to_peers=msgspec.UNSET
+        )
     return after is None and not before.ready
 
 

@@ -145,6 +145,7 @@ def service_entry(
         ports_allow=service.endpoint.ports_allow or msgspec.UNSET,
         ipv6_ports=ipv6_ports or msgspec.UNSET,
         ipv6_only_ports=ipv6_only_ports or msgspec.UNSET,
+        stack=service.spec.labels.get(STACK_LABEL) or msgspec.UNSET,
     )
 
 
@@ -223,7 +224,8 @@ def _marked_away(endpoint: EndpointEntry) -> EndpointEntry:
     """Returns a copy of a task's endpoint that is marked as away and not ready. It is used while the task's node
     is away, so that the task gets no new connections.
     """
-    return msgspec.structs.replace(endpoint, ready=False, started=msgspec.UNSET, away=True)
+    unset = msgspec.UNSET
+    return msgspec.structs.replace(endpoint, ready=False, started=unset, open_to_peers=unset, away=True)
 
 
 def _has_started(task: Task) -> bool:
@@ -274,6 +276,7 @@ def endpoints_of(
     service: ServiceEntry | None,
     isolated: Collection[str] = (),
     is_spared: bool = False,
+    open_to_peers: bool = False,
 ) -> dict[tuple[str, str], EndpointEntry]:
     """Returns the task's endpoints by (network ID, task ID). The result is empty before the task is assigned to a
     node and after it has ended.
@@ -304,6 +307,7 @@ def endpoints_of(
             ready=ready,
             hostnames=hostnames or msgspec.UNSET,
             started=True if not ready and _has_started(task) else msgspec.UNSET,
+            open_to_peers=open_to_peers or msgspec.UNSET,
             isolated_stack=service.isolated_stack if service else _stack_among(isolated, task.service_labels),
         )
         for attached in task.networks

@@ -23,7 +23,8 @@ from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from typing import Any, TypeVar
 
 from pyswarm.common.docker.labels import STACK_LABEL
-from pyswarm.common.types import Cluster, Domain, Network, Node, Service, Task, Volume
+from pyswarm.common.services.starting_peers import is_open_to_peers
+from pyswarm.common.types import Cluster, Domain, Network, Node, Service, Task, TaskState, Volume
 from pyswarm.common.types.failures import FailedObject
 from pyswarm.manager.access.users.isolation import isolated_stacks
 from pyswarm.manager.cluster.overlaymap.closed_paths import CLOSED_PATHS_ID, closed_paths_entry
@@ -228,7 +229,11 @@ class OverlayMap:
         """
         view, state = self._store.view, self.state
         if kind is Service:
-            return view.tasks.by_service(object_id) if self._update_service(object_id, changed) else []
+            tasks = view.tasks.by_service(object_id)
+            if self._update_service(object_id, changed):
+                return tasks
+            # Whether peers reach a starting task depends on the service's labels and on the state of its update.
+            return [task for task in tasks if task.status.state is TaskState.STARTING]
         if kind is Network:
             network = view.networks.get(object_id)
             try:
@@ -346,7 +351,9 @@ class OverlayMap:
         if task.service_id in self._stale and _lacks_protection(service, self._stale[task.service_id]):
             known = (state.endpoints.get((attached.network_id, task.id)) for attached in task.networks)
             is_spared |= not any(endpoint is not None and endpoint.ready for endpoint in known)
-        return endpoints_of(task, node, state.networks, service, self._isolated, is_spared)
+        stored = view.services.get(task.service_id)
+        is_open = stored is not None and not is_spared and is_open_to_peers(task, stored)
+        return endpoints_of(task, node, state.networks, service, self._isolated, is_spared, is_open)
 
     def _served_elsewhere(self, service_id: str) -> set[Hashable]:
         """Returns the ways in which clients can reach the service's tasks that may get traffic, counting only

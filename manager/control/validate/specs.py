@@ -11,7 +11,7 @@ import msgspec
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker import templates
 from pyswarm.common.docker.encrypted_option import ENCRYPTED_OPTION
-from pyswarm.common.docker.labels import DNS_LABEL, DRILL_SKIP_LABEL, PUBLIC_ADDR_LABEL
+from pyswarm.common.docker.labels import DNS_LABEL, DRILL_SKIP_LABEL, PUBLIC_ADDR_LABEL, REACH_STARTING_LABEL
 from pyswarm.common.docker.object_names import check_alias, check_network_name, max_service_name_chars
 from pyswarm.common.domains.labels import PROXY_LABEL, labels_of
 from pyswarm.common.errors import InvalidArgument, PermissionDenied
@@ -76,6 +76,7 @@ def check_service(spec: ServiceSpec, present: ServiceSpec | None = None) -> None
     _check_service_name(spec.name, max_service_name_chars(spec.labels))
     check_labels(spec.labels)
     check_switch_label(spec.labels, PREFER_LOCAL_LABEL)
+    check_switch_label(spec.labels, REACH_STARTING_LABEL)
     check_switch_label(labels_of(spec), DRILL_SKIP_LABEL)
     drill_interval_s(spec)
     check_mode(spec)

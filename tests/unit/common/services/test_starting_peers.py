@@ -1,0 +1,63 @@
+"""Which starting tasks the leader opens to their peers."""
+
+import pytest
+from msgspec.structs import replace
+
+from pyswarm.common.docker.labels import PROJECT_LABEL, REACH_STARTING_LABEL
+from pyswarm.common.services.starting_peers import is_open_to_peers
+from pyswarm.common.types import (
+    ContainerSpec,
+    Service,
+    ServiceSpec,
+    Task,
+    TaskSpec,
+    TaskState,
+    TaskStatus,
+    UpdateStatus,
+)
+
+PRESENT, EARLIER = (TaskSpec(container_spec=ContainerSpec(image=image)) for image in ("etcd:2", "etcd:1"))
+STARTING = Task(id="t", spec=PRESENT, desired_state=TaskState.RUNNING, status=TaskStatus(state=TaskState.STARTING))
+OF_PROJECT = Service(id="s", spec=ServiceSpec(labels={PROJECT_LABEL: "shop"}, task_template=PRESENT))
+
+
+@pytest.mark.parametrize(
+    ("labels", "is_open"),
+    [
+        ({}, False),
+        ({REACH_STARTING_LABEL: "true"}, True),
+        ({PROJECT_LABEL: "shop"}, True),
+        ({PROJECT_LABEL: "shop", REACH_STARTING_LABEL: "false"}, False),
+    ],
+)
+def test_a_project_has_the_rule_and_the_label_decides_otherwise(labels: dict[str, str], is_open: bool) -> None:
+    service = replace(OF_PROJECT, spec=replace(OF_PROJECT.spec, labels=labels))
+    assert is_open_to_peers(STARTING, service) is is_open
+
+
+@pytest.mark.parametrize(
+    "task",
+    [
+        replace(STARTING, desired_state=TaskState.SHUTDOWN),
+        replace(STARTING, status=TaskStatus(state=TaskState.STARTING, unhealthy=True)),
+        replace(STARTING, status=TaskStatus(state=TaskState.RUNNING, unhealthy=True)),
+        replace(STARTING, status=TaskStatus(state=TaskState.PREPARING)),
+    ],
+)
+def test_only_a_starting_task_is_open(task: Task) -> None:
+    assert not is_open_to_peers(task, OF_PROJECT)
+
+
+@pytest.mark.parametrize(
+    ("state", "open_specs"),
+    [
+        ("updating", [PRESENT, EARLIER]),
+        ("paused", [EARLIER]),
+        ("rollback_started", [PRESENT]),
+        ("rollback_paused", []),
+    ],
+)
+def test_the_tasks_of_a_failed_release_stay_closed(state: str, open_specs: list[TaskSpec]) -> None:
+    service = replace(OF_PROJECT, update_status=UpdateStatus(state=state))
+    found = [spec for spec in (PRESENT, EARLIER) if is_open_to_peers(replace(STARTING, spec=spec), service)]
+    assert found == open_specs
