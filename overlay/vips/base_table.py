@@ -12,11 +12,12 @@ from pyswarm.overlay.linux import nftmessages as nft
 from pyswarm.overlay.linux.netfilter import BE64, NESTED, U32
 from pyswarm.overlay.linux.nftmessages import Message
 from pyswarm.overlay.linux.rtnetlink import attr
-from pyswarm.overlay.vips.base_chains import BASE_CHAINS, PRIORITY
+from pyswarm.overlay.vips.base_chains import BASE_CHAINS, FORWARDED, OUT, PRIORITY
 from pyswarm.overlay.vips.plan import COUNTER, REFUSE
 
 VIPS = nft.name("vips")
 _REFUSE = nft.name(REFUSE)
+_HOOKS = {OUT: nft.NatHook.OUTPUT, FORWARDED: nft.NatHook.PREROUTING}
 _BALANCED_PROTOCOLS = (socket.IPPROTO_TCP, socket.IPPROTO_UDP, socket.IPPROTO_SCTP, socket.IPPROTO_ICMP)
 #: An anonymous set: the kernel chooses its name, and a rule refers to it by its id. Each rule needs a set
 #: of its own.
@@ -136,8 +137,8 @@ def _reject(kind: int, icmp_code: int = 0) -> bytes:
 
 def _base_chains() -> Iterator[Message]:
     """Yields the netlink messages that create the nat chains, each with the rule that looks up a virtual IP."""
-    for set_id, (chain, hook) in enumerate(BASE_CHAINS.items(), _FIRST_PROTOCOLS_ID):
-        yield nft.nat_chain(nft.name(chain), hook, PRIORITY)
+    for set_id, chain in enumerate(BASE_CHAINS, _FIRST_PROTOCOLS_ID):
+        yield nft.nat_chain(nft.name(chain), _HOOKS[chain], PRIORITY)
         yield from _protocols(set_id)
         yield nft.rule(
             nft.name(chain),

@@ -4,9 +4,11 @@ from typing import NamedTuple
 
 from pyswarm.common.causes import TaskCause
 from pyswarm.common.command_lines import command_line, option
+from pyswarm.common.docker.labels import REACH_STARTING_LABEL
 from pyswarm.common.services.start_times import SLOW_START_S
+from pyswarm.common.services.starting_peers import lets_peers_in
 from pyswarm.common.services.task_texts import after_label, health_outputs, without_task_prefix
-from pyswarm.common.types import Service, Task, TaskState
+from pyswarm.common.types import ENGINE_NETWORKS, Service, Task, TaskState
 from pyswarm.common.values.sizes import human_bytes
 from pyswarm.manager.monitoring.status.wording import sentence
 
@@ -53,7 +55,7 @@ def explain_failure(service: Service, task: Task, host: str, *, is_repeated: boo
             "fails its health check",
             f"The health check failed on {host}, so the task was stopped.{_exit_code(task)}",
             "Fix the application or its health check. If the application starts slowly, "
-            "raise --health-start-period.",
+            f"raise --health-start-period.{_advice_for_peers(service)}",
             (logs,),
             _check_output(error),
             is_in_application=True,
@@ -93,7 +95,7 @@ def explain_failure(service: Service, task: Task, host: str, *, is_repeated: boo
     )
 
 
-def explain_unready(task: Task, host: str) -> Explanation:
+def explain_unready(service: Service, task: Task, host: str) -> Explanation:
     """Returns why a task whose container runs on ``host`` is overdue to become ready, and a remedy."""
     error, logs = task.status.err, command_line("pyswarm service logs --tail 50", task.service_name)
     if TaskCause.NOT_LISTENING in task.status.causes:
@@ -108,10 +110,18 @@ def explain_unready(task: Task, host: str) -> Explanation:
         "is not healthy yet",
         f"The health check has not passed on {host} since the task started.",
         f"Wait, or fix the application or its health check. A start that takes over {SLOW_START_S / 60:.0f} "
-        "minutes needs a longer start_period.",
+        f"minutes needs a longer start_period.{_advice_for_peers(service)}",
         (logs,),
         _check_output(error),
     )
+
+
+def _advice_for_peers(service: Service) -> str:
+    """Returns a sentence with the label for health checks that need other tasks, if the label could help."""
+    is_on_overlay = any(network.target not in ENGINE_NETWORKS for network in service.spec.task_template.networks)
+    if not is_on_overlay or lets_peers_in(service.spec):
+        return ""
+    return f" If its peers must reach it before it is healthy, give it the label {REACH_STARTING_LABEL}=true."
 
 
 def _check_output(error: str) -> str:

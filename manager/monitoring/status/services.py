@@ -210,7 +210,7 @@ def _explain(
     if trouble.symptom is Symptom.FAILING:
         return explain_trouble(view, service, trouble)
     if trouble.symptom is Symptom.UNREADY:
-        return explain_unready(task, view.nodes.display_name(task.node_id))
+        return explain_unready(service, task, view.nodes.display_name(task.node_id))
     if trouble.symptom is Symptom.UNPLACED:
         return _explain_unplaced(service, task, placement)
     if trouble.symptom is Symptom.PAUSED:

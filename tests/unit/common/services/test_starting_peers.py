@@ -7,6 +7,7 @@ from pyswarm.common.docker.labels import PROJECT_LABEL, REACH_STARTING_LABEL
 from pyswarm.common.services.starting_peers import is_open_to_peers
 from pyswarm.common.types import (
     ContainerSpec,
+    NetworkAttachmentConfig,
     Service,
     ServiceSpec,
     Task,
@@ -15,6 +16,7 @@ from pyswarm.common.types import (
     TaskStatus,
     UpdateStatus,
 )
+from pyswarm.manager.monitoring.status.failures import explain_unready
 
 PRESENT, EARLIER = (TaskSpec(container_spec=ContainerSpec(image=image)) for image in ("etcd:2", "etcd:1"))
 STARTING = Task(id="t", spec=PRESENT, desired_state=TaskState.RUNNING, status=TaskStatus(state=TaskState.STARTING))
@@ -61,3 +63,12 @@ def test_the_tasks_of_a_failed_release_stay_closed(state: str, open_specs: list[
     service = replace(OF_PROJECT, update_status=UpdateStatus(state=state))
     found = [spec for spec in (PRESENT, EARLIER) if is_open_to_peers(replace(STARTING, spec=spec), service)]
     assert found == open_specs
+
+
+@pytest.mark.parametrize(("labels", "is_named"), [({}, True), ({PROJECT_LABEL: "shop"}, False)])
+def test_the_advice_for_a_task_that_stays_unhealthy_names_the_label(
+    labels: dict[str, str], is_named: bool
+) -> None:
+    template = replace(PRESENT, networks=(NetworkAttachmentConfig(target="n1"),))
+    service = Service(id="s", spec=ServiceSpec(labels=labels, task_template=template))
+    assert (REACH_STARTING_LABEL in explain_unready(service, STARTING, "h1").remedy) is is_named
