@@ -17,6 +17,9 @@ from pyswarm.common.causes import ErrorCause
 ERROR_HEADER = "Pyswarm-Error"
 #: The HTTP response header with an error's causes.
 CAUSES_HEADER = "Pyswarm-Causes"
+#: The causes which say that a call was refused before it began. An error that quotes such a refusal is of another
+#: call, which may have had an effect and must not be sent again.
+_OF_ONE_CALL = (ErrorCause.UNKNOWN_CALLER, ErrorCause.CALLER_IS_WORKER)
 
 
 class PyswarmError(Exception):
@@ -54,7 +57,7 @@ def causes_of(error: BaseException) -> tuple[ErrorCause, ...]:
         found = (ErrorCause.NO_ROOM,)
     inner = error.__cause__
     if inner not in (None, error) and (getattr(inner, "strerror", None) or str(inner)) in str(error):
-        found += causes_of(inner)
+        found += tuple(cause for cause in causes_of(inner) if cause not in _OF_ONE_CALL)
     return tuple(dict.fromkeys(found))
 
 

@@ -4,6 +4,8 @@ A swarm of 1,000 hosts has a million pairs but only a few kinds of path. So each
 one byte: the kind's position in that list, counted from 1, or 0 if there is no result.
 """
 
+import msgspec
+
 from pyswarm.common import older_texts
 from pyswarm.common.types.base import Object
 from pyswarm.common.types.conntrack import ConntrackUsage
@@ -18,7 +20,7 @@ class PathKind(Object, frozen=True, omit_defaults=False):
 
     transports: tuple[str, ...] = ()
     error: str = ""
-    noted_failing: tuple[str, ...] = ()
+    noted_failing: tuple[str, ...] = msgspec.field(default=(), name="FailingTransports")
 
     @property
     def failing(self) -> tuple[str, ...]:

@@ -122,3 +122,10 @@ def test_an_error_has_the_causes_of_an_error_that_it_quotes(
     outer = FailedPrecondition(text)
     outer.__cause__ = inner
     assert causes_of(outer) == causes
+
+
+def test_an_error_that_quotes_a_refused_call_does_not_count_as_refused() -> None:
+    refused = Unavailable("this manager does not know node n1 yet", ErrorCause.UNKNOWN_CALLER)
+    quoting = Unavailable(f"h2: {refused}")
+    quoting.__cause__ = refused
+    assert causes_of(quoting) == ()

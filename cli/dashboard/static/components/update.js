@@ -43,7 +43,7 @@ export function UpdateBadge({ status }) {
  */
 function reasonOf({ Status: { State, Message = "", Pyswarm: { Cause, TaskID, Kept, DescribedTaskID, Failing } }, Slots }) {
   const failed = /^rollback|paused/.test(State) ? Slots.flatMap(({ Old, New }) => [New, Old]).filter((task) => task?.Error) : [];
-  const task = failed.find(({ ID }) => ID === TaskID) ?? failed[0];
+  const task = failed.find(({ ID }) => [TaskID, DescribedTaskID].includes(ID)) ?? failed[0];
   const isPlain = !(Cause || Kept || Failing) || (task && Cause === "task-failed");
   const message = isPlain ? Kept && `The service stays with ${Kept}.` : `${capitalized(Message)}.`;
   const isDescribed = task?.ID === DescribedTaskID;
