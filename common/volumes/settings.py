@@ -28,6 +28,7 @@ FILE_SYSTEM_PACKAGES = {BTRFS: "btrfs-progs", XFS: "xfsprogs"}
 #: The names that pyswarm accepts for a volume; each is a safe name for a directory.
 VOLUME_NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,254}")
 _DAY_S = 24 * 3600
+MAX_TRASH_S = 365 * _DAY_S
 
 
 class Setting(NamedTuple):
@@ -90,7 +91,7 @@ def parse_trash_duration(text: str) -> int:
     """Parses for how long the trash keeps deleted volumes into seconds; 0 means no trash. Raises ValueError with
     what the text must be.
     """
-    if (duration_s := _seconds(text)) and not 60 <= duration_s <= 365 * _DAY_S:
+    if (duration_s := _seconds(text)) and not 60 <= duration_s <= MAX_TRASH_S:
         raise ValueError("a duration from 1m to 365d, such as 7d, or 0 for no trash")
     return int(duration_s)
 

@@ -6,6 +6,7 @@ import stat
 from collections.abc import AsyncIterator, Iterator
 from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
@@ -185,9 +186,12 @@ async def test_a_kill_at_any_step_loses_nothing(host: TrashHost, size_bytes: int
     assert step >= 4
 
 
-@pytest.mark.parametrize("command", ["remove", "undelete"])
-async def test_a_disk_error_at_any_step_loses_nothing(host: TrashHost, command: str) -> None:
-    await host.make("data", "kept")
+@pytest.mark.parametrize(
+    ("command", "size_bytes"),
+    [("remove", 0), ("undelete", 0), pytest.param("undelete", 256 * MIB, marks=pytest.mark.long)],
+)
+async def test_a_disk_error_at_any_step_loses_nothing(host: TrashHost, command: str, size_bytes: int) -> None:
+    await host.make("data", "kept", size_bytes)
     await host.volumes.all()
     for step in itertools.count():
         if command == "undelete":
@@ -195,16 +199,30 @@ async def test_a_disk_error_at_any_step_loses_nothing(host: TrashHost, command: 
         work = host.undelete if command == "undelete" else lambda: host.volumes.remove("data")
         has_failed = await host.meets_disk_error_at(step, work)
         if await host.deleted():
-            try:
-                await host.undelete()
-            except AlreadyExists:
-                # The new volume could not be seen to be empty, so it has stayed.
-                host.docker("volume", "rm", "data")
-                await host.undelete()
+            assert host.docker("volume", "ls", "-q") == "", f"step {step}"
+            await host.undelete()
         assert (await host.rows(), await host.deleted()) == ({"data": "kept"}, []), f"step {step}"
         if not has_failed:
             break
     assert step >= 4
+
+
+async def test_files_that_reach_the_new_volume_first_stay(
+    host: TrashHost, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await host.make("data", "old")
+    await host.volumes.remove("data")
+    create = host.engine.create_volume
+
+    async def create_and_write(*args: Any, **options: Any) -> VolumeInfo:
+        volume = await create(*args, **options)
+        Path(volume.mountpoint, "row").write_text("new")
+        return volume
+
+    monkeypatch.setattr(host.engine, "create_volume", create_and_write)
+    with pytest.raises(AlreadyExists):
+        await host.undelete()
+    assert (await host.rows(), await host.deleted()) == ({"data": "new"}, ["data"])
 
 
 async def test_a_volume_on_a_failing_disk_hides_no_other_and_is_not_removed(host: TrashHost) -> None:

@@ -129,9 +129,25 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "failed-undelete-counts-as-done",
         "an undeletion that fails leaves no empty volume that claims to have the data",
-        "Transit._fill",
+        "Transit._removed_unless_filled",
         "if strict_path.lexists(parcel.data):",
         "if False:",
         f"{TRASH}::test_a_disk_error_at_any_step_loses_nothing",
+    ),
+    safeguard(
+        "unreadable-settings-shorten-the-retention",
+        "no entry expires early while the trash's settings cannot be read",
+        "_read_settings",
+        "_Settings(retention_s=MAX_TRASH_S)",
+        "_Settings()",
+        f"{ROOM}::test_settings_that_cannot_be_read_shorten_no_retention",
+    ),
+    safeguard(
+        "undelete-deletes-new-files",
+        "an undeletion leaves a volume alone that has got files meanwhile",
+        "Transit._fill",
+        "raise name_taken(mark.name) from exc",
+        "shutil.rmtree(target.directory)\n                return",
+        f"{TRASH}::test_files_that_reach_the_new_volume_first_stay",
     ),
 )

@@ -10,10 +10,12 @@
 The caller holds the locks of the volume's old and new name.
 """
 
+import errno
 import os
 import secrets
 import shutil
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
 
@@ -24,7 +26,6 @@ from pyswarm.agent.volumes.local.file_systems import VolumePaths
 from pyswarm.agent.volumes.local.marks import (
     Mark,
     VolumeData,
-    is_empty,
     make_link_absolute,
     plain_data,
     rename_data,
@@ -165,39 +166,52 @@ class Transit:
             target, options = self._store.data(name), bind_options(self._store.paths(name).live)
             if (await self._engine.create_volume(name, options, labels, as_given=True)).options != options:
                 raise name_taken(name)
-            # The volume comes back without a standby.
-            remove_drbd_files(VolumePaths(parcel.data))
-            remove_durably(VolumePaths(parcel.data).replica_record)
-            VolumeData(name, parcel.data, is_sized=True).write_mark(mark)
+            async with self._removed_unless_filled(name, parcel):
+                # The volume comes back without a standby.
+                remove_drbd_files(VolumePaths(parcel.data))
+                remove_durably(VolumePaths(parcel.data).replica_record)
+                VolumeData(name, parcel.data, is_sized=True).write_mark(mark)
+                rename_data(parcel.data, target.directory)
         elif destination.set_aside is not None:
             target = self._shelter.data(name)
             make_directory_durably(target.directory.parent)
             target.write_mark(replace(mark, labels=labels))
+            rename_data(parcel.data, target.directory)
         else:
-            await self._fill(await self._empty_volume(name, parcel.record.options, labels), parcel, mark)
-            return
-        rename_data(parcel.data, target.directory)
+            await self._fill(parcel, mark, labels)
 
-    async def _fill(self, empty: VolumeData, parcel: Parcel, mark: Mark) -> None:
-        """Moves a parcel's data into an empty plain volume. If the data cannot move, the volume is removed,
-        because its mark would say that the data is back.
+    async def _fill(self, parcel: Parcel, mark: Mark, labels: dict[str, str]) -> None:
+        """Creates the plain volume that the mark names, unless an interrupted attempt has, and moves a parcel's
+        data into that volume.
+        """
+        await self._engine.create_volume(mark.name, parcel.record.options, labels, as_given=True)
+        volume = next(iter(await self._engine.volumes(mark.name)), None)
+        if volume is None or volume.labels != labels or volume.used_by or (target := plain_data(volume)) is None:
+            raise name_taken(mark.name)
+        # Unlike a look at the directory, its removal cannot take a disk error or a late write for an empty volume.
+        try:
+            target.directory.rmdir()
+        except FileNotFoundError:
+            pass  # An interrupted attempt has come this far.
+        except OSError as exc:
+            if exc.errno in (errno.ENOTEMPTY, errno.ENOTDIR):
+                raise name_taken(mark.name) from exc
+            raise
+        async with self._removed_unless_filled(mark.name, parcel):
+            with_room(parcel.home, partial(target.write_mark, mark))
+            rename_data(parcel.data, target.directory)
+
+    @asynccontextmanager
+    async def _removed_unless_filled(self, name: str, parcel: Parcel) -> AsyncIterator[None]:
+        """Removes the engine's volume if the block fails to move a parcel's data there. The volume has no files,
+        and would pass for the undeleted volume.
         """
         try:
-            empty.write_mark(mark)
-            rename_data(parcel.data, empty.directory)
+            yield
         except OSError:
             if strict_path.lexists(parcel.data):
-                await self._remove_hollow(empty.name)
+                await self._remove_hollow(name)
             raise
-
-    async def _empty_volume(self, name: str, options: dict[str, str], labels: dict[str, str]) -> VolumeData:
-        """Creates a plain volume, unless an interrupted attempt has, and returns the place for its files."""
-        await self._engine.create_volume(name, options, labels, as_given=True)
-        for volume in await self._engine.volumes(name):
-            data = plain_data(volume)
-            if data is not None and is_empty(data.directory) and volume.labels == labels and not volume.used_by:
-                return data
-        raise name_taken(name)
 
 
 def name_taken(name: str) -> AlreadyExists:

@@ -47,6 +47,7 @@ from pyswarm.common.types.copies import DEFAULT_TRASH_S, TrashEntry, Undeletion
 from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.node import MAX_TRASH_LOSSES, TrashLoss
 from pyswarm.common.volumes.floor import kept_free_by_trash_bytes
+from pyswarm.common.volumes.settings import MAX_TRASH_S
 
 log = get_logger("volumes")
 
@@ -122,6 +123,19 @@ class _Settings(msgspec.Struct, frozen=True, kw_only=True):
     losses: tuple[TrashLoss, ...] = ()
 
 
+def _read_settings(file: Path) -> _Settings:
+    """Returns the saved settings. If the file cannot be read, they have the longest retention that a swarm can
+    have, so that no entry expires early before the leader has named the retention again.
+    """
+    try:
+        return msgspec.json.decode(file.read_bytes(), type=_Settings)
+    except FileNotFoundError:
+        return _Settings()
+    except (OSError, *UNREADABLE_DATA) as exc:
+        log.warning("the settings of the trash cannot be read", file=str(file), reason=str(exc))
+        return _Settings(retention_s=MAX_TRASH_S)
+
+
 class Trash:
     """The trash of this host. Its settings are kept in ``directory``, which is also its first home.
     ``floor_bytes`` returns how many bytes must stay free on the disk of a directory.
@@ -131,9 +145,7 @@ class Trash:
         self._file = directory / "trash.json"
         self._clock = clock
         self._floor_bytes = floor_bytes
-        self._saved = _Settings()
-        with suppress(OSError, *UNREADABLE_DATA):
-            self._saved = msgspec.json.decode(self._file.read_bytes(), type=_Settings)
+        self._saved = _read_settings(self._file)
         self.retention_s = self._saved.retention_s
         self._offset_s = self._saved.running_s - clock.monotonic()
         self._losses = self._saved.losses

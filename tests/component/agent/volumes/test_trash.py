@@ -96,6 +96,23 @@ async def test_the_setting_outlasts_a_restart_and_zero_empties_the_trash(host: H
     assert await host.after(days=0) == ""
 
 
+@pytest.mark.parametrize("fault", ["damaged", "unreadable"])
+async def test_settings_that_cannot_be_read_shorten_no_retention(host: Host, fault: str) -> None:
+    host.trash.set_retention(30 * DAY_S)
+    host.delete("a")
+    settings = host.directory / "trash.json"
+    settings.write_text("{")
+    if fault == "unreadable":
+        settings.unlink()
+        settings.mkdir()
+    host.restart()
+    assert await host.after(days=29) == "a"
+    host.restart()
+    assert await host.after(days=29) == "a"
+    host.trash.set_retention(7 * DAY_S)
+    assert await host.after(days=0) == ""
+
+
 async def test_the_oldest_entries_go_well_before_the_floor_is_reached(host: Host) -> None:
     host.delete("cba")
     for host.others_gib, left in ((55, "abc"), (56, "ab"), (70, "a")):
