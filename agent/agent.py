@@ -427,7 +427,7 @@ class Agent:
             log.warning("left the swarm without removing the containers of this node", reason=str(exc))
             warning = f"containers and networks of the swarm stay on this host ({exc}); {_CLEANUP_HINT}"
             await self._leave_overlay()
-        warnings = (warning, await self._synchronous.leave(), self._volumes.upkeep.leave())
+        warnings = (warning, await self._synchronous.leave(), await self._volumes.upkeep.leave())
         warning = "; ".join(filter(None, warnings))
         await self._worker.remove_files()
         if is_notified and (reason := await send_leave_notice(self._identity, managers, statuses)):

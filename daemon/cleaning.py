@@ -11,6 +11,8 @@ from pathlib import Path
 from pyswarm.agent.engine import DockerEngine, EngineUnavailable
 from pyswarm.agent.leftovers import remove_leftovers
 from pyswarm.agent.secrets.files import remove_leftover_files
+from pyswarm.agent.volumes.local.trash import warning_of_kept_volumes
+from pyswarm.agent.volumes.local.trash_volume import remove_empty_trash
 from pyswarm.common.errors import FailedPrecondition, Unavailable
 from pyswarm.common.system import strict_path
 from pyswarm.common.system.file_lock import take_lock
@@ -21,9 +23,9 @@ from pyswarm.overlay.api import give_back_host, remove_leftover_bridges
 _LOCK_LIMIT_S = 1.0
 
 
-async def clean(folders: Folders, engine_url: str, *, force: bool) -> None:
+async def clean(folders: Folders, engine_url: str, *, force: bool) -> str:
     """Removes what pyswarm made on this host, except images, volumes and backups, and restores the host's network
-    settings.
+    settings. Returns a warning of the deleted volumes that stay in the trash, or an empty string.
 
     Raises FailedPrecondition while a daemon runs. Without ``force``, also raises it on a manager or a host that
     has a manager's data, as that may be the only copy of the swarm's state. If the engine is installed but does
@@ -34,7 +36,7 @@ async def clean(folders: Folders, engine_url: str, *, force: bool) -> None:
     try:
         if not force:
             _refuse_manager(folders)
-        unanswered = await _clean_engine(engine_url, folders.run)
+        unanswered, warning = await _clean_engine(engine_url, folders.run)
         await asyncio.to_thread(remove_leftover_files, folders.run)
         await give_back_host()
         end_keeper(folders.containers_socket)
@@ -50,6 +52,7 @@ async def clean(folders: Folders, engine_url: str, *, force: bool) -> None:
         raise Unavailable(
             f"containers and networks of pyswarm may be left: {unanswered}. Start the engine, and run this again"
         )
+    return warning
 
 
 async def _stopped_daemons_lock(folders: Folders) -> int:
@@ -72,18 +75,20 @@ def _refuse_manager(folders: Folders) -> None:
         )
 
 
-async def _clean_engine(engine_url: str, run_dir: Path) -> str:
-    """Removes pyswarm's containers and networks from the Docker Engine. Returns the error's text if the engine is
-    installed but does not answer, and otherwise an empty text.
+async def _clean_engine(engine_url: str, run_dir: Path) -> tuple[str, str]:
+    """Removes pyswarm's containers and networks, and an empty trash, from the Docker Engine. Returns the error's
+    text if the engine is installed but does not answer, and the warning of a trash that is not empty. Either may
+    be an empty text.
     """
     engine = DockerEngine(engine_url)
     try:
         await remove_leftovers(engine, run_dir)
+        return "", warning_of_kept_volumes(await remove_empty_trash(engine))
     except EngineUnavailable as exc:
         if shutil.which("dockerd") is not None:
-            return str(exc)
+            return str(exc), ""
         # Docker is uninstalled, so no engine will remove the bridges or create them again.
         await remove_leftover_bridges()
+        return "", ""
     finally:
         await engine.close()
-    return ""

@@ -1,10 +1,8 @@
 """Volumes go into the trash and come back, on a real engine, wherever the daemon is killed."""
 
 import itertools
-import os
 import stat
 from collections.abc import AsyncIterator, Iterator
-from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -12,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 from support.disk_errors import failing_lookups
 from support.dockerd import Dockerd, real_engine
-from support.trash_host import LABELS, TrashHost, trash_host
+from support.trash_host import LABELS, TrashHost, fill, trash_host
 
 from pyswarm.agent.engine import EngineUnavailable
 from pyswarm.agent.volumes.local.deletion_plan import Why
@@ -153,15 +151,8 @@ async def test_what_the_trash_cannot_keep_is_deleted_as_by_the_engine(host: Tras
     (tmp_path / "bound").mkdir()
     (tmp_path / "bound" / "row").write_text("of the host")
     await host.engine.create_volume("bound", {"type": "none", "o": "bind", "device": str(tmp_path / "bound")}, {})
-    volumes_dir = (await host.make("data", "gone")).parent.parent
-    # No rename leads out of a mount, even if that has the same file system.
-    await run_program("mount", "--bind", volumes_dir, volumes_dir)
-    try:
-        assert [volume.trash_s for volume in await host.volumes.all()] == [0, 0]
-        for name in ("bound", "data"):
-            await host.volumes.remove(name)
-    finally:
-        await run_program("umount", volumes_dir)
+    assert [volume.trash_s for volume in await host.volumes.all()] == [0]
+    await host.volumes.remove("bound")
     assert (await host.rows(), await host.deleted()) == ({}, [])
     assert (tmp_path / "bound" / "row").read_text() == "of the host"
 
@@ -267,19 +258,6 @@ async def test_a_volume_with_driver_options_comes_back_with_them(host: TrashHost
     await host.undelete()
     assert await host.rows() == {"data": "kept"}
     assert [volume.options for volume in await host.volumes.all()] == [{"size": "0"}]
-
-
-def fill(directory: Path) -> None:
-    """Uses up all blocks of a disk, including those that are reserved for root."""
-    directory.mkdir()
-    with (directory / "large").open("wb") as file:
-        for step_bytes in (16 * MIB, 64 * 1024, 1024):
-            with suppress(OSError):
-                while True:
-                    os.posix_fallocate(file.fileno(), os.fstat(file.fileno()).st_size, step_bytes)
-    with suppress(OSError):
-        for number in itertools.count():
-            (directory / str(number)).mkdir()
 
 
 @pytest.mark.long

@@ -3,7 +3,7 @@
 from safeguard import Mutant, safeguard
 
 TRASH, COPIES = "integration/test_volume_trash.py", "integration/test_set_aside_copies.py"
-ROOM = "component/agent/volumes/test_trash.py"
+ROOM, OWN_DISK = "component/agent/volumes/test_trash.py", "integration/test_trash_volume.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
@@ -149,5 +149,45 @@ MUTANTS: tuple[Mutant, ...] = (
         "raise name_taken(mark.name) from exc",
         "shutil.rmtree(target.directory)\n                return",
         f"{TRASH}::test_files_that_reach_the_new_volume_first_stay",
+    ),
+    safeguard(
+        "trash-volume-pruned",
+        "the engine's prune spares the trash on a disk of the volumes",
+        "_NO_QUOTA",
+        '{"size": "0"}',
+        "{}",
+        f"{OWN_DISK}::test_a_trash_volume_without_its_options_is_made_again",
+    ),
+    safeguard(
+        "trash-volume-removed-with-entries",
+        "the trash volume stays while it has entries",
+        "TrashVolume._remove_if_empty",
+        " and remove_empty_folders(home)",
+        "",
+        f"{OWN_DISK}::test_the_trash_volume_goes_with_its_last_entry",
+    ),
+    safeguard(
+        "trash-volume-removed-by-name",
+        "no removal of a volume takes the trash volume",
+        "Deletions.delete",
+        "if name == TRASH_VOLUME:",
+        "if False:",
+        f"{OWN_DISK}::test_the_trash_volume_is_not_listed_removed_or_read_by_mistake",
+    ),
+    safeguard(
+        "trash-volume-not-read",
+        "the next daemon finds the entries in the trash volume",
+        "Upkeep.recovered",
+        "            self._read_trash_volume()\n",
+        "",
+        f"{OWN_DISK}::test_a_volume_outlasts_a_power_cut_and_a_prune_and_comes_back",
+    ),
+    safeguard(
+        "trash-volume-left-behind",
+        "an empty trash volume is removed",
+        "Upkeep.check",
+        "await self._transit.trash_volume.remove_if_empty()",
+        "pass",
+        f"{OWN_DISK}::test_the_trash_volume_goes_with_its_last_entry",
     ),
 )

@@ -21,6 +21,7 @@ from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types.copies import SetAside, Undeletion
 from pyswarm.common.types.replication import ReplicaOrder
 from pyswarm.common.types.volume import VolumeSettings
+from pyswarm.common.volumes.settings import MIB
 from support.disk_errors import failing_lookups
 from support.dockerd import Dockerd
 from support.sized_volumes import volume_store
@@ -137,3 +138,16 @@ async def trash_host(dockerd: Dockerd, directory: Path) -> AsyncIterator[TrashHo
                 dockerd.docker("volume", "rm", *volumes)
             shutil.rmtree(host.volumes.shelter.home, ignore_errors=True)
             await engine.close()
+
+
+def fill(directory: Path) -> None:
+    """Uses up all blocks of a disk, including those that are reserved for root."""
+    directory.mkdir()
+    with (directory / "large").open("wb") as file:
+        for step_bytes in (16 * MIB, 64 * 1024, 1024):
+            with suppress(OSError):
+                while True:
+                    os.posix_fallocate(file.fileno(), os.fstat(file.fileno()).st_size, step_bytes)
+    with suppress(OSError):
+        for number in itertools.count():
+            (directory / str(number)).mkdir()

@@ -1,5 +1,5 @@
-"""The gate before every deletion of a volume. No other code of the agent deletes one. This module looks at what
-the host has, and carries out what ``deletion_plan.py`` decides.
+"""The gate before every deletion of a volume. No other code of the agent deletes one that has data. This module
+looks at what the host has, and carries out what ``deletion_plan.py`` decides.
 """
 
 import os
@@ -24,6 +24,7 @@ from pyswarm.agent.volumes.local.shelter import Shelter
 from pyswarm.agent.volumes.local.store import VolumeDamaged, VolumeStore, as_failed_precondition
 from pyswarm.agent.volumes.local.transit import Transit
 from pyswarm.agent.volumes.local.trash import discard
+from pyswarm.agent.volumes.local.trash_volume import TRASH_VOLUME
 from pyswarm.common.errors import FailedPrecondition, NotFound, VolumeInUse
 from pyswarm.common.system import strict_path
 from pyswarm.common.types import VolumeInfo
@@ -86,6 +87,11 @@ class Deletions:
         Raises VolumeInUse if a container uses the volume, or if DRBD has it and ``is_released`` does not say that
         its resource is down. Without ``force``, raises NotFound for a missing volume.
         """
+        if name == TRASH_VOLUME:
+            raise FailedPrecondition(
+                f"volume {name} has the deleted volumes of {os.uname().nodename}, and goes with the last of them: "
+                "see 'pyswarm volume ls --deleted'"
+            )
         with as_failed_precondition(f"volume {name} cannot be removed"):
             found = await self._find(name, parts)
             plan = plan_deletion(why, parts, self._facts(found, why))

@@ -34,6 +34,12 @@ async def flush(directory: Path) -> None:
     await output_of(["sync", "--file-system", directory])
 
 
+async def copy_durably(source: Path, target: Path) -> None:
+    """Copies a directory or a symbolic link with all attributes of its files, and flushes the copy to its disk."""
+    await output_of(["cp", "--archive", "--no-target-directory", "--", source, target])
+    await flush(target.parent)
+
+
 async def used_bytes(directory: Path, excluded: Iterable[Path] = ()) -> int:
     """Returns the disk space that a directory takes, without the ``excluded`` paths. Files that vanish meanwhile
     are left out.

@@ -25,6 +25,7 @@ from pyswarm.agent.volumes.local.shelter import Shelter, bind_options
 from pyswarm.agent.volumes.local.snapshots import Snapshots
 from pyswarm.agent.volumes.local.space import is_nearly_full
 from pyswarm.agent.volumes.local.store import SizedVolume, VolumeDamaged, VolumeStore, as_failed_precondition
+from pyswarm.agent.volumes.local.trash_volume import TRASH_VOLUME
 from pyswarm.agent.volumes.local.upkeep import Upkeep
 from pyswarm.agent.volumes.paths.files import Files
 from pyswarm.agent.volumes.paths.host import HostPaths
@@ -116,6 +117,7 @@ class HostVolumes:
 
     async def _listed(self, name: str = "") -> list[VolumeInfo]:
         found = self.shelter.shown({volume.name: volume for volume in await self._engine.volumes(name)}, name)
+        found.pop(TRASH_VOLUME, None)
         binds = [volume.name for volume in found.values() if self.is_bind(volume)]
         in_store = [stored for stored in self.store.names() if name in ("", stored)]
         for sized in {*binds, *in_store}:
@@ -302,6 +304,7 @@ class HostVolumes:
         await self.upkeep.recovered()
         with as_failed_precondition("the trash cannot be emptied"):
             await asyncio.to_thread(self.trash.purge, entry_ids)
+        await self._deletions.transit.trash_volume.remove_if_empty()
 
     async def undelete(self, order: Undeletion) -> None:
         """Turns an entry of the trash into a volume, unless an earlier order has. Raises NotFound if the entry is
@@ -319,6 +322,7 @@ class HostVolumes:
             with as_failed_precondition(f"volume {name} cannot be undeleted"):
                 await self._deletions.transit.undelete(order)
             await self.set_aside.secure(name)
+        await self._deletions.transit.trash_volume.remove_if_empty()
         if self.store.has(name):
             # The data is back even if it is damaged, which the listing then shows.
             with suppress(PyswarmError):

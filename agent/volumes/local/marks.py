@@ -64,17 +64,24 @@ class VolumeData(NamedTuple):
         """
         if not strict_path.is_dir(self.directory) or strict_path.is_mount(self.directory):
             return False
-        # Two mounts of one file system have the same device. But the kernel refuses a rename between mounts before
-        # it looks for the file, so renaming a file that does not exist is an exact test.
-        missing = new_id()
-        try:
-            os.rename(self.directory.parent / missing, strict_path.nearest_existing(directory) / missing)
-        except FileNotFoundError:
-            return True
-        except OSError as exc:
-            if exc.errno != errno.EXDEV:
-                raise
-        return False
+        return can_rename(self.directory.parent, directory)
+
+
+def can_rename(source: Path, target: Path) -> bool:
+    """Returns whether a file can be renamed from the directory ``source`` into the directory ``target``, which
+    need not exist yet. Raises OSError if a disk cannot tell.
+    """
+    # Two mounts of one file system have the same device. But the kernel refuses a rename between mounts before
+    # it looks for the file, so renaming a file that does not exist is an exact test.
+    missing = new_id()
+    try:
+        os.rename(source / missing, strict_path.nearest_existing(target) / missing)
+    except FileNotFoundError:
+        return True
+    except OSError as exc:
+        if exc.errno != errno.EXDEV:
+            raise
+    return False
 
 
 def plain_data(volume: VolumeInfo) -> VolumeData | None:

@@ -2,8 +2,8 @@
 
 The engine has only a *pointer*: a volume of the same name that bind-mounts the files. Removing it deletes nothing.
 
-The engine takes every directory in its folder ``volumes`` for a volume. So if that folder is a mount of its own,
-no place on its file system is safe, and the copies are listed as unsheltered.
+If the engine's folder ``volumes`` is a mount of its own, no rename leads out of it. The copies then stay volumes
+of the engine, and are listed as unsheltered.
 """
 
 import os
@@ -26,6 +26,11 @@ def bind_options(directory: Path) -> dict[str, str]:
     return {"type": "none", "o": "bind", "device": str(directory)}
 
 
+def engine_home(root_dir: str) -> Path:
+    """Returns our directory below an engine's root directory."""
+    return Path(root_dir, "pyswarm")
+
+
 class Shelter:
     """Finds the sheltered copies, and shows them as ordinary volumes. ``default_home`` serves for an engine that
     has no root directory.
@@ -39,7 +44,7 @@ class Shelter:
     def home(self) -> Path:
         """Our directory on the engine's file system. It has the shelter, and the trash of plain volumes."""
         root = self._engine.root_dir if isinstance(self._engine, DockerEngine) else ""
-        return Path(root, "pyswarm") if root else self._default_home
+        return engine_home(root) if root else self._default_home
 
     def data(self, name: str) -> VolumeData:
         """Returns the place for the files of a sheltered copy, whether or not they exist."""

@@ -1,4 +1,4 @@
-"""Moves a volume's data into the trash or the shelter, and out of the trash, by renames alone. The rules:
+"""Moves a volume's data into the trash or the shelter, and out of the trash, by renames. The rules:
 
 1. The data first goes into a parcel in the folder ``transit``, whose record names the destination. ``settle`` does
    the rest, and can be repeated. So whenever a daemon is killed, the next one completes the move.
@@ -6,6 +6,7 @@
    have left. If it refuses, the files go back.
 3. If the engine does not answer, it may still remove the volume. So the files stay in transit until it answers.
 4. Undeleted data whose name has been taken goes back into the trash.
+5. Only an entry from before the engine's volumes got a mount of their own is copied, when it is undeleted.
 
 The caller holds the locks of the volume's old and new name.
 """
@@ -21,11 +22,14 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from pyswarm.agent.engine import Engine, EngineUnavailable
+from pyswarm.agent.engine import Engine, EngineError, EngineUnavailable
+from pyswarm.agent.volumes.local.directories import copy_durably
 from pyswarm.agent.volumes.local.file_systems import VolumePaths
+from pyswarm.agent.volumes.local.floor import Floor
 from pyswarm.agent.volumes.local.marks import (
     Mark,
     VolumeData,
+    can_rename,
     make_link_absolute,
     plain_data,
     rename_data,
@@ -33,14 +37,19 @@ from pyswarm.agent.volumes.local.marks import (
 from pyswarm.agent.volumes.local.replicas import remove_drbd_files
 from pyswarm.agent.volumes.local.shelter import Shelter, bind_options
 from pyswarm.agent.volumes.local.store import VolumeStore
-from pyswarm.agent.volumes.local.trash import Parcel, Record, read_parcel
+from pyswarm.agent.volumes.local.trash import FOLDERS, Parcel, Record, discard, read_parcel
+from pyswarm.agent.volumes.local.trash_volume import TrashVolume
+from pyswarm.common.docker.labels import VOLUME_LABEL
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound, PyswarmError
 from pyswarm.common.nodes.ballast import NO_ROOM, with_room
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system import strict_path
 from pyswarm.common.system.durable import make_directory_durably, remove_durably, rename_durably
 from pyswarm.common.types import timestamp
 from pyswarm.common.types.copies import TrashEntry, Undeletion
 from pyswarm.common.volumes.removal_messages import trash_cannot_keep
+
+log = get_logger("volumes")
 
 FOLDER = "transit"
 
@@ -61,15 +70,20 @@ class Transit:
         self._store = store
         self._shelter = shelter
         self._remove_hollow = remove_hollow
+        self.trash_volume = TrashVolume(engine)
 
     def home_of(self, data: VolumeData) -> Path:
         """Returns our directory on the file system of the data."""
-        return self._store.directory if data.is_sized else self._shelter.home
+        if data.is_sized:
+            return self._store.directory
+        if data.can_move_into(self._shelter.home):
+            return self._shelter.home
+        return self.trash_volume.home or self._shelter.home
 
     def unsettled(self) -> list[Path]:
         """Returns the directories of the parcels that are in transit."""
-        homes = {self._store.directory, self._shelter.home}
-        return [path for home in homes for path in strict_path.children(home / FOLDER)]
+        homes = {self._store.directory, self._shelter.home, self.trash_volume.home}
+        return [path for home in filter(None, homes) for path in strict_path.children(home / FOLDER)]
 
     async def send(
         self,
@@ -97,10 +111,8 @@ class Transit:
         )
         parcel = Parcel(self.home_of(data) / FOLDER / entry.id, record)
         try:
+            await self._make_directory(parcel)
             with_room(parcel.home, partial(make_link_absolute, data.directory))
-            # The later steps, and the entry's deletion, must not fail for want of their folders.
-            for directory in (parcel.home / "trash", parcel.home / "discarded", parcel.directory):
-                with_room(parcel.home, partial(make_directory_durably, directory))
             with_room(parcel.home, partial(rename_durably, data.directory, parcel.written(record).data))
         except OSError as exc:
             if exc.errno in NO_ROOM and destination is None:
@@ -109,8 +121,45 @@ class Transit:
         finally:
             await self.settle(parcel.directory)
 
+    async def _make_directory(self, parcel: Parcel) -> None:
+        """Makes the directory of a new parcel, with its home."""
+        try:
+            async with self.trash_volume.provided(parcel.home):
+                # The later steps, and the entry's deletion, must not fail for want of their folders.
+                for directory in (*(parcel.home / folder for folder in FOLDERS), parcel.directory):
+                    with_room(parcel.home, partial(make_directory_durably, directory))
+        except EngineUnavailable:
+            raise
+        except EngineError as exc:
+            log.warning("the engine cannot create the volume of the trash", reason=str(exc))
+            raise FailedPrecondition(trash_cannot_keep(parcel.record.entry.name, os.uname().nodename)) from exc
+
+    async def _copy_to_disk_of_volumes(self, entry_id: str) -> None:
+        """Copies the entry of a plain volume into the trash volume, if no rename leads from the entry to the
+        engine's volumes. The copy then takes the entry's place. Raises FailedPrecondition if there is no room.
+        """
+        old, home = self._store.trash.parcel(entry_id), self.trash_volume.home
+        if old is None or home is None or old.record.is_sized or can_rename(old.directory, home):
+            return
+        new, entry = Parcel(home / FOLDER / entry_id, old.record), old.record.entry
+        unfinished, purpose = new.directory / "copy", f"volume {entry.name}"
+        floor = Floor(self._store, self._store.clock)
+        await floor.require(home, purpose, entry.disk_bytes)
+        try:
+            await self._make_directory(new)
+            await floor.guard(home, purpose, partial(copy_durably, old.data, unfinished))
+            if self._store.trash.parcel(entry_id) is not None:  # The entry may have been deleted meanwhile.
+                rename_durably(unfinished, new.written(new.record).data)
+                taken = self._store.trash.take(entry_id, "discarded")
+                self._store.trash.add(new)
+                if taken is not None:
+                    await discard(taken.directory, taken.home)
+        finally:
+            await self.settle(new.directory)
+
     async def undelete(self, order: Undeletion) -> None:
         """Moves an entry of the trash to the volume that ``order`` names. Raises NotFound if it is missing."""
+        await self._copy_to_disk_of_volumes(order.entry_id)
         if (parcel := self._store.trash.take(order.entry_id, FOLDER)) is None:
             raise NotFound(f"the trash of {os.uname().nodename} no longer has the data of volume {order.name}")
         destination = replace(order, set_aside=order.set_aside or parcel.record.entry.set_aside)
@@ -172,13 +221,16 @@ class Transit:
                 remove_durably(VolumePaths(parcel.data).replica_record)
                 VolumeData(name, parcel.data, is_sized=True).write_mark(mark)
                 rename_data(parcel.data, target.directory)
-        elif destination.set_aside is not None:
+        elif destination.set_aside is None:
+            await self._fill(parcel, mark, labels)
+        elif can_rename(parcel.directory, self._shelter.home):
             target = self._shelter.data(name)
             make_directory_durably(target.directory.parent)
             target.write_mark(replace(mark, labels=labels))
             rename_data(parcel.data, target.directory)
         else:
-            await self._fill(parcel, mark, labels)
+            # The managers take a copy without this label for somebody else's volume.
+            await self._fill(parcel, mark, labels | {VOLUME_LABEL: ""})
 
     async def _fill(self, parcel: Parcel, mark: Mark, labels: dict[str, str]) -> None:
         """Creates the plain volume that the mark names, unless an interrupted attempt has, and moves a parcel's

@@ -17,7 +17,7 @@ import asyncio
 import os
 import shutil
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -58,6 +58,8 @@ SAVE_INTERVAL_S = 600.0
 #: The time that a user has to undo a removal on a disk that is short of room.
 GRACE_S = 600
 _LOSSES_KEPT_S = 24 * 3600
+#: The folders of a home, in the order in which a deleted volume passes through them.
+FOLDERS = ("transit", "trash", "discarded")
 
 
 class Record(msgspec.Struct, frozen=True, kw_only=True):
@@ -164,11 +166,20 @@ class Trash:
         self.open(directory)
 
     def open(self, home: Path) -> None:
-        """Reads the entries below a home."""
-        found = [parcel for parcel in map(read_parcel, strict_path.children(home / "trash")) if parcel is not None]
+        """Reads the entries below a home, and forgets those that are no longer there."""
         with self._changing:
+            directories = set(strict_path.children(home / "trash"))
+            self._parcels = {
+                entry_id: parcel
+                for entry_id, parcel in self._parcels.items()
+                if parcel.home != home or parcel.directory in directories
+            }
+            new = sorted(directories - {parcel.directory for parcel in self._parcels.values()})
+            found = [parcel for parcel in map(read_parcel, new) if parcel is not None]
             self._parcels |= {parcel.record.entry.id: parcel for parcel in found}
-            self._leftovers += strict_path.children(home / "discarded")
+            self._leftovers += [
+                path for path in strict_path.children(home / "discarded") if path not in self._leftovers
+            ]
         newest_s = max((parcel.record.running_s for parcel in found), default=0.0)
         self._offset_s = max(self._offset_s, newest_s - self._clock.monotonic())
         self._changed.set()
@@ -233,10 +244,7 @@ class Trash:
 
     def warning_at_leave(self) -> str:
         """Returns what the user has to know when this host leaves its swarm, or an empty string."""
-        if not (directories := self._directories()):
-            return ""
-        places = " and ".join(map(str, directories))
-        return f"deleted volumes stay in {places} until this host is in a swarm again, or you delete them there"
+        return warning_of_kept_volumes(self._directories())
 
     def _directories(self) -> list[Path]:
         return sorted({parcel.directory.parent for parcel in self._oldest_first()})
@@ -249,6 +257,10 @@ class Trash:
         with self._changing:
             self._parcels[record.entry.id] = parcel.moved("trash")
         self._changed.set()
+
+    def parcel(self, entry_id: str) -> Parcel | None:
+        """Returns the parcel of an entry, which stays in the trash. Returns None if the entry is missing."""
+        return self._parcels.get(entry_id)
 
     def take(self, entry_id: str, folder: str) -> Parcel | None:
         """Renames an entry out of the trash, into another folder of its home. Returns None if it is missing."""
@@ -436,6 +448,29 @@ async def discard(directory: Path, home: Path) -> None:
     discarded = home / "discarded" / new_id()
     _move(directory, discarded, home)
     await asyncio.to_thread(_delete_tree, discarded)
+
+
+def warning_of_kept_volumes(directories: Sequence[Path]) -> str:
+    """Returns the warning that a host outside any swarm keeps deleted volumes in these directories, or an empty
+    string if there are none.
+    """
+    if not directories:
+        return ""
+    places = " and ".join(map(str, directories))
+    return f"deleted volumes stay in {places} until this host is in a swarm again, or you delete them there"
+
+
+def remove_empty_folders(home: Path) -> bool:
+    """Removes the folders in which a home keeps parcels, unless any of them has a parcel. Returns whether the
+    folders are gone.
+    """
+    folders = [home / name for name in FOLDERS]
+    if any(map(strict_path.children, folders)):
+        return False
+    for folder in folders:
+        with suppress(FileNotFoundError):
+            folder.rmdir()
+    return True
 
 
 def _move(source: Path, target: Path, home: Path) -> None:

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import AsyncExitStack, contextmanager
+from contextlib import AsyncExitStack, contextmanager, suppress
 
 from pyswarm.agent.engine import DockerEngine, Engine, EngineError, EngineUnavailable
 from pyswarm.agent.volumes.local.marks import plain_data
@@ -12,6 +12,7 @@ from pyswarm.agent.volumes.local.shelter import Shelter
 from pyswarm.agent.volumes.local.store import VolumeStore
 from pyswarm.agent.volumes.local.transit import Transit
 from pyswarm.agent.volumes.local.trash import read_parcel
+from pyswarm.agent.volumes.local.trash_volume import TRASH_VOLUME, remove_empty_trash
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.nodes.ballast import fill_ballast, remove_ballast
 from pyswarm.common.runtime.asyncio_tasks import wait_at_most
@@ -66,11 +67,17 @@ class Upkeep:
             if isinstance(self._engine, DockerEngine) and not self._engine.root_dir:
                 await self._engine.describe()
             self._store.trash.open(self._shelter.home)
+            self._read_trash_volume()
             for directory in self._transit.unsettled():
                 with _isolated("agent.volume-transit", str(directory)):
                     await self._transit.settle(directory)
             self._migrate(await self._listing())
             self._is_recovered = True
+
+    def _read_trash_volume(self) -> None:
+        if (home := self._transit.trash_volume.home) is not None:
+            with _isolated("agent.trash-volume", TRASH_VOLUME):
+                self._store.trash.open(home)
 
     def _migrate(self, volumes: Sequence[VolumeInfo]) -> None:
         for volume in volumes:
@@ -96,21 +103,30 @@ class Upkeep:
                 with _isolated("agent.volume-transit", entry.name):
                     await self._transit.settle(directory)
 
-    def leave(self) -> str:
-        """Deletes the ballast as this host leaves its swarm. Returns a warning or an empty string."""
+    async def leave(self) -> str:
+        """Deletes the ballast and an empty trash as this host leaves its swarm. Returns a warning or an empty
+        string.
+        """
+        if isinstance(self._engine, DockerEngine):
+            with suppress(EngineError):
+                await remove_empty_trash(self._engine)
         remove_ballast(self._shelter.home)
         remove_ballast(self._store.directory)
         return self._store.trash.warning_at_leave()
 
     def volume_removed(self, name: str) -> None:
-        """Has a pointer that was removed on the engine's own socket made again soon."""
-        if self._shelter.has(name):
+        """Has a pointer that was removed on the engine's own socket made again soon, and the entries of a removed
+        trash volume forgotten.
+        """
+        if name == TRASH_VOLUME or self._shelter.has(name):
             self._due.set()
 
     async def check(self) -> bool:
         """Does the work of ``run`` once. Returns whether a copy still waits for the shelter."""
         await self.recovered()
         await self.settle()
+        self._read_trash_volume()
+        await self._transit.trash_volume.remove_if_empty()
         if self._shelter.home != self._store.directory:
             await asyncio.to_thread(fill_ballast, self._shelter.home)
         if self._store.names():

@@ -79,7 +79,7 @@ def warn_unless_kept(volumes: Sequence[Volume]) -> None:
     lost = [v for v in volumes if _has_files_on_host(v) and not _is_cache(v) and not v["Pyswarm"].get("TrashFor")]
     if lost:
         names = ", ".join(map(described, largest_first(lost)))
-        reasons = "the trash is off or on another file system, or a host runs an earlier release"
+        reasons = "the trash is off, a volume is a mount of its own, or a host runs an earlier release"
         warn(None, [f"the deletion of {names} cannot be undone: {reasons}"])
 
 

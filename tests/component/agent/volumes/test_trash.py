@@ -193,7 +193,7 @@ def test_only_the_gate_has_the_engine_or_the_store_remove_a_volume() -> None:
                 node.attr == "remove" and ast.unparse(node.value).endswith("store")
             ):
                 callers.add(str(path.relative_to(root)))
-    assert callers == {"volumes/local/deletion.py"}
+    assert callers == {"volumes/local/deletion.py", "volumes/local/trash_volume.py"}
 
 
 @pytest.mark.usefixtures("failures")
