@@ -8,6 +8,7 @@ from contextlib import suppress
 from pyswarm.agent.engine import ContainerInfo, Engine, NoSuchContainer
 from pyswarm.agent.engine.api import ContainerMount
 from pyswarm.agent.engine.imagestore import LocalImage
+from pyswarm.agent.tasks.anonymous_volumes import anonymous_databases, anonymous_mounts
 from pyswarm.agent.volumes.local.task_volumes import TaskVolumes
 from pyswarm.agent.volumes.local.writes import was_written
 from pyswarm.common.docker.image_content import declared_volumes
@@ -112,16 +113,30 @@ class ImageVolumes:
 
     async def remove_container(self, volumes: TaskVolumes) -> None:
         """Removes the task's container, and the volumes that were created for it for the ``VOLUME`` lines of its
-        image and have no data to keep.
+        image and have no data to keep. Its anonymous volumes go too, but one that has a database goes into the
+        trash.
         """
+        container = None
+        with suppress(NoSuchContainer):
+            container = await self._engine.inspect(self._task.container_name)
         if self._is_kept:
-            with suppress(NoSuchContainer):
-                await self.scan(await self._engine.inspect(self._task.container_name))
-        await self._engine.remove(self._task.container_name, with_volumes=not self.written)
+            await self.scan(container)
+        databases = [] if self.written else await self._written_databases(container)
+        await self._engine.remove(self._task.container_name, with_volumes=not (self.written or databases))
+        if container is not None and databases:
+            for mount in anonymous_mounts(self._task, container.mounts):
+                await volumes.remove_anonymous(mount.volume, is_database=mount in databases)
         for mount in self._unwritten():
             if is_made_for(self._task, mount.target, mount.volume):
                 with suppress(VolumeInUse):
                     await volumes.remove_scratch(mount.volume)
+
+    async def _written_databases(self, container: ContainerInfo | None) -> list[ContainerMount]:
+        """Returns the container's mounts of anonymous volumes into which it has written a database."""
+        if container is None or not container.started:
+            return []
+        mounts = anonymous_databases(self._task, container.mounts)
+        return [mount for mount in mounts if await asyncio.to_thread(_is_written, container, mount)]
 
     def _unwritten(self) -> list[ContainerMount]:
         """Returns the container's mounts of volumes for the ``VOLUME`` lines of its image in which no data has

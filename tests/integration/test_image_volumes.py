@@ -1,18 +1,20 @@
 """The volumes of a task's image, on a real engine."""
 
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 from support.agents import a_task
 from support.dockerd import Dockerd
 from support.sized_volumes import plain_volumes
+from support.trash_host import trash_host
 
 from pyswarm.agent.engine import DockerEngine
 from pyswarm.agent.tasks.image_volumes import ImageVolumes
 from pyswarm.agent.volumes.local.task_volumes import TaskVolumes
 from pyswarm.common.docker.image_volumes import added_volumes, with_volumes
-from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
+from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL, PROJECT_LABEL, STACK_LABEL
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import Mount, Task
@@ -51,6 +53,44 @@ async def test_only_the_volume_with_data_outlives_its_container(
         dockerd.docker("run", "--rm", f"--volume={left.name}:/d", "busybox:latest", "cat", "/d/row") == "precious"
     )
     await engine.remove_volume(left.name, force=False)
+
+
+@pytest.mark.parametrize(
+    ("env", "labels", "written", "rows"),
+    [
+        ((), {}, "/var/lib/mysql", ["precious"]),
+        (("PGDATA=/data/pg",), {}, "/data", ["precious"]),  # in a VOLUME of the image
+        ((), {}, "/data", []),
+        ((), {IMAGE_VOLUMES_LABEL: "cache"}, "/var/lib/mysql", []),
+    ],
+    ids=["mount", "image", "unwritten", "cache"],
+)
+async def test_only_an_anonymous_volume_with_a_database_goes_into_the_trash(
+    dockerd: Dockerd,
+    tmp_path: Path,
+    task: Task,
+    env: tuple[str, ...],
+    labels: dict[str, str],
+    written: str,
+    rows: list[str],
+) -> None:
+    named = "0123abcd" * 8
+    mounts = (Mount(type="volume", target="/var/lib/mysql"), Mount(type="volume", source=named, target="/data/db"))
+    command = ("sh", "-c", f"echo precious > {written}/row; echo kept > /data/db/row")
+    container = replace(task.spec.container_spec, mounts=mounts, env=env, command=command, args=())
+    task = replace(task, service_labels=labels, spec=replace(task.spec, container_spec=container))
+    async with trash_host(dockerd, tmp_path) as host:
+        before = {volume.name for volume in await host.engine.volumes()}
+        await host.engine.create(task, [], egress=False)
+        await host.engine.start(task.container_name)
+        dockerd.docker("wait", task.container_name)
+        volumes = ImageVolumes(host.engine, SystemClock(), task, {})
+        await volumes.remove_container(TaskVolumes(host.engine, host.volumes))
+        assert {volume.name for volume in await host.engine.volumes()} - before == {named}
+        deleted = await host.deleted()
+        for name in deleted:
+            await host.undelete(name)
+        assert [host.row_in_container(name) for name in deleted] == rows
 
 
 async def test_a_kept_volume_is_mounted_only_where_the_image_declares_one(

@@ -3,6 +3,7 @@
 from safeguard import Mutant, safeguard
 
 _MANAGERS = "component/manager/resources/volume_records/test_image_volumes.py"
+_ANONYMOUS = "integration/test_image_volumes.py::test_only_an_anonymous_volume_with_a_database_goes_into_the_trash"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
@@ -25,8 +26,24 @@ MUTANTS: tuple[Mutant, ...] = (
         "adopted-volume-removed",
         "an anonymous volume with data outlives its container",
         "ImageVolumes.remove_container",
-        "with_volumes=not self.written",
-        "with_volumes=True",
+        "with_volumes=not (self.written or databases)",
+        "with_volumes=not databases",
         "integration/test_image_volumes.py::test_only_the_volume_with_data_outlives_its_container",
+    ),
+    safeguard(
+        "anonymous-database-deleted",
+        "an anonymous volume with a database goes into the trash",
+        "TaskVolumes.remove_anonymous",
+        "Why.NAMED if is_database else Why.REDUNDANT",
+        "Why.REDUNDANT",
+        _ANONYMOUS,
+    ),
+    safeguard(
+        "named-volume-taken-for-anonymous",
+        "a volume that a task mounts by its name stays, whatever the name looks like",
+        "anonymous_mounts",
+        " and clean_path(mount.target) not in named",
+        "",
+        _ANONYMOUS,
     ),
 )

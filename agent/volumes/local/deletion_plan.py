@@ -18,7 +18,7 @@ from pyswarm.common.types import VolumeInfo
 class Why(enum.Enum):
     """The reason for a deletion."""
 
-    #: A user has named the volume, or prunes it.
+    #: A user has named the volume or prunes it, or it is the anonymous volume of a removed task's database.
     NAMED = "named"
     #: The same, after the user has been told that the trash would keep the volume.
     PROMISED = "promised"

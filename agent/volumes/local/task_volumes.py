@@ -169,6 +169,15 @@ class TaskVolumes:
         async with self._store.lock(name):
             await self._host.delete(name, Why.REDUNDANT, Part.ENGINE)
 
+    async def remove_anonymous(self, name: str, *, is_database: bool) -> None:
+        """Removes an anonymous volume of a task whose container is gone, into the trash if it ``is_database``. If
+        that fails, as on a full disk or while another container has the volume, the volume stays.
+        """
+        try:
+            await self._host.remove(name, force=True, why=Why.NAMED if is_database else Why.REDUNDANT)
+        except PyswarmError as exc:
+            log.warning("the anonymous volume of a removed task stays", volume=name, reason=str(exc))
+
     async def _remove(self, names: list[str]) -> None:
         for name in names:
             try:

@@ -1,0 +1,32 @@
+"""Finds the anonymous volumes that go with a task's container, and those of them that have a database. Pure."""
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from pyswarm.agent.engine.api import ContainerMount
+from pyswarm.common.docker.databases import database_mounts
+from pyswarm.common.docker.image_volumes import clean_path, is_cache
+from pyswarm.common.types import Mount, Task
+from pyswarm.common.types.volume import is_anonymous
+
+
+def anonymous_mounts(task: Task, mounts: Sequence[ContainerMount]) -> list[ContainerMount]:
+    """Returns those of a container's mounts whose volumes the engine has made for that container alone. A volume
+    that the task mounts by its name is not among them, even if the engine has once chosen that name.
+    """
+    named = {clean_path(mount.target) for mount in task.spec.container_spec.mounts if mount.source}
+    return [mount for mount in mounts if is_anonymous(mount.volume, {}) and clean_path(mount.target) not in named]
+
+
+def anonymous_databases(task: Task, mounts: Sequence[ContainerMount]) -> list[ContainerMount]:
+    """Returns the ``anonymous_mounts`` at the data directory of a known database server. Returns none if a label
+    declares the service's anonymous volumes a cache.
+    """
+    container = task.spec.container_spec
+    if is_cache(task.service_labels, container):
+        return []
+    # Unlike the spec, the container also has the volumes of its image.
+    as_created = replace(container, mounts=tuple(Mount(type="volume", target=mount.target) for mount in mounts))
+    targets = {mount.target for mount, _ in database_mounts(as_created)}
+    return [mount for mount in anonymous_mounts(task, mounts) if mount.target in targets]
