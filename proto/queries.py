@@ -28,7 +28,7 @@ from pyswarm.common.types import (
     VolumeQuery,
 )
 from pyswarm.common.types.baseline import FilesQuery
-from pyswarm.common.types.copies import TrashEntry, Undeletion
+from pyswarm.common.types.copies import MovedAway, TrashEntry, Undeletion
 from pyswarm.common.types.domain_status import ListeningPort
 from pyswarm.common.types.execs import ContainerSignal
 from pyswarm.common.types.hosts import PathInfo, PathState
@@ -92,6 +92,8 @@ PURGE_TRASH = Query("trash.purge", list[str], _EMPTY)
 INSPECT_BINDS = Query("bind.inspect", list[str], list[PathState])
 #: Takes paths that have, or may get, the record of a volume.
 INSPECT_PATHS = Query("path.inspect", list[str], list[PathInfo])
+#: Takes the marks for the node's outdated copies, by path. Needs ``features.MOVED_PATHS``.
+MARK_MOVED_PATHS = Query("path.mark-moved", dict[str, MovedAway], _EMPTY)
 #: Takes the names of volumes and recorded paths, and answers by those names.
 FOREIGN_USE = Query("volume.foreign-use", list[str], dict[str, ForeignUse])
 #: The reply says why the container that keeps prunes away from volumes cannot start; it is empty if all is well.

@@ -184,3 +184,5 @@ FIXED_ADDRESSES: Final = 8
 REPORTED_FAILURES: Final = 9
 #: Messages are stored with their causes. Earlier releases decide by the words.
 CAUSES: Final = 9
+#: Nodes mark the paths that have moved away from them, and a restored swarm starts no task there.
+MOVED_PATHS: Final = 9

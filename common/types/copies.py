@@ -81,6 +81,21 @@ class Predecessor(Object, frozen=True):
     removed_at: datetime = EPOCH
 
 
+class MovedAway(Object, frozen=True):
+    """A host's mark on a path that has continued on another host, so that its own files there are outdated."""
+
+    #: Until when the files were current, by the leader's clock.
+    at: datetime = EPOCH
+    #: The host that has the path now.
+    hostname: str = ""
+
+    def is_after(self, recorded_at: datetime | None) -> bool:
+        """Returns whether the path has left after a restored swarm had recorded it on this host. ``recorded_at``
+        is None if the record is not from the swarm's backup, so that the swarm knows of all moves.
+        """
+        return recorded_at is not None and self.at > recorded_at
+
+
 class TrashEntry(Object, frozen=True):
     """A deleted volume in the trash of a host. The managers do not store it."""
 

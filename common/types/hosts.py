@@ -4,6 +4,7 @@ import enum
 
 from pyswarm.common import older_texts
 from pyswarm.common.types.base import Object
+from pyswarm.common.types.copies import MovedAway
 from pyswarm.common.types.service import Placement, ServiceSpec
 
 
@@ -41,6 +42,7 @@ class PathInfo(Object, frozen=True):
     #: The mount points of the disks inside the path that are meant to stay mounted. None if the node cannot tell.
     inner_disks: tuple[str, ...] | None = None
     noted_silence: bool = False
+    moved_away: MovedAway | None = None
 
     @property
     def is_silent(self) -> bool:

@@ -7,7 +7,7 @@ from datetime import datetime
 from typing import Annotated
 
 from pyswarm.common.types.base import EPOCH, Object, Since, Version
-from pyswarm.common.types.copies import CopyState, Predecessor, Provenance, SetAside
+from pyswarm.common.types.copies import CopyState, MovedAway, Predecessor, Provenance, SetAside
 from pyswarm.common.types.large_data import PendingLargeData
 from pyswarm.common.types.replication import Replication, StandbyStatus
 from pyswarm.common.types.synchronous import Stage, Synchronous
@@ -262,6 +262,10 @@ class Volume(Object, frozen=True):
     compared_at: Annotated[datetime | None, Since(8)] = None
     #: How many such comparisons were made. The count selects the next part.
     compared_parts: Annotated[int, Since(8)] = 0
+    #: For a path in a restored swarm: its host's mark, if the path has left that host since the swarm's backup.
+    moved_away: Annotated[MovedAway | None, Since(9)] = None
+    #: For a path in a restored swarm whose host has joined again: when it was recorded for the host's former node.
+    first_recorded_at: Annotated[datetime | None, Since(9)] = None
 
     @property
     def is_on_drbd(self) -> bool:
@@ -316,6 +320,8 @@ class TaskVolume(Object, frozen=True):
     is_synchronous: Annotated[bool, Since(4)] = False
     mount_point: Annotated[str, Since(5)] = ""
     inner_disks: Annotated[tuple[str, ...], Since(8)] = ()
+    #: For a path that a restored swarm knows only from its backup: when it was recorded on this host.
+    recorded_at: Annotated[datetime | None, Since(9)] = None
 
 
 class VolumeUsage(Object, frozen=True):

@@ -6,8 +6,33 @@ PATHS = "component/agent/volumes/test_paths.py"
 REFUSALS = f"{PATHS}::test_nothing_is_written_where_it_must_not_be"
 EXCHANGE = "integration/test_path_exchange.py"
 IN_PLACE = "component/manager/volume_data/test_paths_in_place.py"
+MOVED = "component/manager/volume_data/test_moved_paths.py"
 
 MUTANTS: tuple[Mutant, ...] = (
+    safeguard(
+        "moved-path-started",
+        "a node starts no task of a restored swarm on a path that has moved away",
+        "HostPaths.require_for_task",
+        "mark.is_after(volume.recorded_at)",
+        "False",
+        f"{PATHS}::test_a_restored_swarm_starts_no_task_on_a_path_that_has_moved_away",
+    ),
+    safeguard(
+        "moved-path-not-marked",
+        "the former host of a path learns that its copy is outdated",
+        "PresenceWatcher.tick",
+        "await self._mark_moved_paths(due)",
+        "pass",
+        f"{MOVED}::test_the_tasks_wait_until_the_user_chooses_a_copy",
+    ),
+    safeguard(
+        "moved-path-current-after-join",
+        "an old copy stays outdated when its host joins a restored swarm again",
+        "recorded_before_restore",
+        "volume.first_recorded_at or volume.created_at",
+        "volume.created_at",
+        f"{MOVED}::test_the_old_copy_is_known_after_its_host_has_joined_again",
+    ),
     safeguard(
         "path-written-despite-refusal",
         "a node writes to no path that is left out, behind a link or on a disk that is not mounted",

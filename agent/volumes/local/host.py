@@ -73,8 +73,8 @@ class HostVolumes:
 
     def register_queries(self, handlers: QueryHandlers) -> None:
         """Registers the handlers of the queries by which the leader lists, inspects, grows, removes, prunes and
-        undeletes this host's volumes, inspects host paths, and asks which containers other than tasks use a volume
-        or a path.
+        undeletes this host's volumes, inspects and marks host paths, and asks which containers other than tasks
+        use a volume or a path.
         """
         handlers.register(queries.LIST_VOLUMES, lambda query: self.all(query.name))
         handlers.register(queries.INSPECT_VOLUME, lambda query: self.all(query.name))
@@ -85,6 +85,7 @@ class HostVolumes:
         handlers.register(queries.PURGE_TRASH, self.purge)
         handlers.register(queries.PRUNE_VOLUMES, self.prune)
         handlers.register(queries.INSPECT_PATHS, self.paths.inspect)
+        handlers.register(queries.MARK_MOVED_PATHS, self.paths.mark_moved_away)
         handlers.register(queries.FOREIGN_USE, self.foreign_use.report)
 
     def bind_options(self, name: str) -> dict[str, str]:

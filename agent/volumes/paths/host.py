@@ -11,10 +11,13 @@ from functools import partial
 from pathlib import Path
 from typing import Generic, TypeVar
 
+from msgspec.structs import replace
+
 from pyswarm.agent.engine import Engine
 from pyswarm.agent.volumes.paths.exchange import Exchange
 from pyswarm.agent.volumes.paths.files import Files
 from pyswarm.agent.volumes.paths.inspection import HostTables, Inspector, PathProbe, Seen, guess, probe
+from pyswarm.agent.volumes.paths.moved_away import MovedAwayMarks
 from pyswarm.agent.volumes.paths.names import key_of
 from pyswarm.agent.volumes.paths.staging import Staging, entry_of
 from pyswarm.common.docker.recorded_paths import FILE_LABEL, is_within
@@ -25,6 +28,7 @@ from pyswarm.common.system import strict_path
 from pyswarm.common.system.durable import exchange_durably, rename_durably, write_durably
 from pyswarm.common.system.programs import output_of
 from pyswarm.common.text import escaped
+from pyswarm.common.types.copies import MovedAway
 from pyswarm.common.types.hosts import PathInfo, PathState
 from pyswarm.common.types.replacement import kept_stem
 from pyswarm.common.types.volume import TaskVolume
@@ -86,6 +90,7 @@ class HostPaths:
         self._engine = engine
         self._inspector = inspector
         self._notes = notes
+        self._moved_away = MovedAwayMarks(notes)
         self._space = space
         self._probes = _Calls[PathProbe]()
         self._tables = _Calls[HostTables]()
@@ -98,7 +103,9 @@ class HostPaths:
         whether the path is missing, empty or has data, its mount point, and why it may not be backed up or
         written.
         """
-        return [seen.info for seen in await self._see_all(list(paths), _QUERY_TIMEOUT_S)]
+        asked = list(paths)
+        found = zip(asked, await self._see_all(asked, _QUERY_TIMEOUT_S), strict=True)
+        return [replace(seen.info, moved_away=self._moved_away.get(path)) for path, seen in found]
 
     async def _seen(self, path: str) -> Seen:
         return (await self._see_all([path], _TIMEOUT_S))[0]
@@ -143,9 +150,15 @@ class HostPaths:
 
     async def require_for_task(self, volume: TaskVolume) -> None:
         """Raises FailedPrecondition if a task would start without the data of the host path ``volume.name``, for
-        example because its disk is not mounted. If the path is a mount point whose entries a restore was replacing
-        when it was interrupted, that replacement is completed or undone first.
+        example because its disk is not mounted, or on a copy that a move has left behind. If the path is a mount
+        point whose entries a restore was replacing when it was interrupted, that replacement is completed or
+        undone first.
         """
+        if (mark := self._moved_away.get(volume.name)) is not None and mark.is_after(volume.recorded_at):
+            raise FailedPrecondition(
+                f"{volume.name} has moved to {mark.hostname} since the backup from which the swarm was restored: "
+                "see 'pyswarm status'"
+            )
         seen = await self._seen(volume.name)
         if seen.is_half_exchanged:
             await self.require_unused(volume.name, tasks_may_run=False)
@@ -244,7 +257,13 @@ class HostPaths:
         """
         for directory in (self._notes.parent, self._notes):
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        self._moved_away.remove(path)
         write_durably(self._notes / key_of(path), operation_id.encode())
+
+    async def mark_moved_away(self, marks: Mapping[str, MovedAway]) -> None:
+        """Records durably that these paths have continued on other hosts."""
+        for path, mark in marks.items():
+            self._moved_away.put(path, mark)
 
     async def has_staged(self, path: str) -> bool:
         """Returns whether new data for the path waits in its staging directory."""

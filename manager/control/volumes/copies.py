@@ -30,7 +30,6 @@ from pyswarm.manager.nodes.queries import Answers, QueryBroker
 from pyswarm.manager.resources.volume_records import VolumeIndex, volume_id
 from pyswarm.manager.resources.volume_records.claims import volumes_named
 from pyswarm.manager.resources.volume_records.copies import (
-    moved_since_restore,
     newest_copy,
     node_failover_command,
     recovery_command,
@@ -39,6 +38,7 @@ from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
 from pyswarm.manager.resources.volume_records.groups import Group, Slot, group_of, next_task
 from pyswarm.manager.resources.volume_records.links import is_acceptable
 from pyswarm.manager.resources.volume_records.mounts import claim_of, named_volumes
+from pyswarm.manager.resources.volume_records.moved_paths import moved_since_restore
 from pyswarm.manager.resources.volume_records.outdated import forget_copy, outdated_on
 from pyswarm.manager.resources.volume_records.presence import as_inspected, inspect_paths
 from pyswarm.manager.resources.volume_records.relocation import with_other_data

@@ -14,8 +14,9 @@ from pyswarm.manager.monitoring.status.wording import instruction
 from pyswarm.manager.resources.volume_records.claims import binds
 from pyswarm.manager.resources.volume_records.copies import recoveries, removal_command
 from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
+from pyswarm.manager.resources.volume_records.moved_paths import moved_since_restore
 from pyswarm.manager.resources.volume_records.states import set_aside_of
-from pyswarm.manager.resources.volume_records.stopped import tasks_using
+from pyswarm.manager.resources.volume_records.stopped import later_host_advice, tasks_using
 from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_needed
 
 
@@ -25,7 +26,11 @@ def missing_volumes(view: View) -> Iterator[tuple[Volume, Problem]]:
 
     The volumes of a node that is down or removed are left out, as they are part of that node's problem.
     """
+    moved_to = {volume.id: hostname for volume, hostname in moved_since_restore(view)}
     for volume in view.volumes.values():
+        if volume.id in moved_to and not is_gone(view, volume.node_id):
+            yield volume, _moved_path_problem(view, volume, moved_to[volume.id])
+            continue
         data = Dataset(volume)
         if is_gone(view, volume.node_id) or not (data.is_missing_on_host or _newer_node(view, volume) is not None):
             continue
@@ -34,6 +39,18 @@ def missing_volumes(view: View) -> Iterator[tuple[Volume, Problem]]:
             yield volume, _reworded_for_set_aside(view, volume, mark, problem)
         else:
             yield volume, _reworded_for_path(view, volume, problem) if is_path(volume.spec.name) else problem
+
+
+def _moved_path_problem(view: View, volume: Volume, later_hostname: str) -> Problem:
+    """Returns the problem of a path that has moved to another host since the backup of a restored swarm."""
+    return replace(
+        _problem(view, volume),
+        title=f"{volume.spec.name} is outdated on {hostname_of(view, volume)}",
+        cause=f"The path has moved to {later_hostname} since the backup from which the swarm was restored. "
+        f"{_effect_on_tasks(view, volume)}",
+        remedy=instruction(later_host_advice(view, volume, later_hostname)),
+        commands=(),
+    )
 
 
 def _reworded_for_set_aside(view: View, volume: Volume, mark: SetAside, problem: Problem) -> Problem:

@@ -26,6 +26,7 @@ from pyswarm.common.types import Service, Task, TaskState
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.domains.tasks import is_stopped
 from pyswarm.manager.resources.volume_records.dataset import is_gone
+from pyswarm.manager.resources.volume_records.moved_paths import moved_since_restore
 from pyswarm.manager.tasks.orchestrator.details import ended_unasked
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean
 from pyswarm.manager.tasks.orchestrator.past_failures import deleted_failures
@@ -220,9 +221,9 @@ def _has_outdated_volume(view: View, task: Task) -> bool:
     """Returns whether the task's service replica (slot) has a volume of which another node has a newer copy. Such
     a task is kept stopped, usually until a user chooses between the copies.
     """
-    claims = (
-        claim for volume in view.volumes.values() if volume.replication.newer_node_id for claim in volume.claims
-    )
+    outdated = [volume for volume in view.volumes.values() if volume.replication.newer_node_id]
+    outdated += [volume for volume, _ in moved_since_restore(view)]
+    claims = (claim for volume in outdated for claim in volume.claims)
     return any((claim.service_id, claim.slot) == (task.service_id, task.slot) for claim in claims)
 
 

@@ -35,6 +35,7 @@ from pyswarm.manager.resources.volume_records.managed import (
     without_former_cache,
 )
 from pyswarm.manager.resources.volume_records.mounts import claim_of, named_volumes, volume_id
+from pyswarm.manager.resources.volume_records.moved_paths import recorded_before_restore
 from pyswarm.manager.resources.volume_records.ownership import as_used_by
 from pyswarm.manager.resources.volume_records.predecessors import in_place_of, with_predecessors
 from pyswarm.manager.resources.volume_records.removed import (
@@ -176,6 +177,7 @@ def _for_task(tx: Transaction, volume: Volume) -> TaskVolume:
             is_labelled=volume.is_labelled,
             mount_point=volume.mount_point,
             inner_disks=volume.inner_disks,
+            recorded_at=recorded_before_restore(tx.view, volume) if tx.can_store(features.MOVED_PATHS) else None,
         )
     return replace(task_volume, uid=volume.uid, epoch=volume.replication.epoch)
 

@@ -10,8 +10,7 @@ from pyswarm.common.command_lines import command_line, in_quotes, quoted_command
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.types import Volume
-from pyswarm.common.types.backup import Backup
-from pyswarm.common.volumes.names import is_path, on_host
+from pyswarm.common.volumes.names import on_host
 from pyswarm.common.volumes.trash_refs import trash_ref
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.dataset import CURRENT, DataCondition, Dataset, RecoveryCopy, is_gone
@@ -32,28 +31,6 @@ def newest_copy(view: View, volume: Volume, without: str = "") -> RecoveryCopy |
         ),
         None,
     )
-
-
-def moved_since_restore(view: View) -> list[tuple[Volume, Backup]]:
-    """Returns the records of bind-mounted host paths that name the wrong host since the swarm was restored from
-    its own backup.
-
-    These paths moved to another host after the swarm's backup was taken. Each record comes with the path's backup
-    that proves this. Nothing else can show it: unlike a volume, a path has no label that tells the newer of two
-    copies, and its former host keeps the files.
-    """
-    restored_at = view.cluster.restored_at if view.cluster is not None else None
-    if restored_at is None:
-        return []
-    paths = (volume for volume in view.volumes.values() if is_path(volume.spec.name))
-    earlier = {v.uid: v for v in paths if (v.replacement.at if v.replacement else v.created_at) < restored_at}
-    newest: dict[str, Backup] = {}
-    own = (backup for backup in view.backups.values() if backup.repository.volume_id in earlier)
-    for backup in sorted(own, key=lambda backup: backup.started_at):
-        if earlier[backup.repository.volume_id].created_at < backup.started_at < restored_at:
-            newest[backup.repository.volume_id] = backup
-    found = ((earlier[uid], backup) for uid, backup in newest.items())
-    return [(volume, backup) for volume, backup in found if backup.spec.hostname != hostname_of(view, volume)]
 
 
 def volume_ref(view: View, volume: Volume) -> str:

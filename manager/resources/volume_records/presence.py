@@ -2,7 +2,8 @@
 
 So a volume that was deleted on its host is noticed while no task runs, and the volumes that release 0.3 has
 recorded without that fact become known to have data. For a missing volume, the record notes which nodes have a
-volume of its name. It also copies the marks of set-aside copies into their records (``marks.py``).
+volume of its name. It also copies the marks of set-aside copies into their records (``marks.py``), and has nodes
+mark the paths that have moved away from them (``moved_paths.py``).
 """
 
 import math
@@ -32,9 +33,10 @@ from pyswarm.manager.resources.volume_records.links import with_first_target
 from pyswarm.manager.resources.volume_records.locations import is_per_node
 from pyswarm.manager.resources.volume_records.marks import end_migration, migrate, to_migrate, with_reported_mark
 from pyswarm.manager.resources.volume_records.mounts import volume_id
+from pyswarm.manager.resources.volume_records.moved_paths import marks_by_node, with_moved_away
 from pyswarm.manager.resources.volume_records.removed import is_entry_of
 from pyswarm.manager.resources.volume_records.states import state_of
-from pyswarm.proto.queries import INSPECT_PATHS, LIST_TRASH, LIST_VOLUMES
+from pyswarm.proto.queries import INSPECT_PATHS, LIST_TRASH, LIST_VOLUMES, MARK_MOVED_PATHS
 
 INTERVAL_S = 60.0
 #: How soon a node is asked again if it did not answer, or if it lacks a volume, which a user may be putting back.
@@ -77,6 +79,9 @@ class PresenceWatcher(StoreLoop):
             Dataset(new).is_missing_on_host or not new.uid or _has_got_data(old, new) or _is_new_path(new)
         ):
             self._due.add(new.node_id)
+        if isinstance(new, Volume) and is_path(new.spec.name):
+            known = old.outdated if isinstance(old, Volume) else ()
+            self._due |= {copy.node_id for copy in new.outdated if copy not in known}
         if isinstance(new, Volume) and _has_gone_missing(old, new):
             self._due |= {node.id for node in self.store.view.nodes.values()}
         if isinstance(new, Task) and new.volumes and new.status.state is TaskState.REJECTED:
@@ -112,9 +117,21 @@ class PresenceWatcher(StoreLoop):
             self._due, self._retried = self._due | self._retried, set()
         due, self._due = self._due, set()
         if due and self.store.can_store(features.KEPT_VOLUMES):
+            await self._mark_moved_paths(due)
             await self._check(due)
         next_s = min(self._round_at_s, self._retry_at_s) if self._retried else self._round_at_s
         self.wake_in(next_s - self.clock.monotonic())
+
+    async def _mark_moved_paths(self, node_ids: Collection[str]) -> None:
+        """Has these nodes mark their outdated copies of paths. Schedules a retry for those that did not answer."""
+        view, requests = self.store.view, {}
+        for node_id, marks in marks_by_node(view).items():
+            is_reachable = node_id in node_ids and not is_gone(view, node_id)
+            if is_reachable and read_by(view.nodes.find(node_id).description) >= features.MOVED_PATHS:
+                requests[node_id] = marks
+        if requests:
+            answers = await self._queries.ask_all(MARK_MOVED_PATHS, requests, at_most_s=_TIMEOUT_S)
+            self._retry_soon(set(answers.failed))
 
     async def _check(self, node_ids: Collection[str]) -> None:
         """Asks these nodes for their volumes and paths, and updates the records. Schedules a retry for the nodes
@@ -130,6 +147,7 @@ class PresenceWatcher(StoreLoop):
         can_mark = self.store.can_store(features.MISSING_VOLUMES)
         can_record_links = self.store.can_store(features.PATHS_IN_PLACE)
         can_record_disks = self.store.can_store(features.PATH_DISKS)
+        can_record_moves = self.store.can_store(features.MOVED_PATHS)
         can_copy_marks = self.store.can_store(features.DATA_IDENTITY)
         infos, failed_for_paths = await self._inspect([volume for volume in volumes if is_path(volume.spec.name)])
         trash = await self._trash_of(missing) if can_copy_marks else {}
@@ -138,6 +156,8 @@ class PresenceWatcher(StoreLoop):
             if is_path(volume.spec.name):
                 report = infos.get(volume.id)
                 volume = _updated_path(view, volume, report, can_record_links=can_record_links)
+                if can_record_moves and report is not None:
+                    volume = with_moved_away(view, volume, report.moved_away)
                 return with_inner_disks(volume, report) if can_record_disks and report is not None else volume
             if can_copy_marks and (info := listed.get(volume.node_id, {}).get(volume.spec.name)) is not None:
                 volume = with_reported_mark(view, volume, info)

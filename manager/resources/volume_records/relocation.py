@@ -12,6 +12,7 @@ from pyswarm.manager.consensus.state.taskhistory import given_up
 from pyswarm.manager.resources.volume_records.claims import is_same_slot, put_volume, users_of
 from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
 from pyswarm.manager.resources.volume_records.mounts import volume_id
+from pyswarm.manager.resources.volume_records.moved_paths import recorded_before_restore
 
 
 def relocated(volume: Volume, node_id: str) -> Volume:
@@ -32,6 +33,8 @@ def relocated(volume: Volume, node_id: str) -> Volume:
         inner_disks=(),
         absent_inner_disk="",
         real_path=volume.spec.name if volume.real_path else "",
+        moved_away=None,
+        first_recorded_at=None,
     )
 
 
@@ -55,6 +58,8 @@ def move_claims(tx: Transaction, volume: Volume, node_id: str, *, is_same_data: 
     """
     # A host that joins again has the same links. Those of adopted data are recorded when its node reports them.
     moved = replace(relocated(volume, node_id), real_path=volume.real_path if is_same_data else "")
+    if is_same_data and tx.can_store(features.MOVED_PATHS):
+        moved = replace(moved, first_recorded_at=recorded_before_restore(tx.view, volume))
     if is_gone(tx.view, volume.node_id):
         _give_up_tasks(tx, volume, moved.claims)
     found = tx.view.volumes.get(moved.id) or Volume(id=moved.id, spec=volume.spec, node_id=node_id)

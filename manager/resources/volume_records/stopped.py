@@ -2,18 +2,17 @@
 
 from pyswarm.common.command_lines import in_quotes, quoted_command
 from pyswarm.common.types import Task, Volume, VolumeSpec
-from pyswarm.common.types.backup import Backup
 from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.copies import (
     later_epoch_command,
-    moved_since_restore,
     newest_copy,
     remedies,
     volume_ref,
 )
 from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.resources.volume_records.mounts import named_volumes
+from pyswarm.manager.resources.volume_records.moved_paths import moved_since_restore
 from pyswarm.manager.resources.volume_records.outdated import can_set_aside, outdated_copies, outdated_paths
 
 _WAITING = "waiting for the "
@@ -53,10 +52,9 @@ def stopped_volumes(view: View) -> list[tuple[Volume, str]]:
         remedy = f"use what is there with {quoted_command('pyswarm volume adopt', on_host(node_id, path))}"
         reason = f"{_WAITING}failover of {path}, which is outdated on its node: {remedy}"
         found.append((Volume(id="", spec=VolumeSpec(name=path), node_id=node_id), reason))
-    for volume, backup in moved_since_restore(view):
-        found.append(
-            (volume, f"{_WAITING}failover of {volume.spec.name}, {_later_host_advice(view, volume, backup)}")
-        )
+    for volume, hostname in moved_since_restore(view):
+        cause = f"{_WAITING}failover of {volume.spec.name}, as {hostname} has had it since the backup of the swarm"
+        found.append((volume, f"{cause}: {later_host_advice(view, volume, hostname)}"))
     removed_standbys = view.cluster.removed_standbys if view.cluster is not None else ()
     for removed in removed_standbys:
         if not is_gone(view, removed.node_id):
@@ -65,12 +63,11 @@ def stopped_volumes(view: View) -> list[tuple[Volume, str]]:
     return found
 
 
-def _later_host_advice(view: View, volume: Volume, backup: Backup) -> str:
-    """Returns the end of the message about a host path that has moved to another host since the backup from which
-    the swarm was restored. It names that later host, which made the path's ``backup``, and the ways to continue
-    that the present nodes allow.
+def later_host_advice(view: View, volume: Volume, hostname: str) -> str:
+    """Returns the ways to continue with a host path that has moved to the host ``hostname`` since the backup from
+    which the swarm was restored, as far as the present nodes allow them.
     """
-    ref, hostname = volume_ref(view, volume), backup.spec.hostname
+    ref = volume_ref(view, volume)
     readable = newest_copy(view, volume)
     if later := next((node for node in view.nodes.named(hostname) if not node.status.is_away), None):
         adopt = quoted_command("pyswarm volume adopt", on_host(view.nodes.ref_of(later.id), volume.spec.name))
@@ -84,7 +81,7 @@ def _later_host_advice(view: View, volume: Volume, backup: Backup) -> str:
             ways.append(f"otherwise {remedies(view, volume)}")
     if not is_gone(view, volume.node_id):
         ways.append(f"or keep the earlier data with {quoted_command('pyswarm volume adopt', ref)}")
-    return f"as {hostname} has had it since the backup of the swarm: {', '.join(ways)}"
+    return ", ".join(ways)
 
 
 def why_held(stopped: list[tuple[Volume, str]], task: Task, node_id: str) -> str:

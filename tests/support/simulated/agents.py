@@ -74,7 +74,7 @@ class Network(QueryBroker):
         self, node_id: str, query: Any, request: Any, extra_s: float = 0.0, at_most_s: float = math.inf
     ) -> Any:
         self.reach(node_id)
-        if query is queries.FOREIGN_USE:
+        if query in (queries.FOREIGN_USE, queries.MARK_MOVED_PATHS):
             # The leader asks this at intervals. Drawing its delays would change what every seed stands for.
             return self._answer(self.reach(node_id), query, request)
         if query is queries.INSPECT_PATHS and (inspection_s := self.reach(node_id).inspection_s):
@@ -106,6 +106,8 @@ class Network(QueryBroker):
             answers[queries.LIST_TRASH.name] = lambda _: host.list_trash()
             answers[queries.UNDELETE_VOLUME.name] = host.undelete_volume
             answers[queries.PURGE_TRASH.name] = host.purge_trash
+        if host.format >= features.MOVED_PATHS:
+            answers[queries.MARK_MOVED_PATHS.name] = host.moved_away.update
         if query.name not in answers:
             raise InvalidArgument(f"unknown query {query.name}")
         return answers[query.name](request)
@@ -285,6 +287,9 @@ def _refusal(host: Host, task: Task) -> str:
         _with_image_volume(task)
     except PyswarmError as exc:
         return str(exc)
+    for volume in task.volumes:
+        if (mark := host.moved_away.get(volume.name)) is not None and mark.is_after(volume.recorded_at):
+            return f"{volume.name} has moved to {mark.hostname}"
     lost = (volume.name for volume in task.volumes if volume.has_data and not host.has(volume.name))
     foreign = (v.name for v in task.volumes if v.is_labelled and host.volumes.get(v.name, Directory()).is_foreign)
     unmounted = (

@@ -19,7 +19,14 @@ from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound, V
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Task, VolumeInfo, VolumePrune, VolumeQuery, timestamp
 from pyswarm.common.types.backup_store import Repository
-from pyswarm.common.types.copies import DEFAULT_TRASH_S, SetAside, SetAsideReason, TrashEntry, Undeletion
+from pyswarm.common.types.copies import (
+    DEFAULT_TRASH_S,
+    MovedAway,
+    SetAside,
+    SetAsideReason,
+    TrashEntry,
+    Undeletion,
+)
 from pyswarm.common.types.hosts import PathInfo, PathState
 from pyswarm.common.types.replacement import KEPT_DIRECTORY, STAGING_SUFFIX
 from pyswarm.common.types.replication import ReplicaOrder
@@ -152,6 +159,8 @@ class Host:
     links: dict[str, str] = field(default_factory=dict)
     #: The directories that are the mount points of disks.
     disks: set[str] = field(default_factory=set)
+    #: The marks of the paths that have continued on other hosts.
+    moved_away: dict[str, MovedAway] = field(default_factory=dict)
     free_bytes: int = 2**40
     #: How fast it restores backups and copies them; 0 is at once.
     bytes_per_s: int = 0
@@ -272,6 +281,7 @@ class Host:
             real_path=real_path,
             real_path_refusal=left_out,
             inner_disks=tuple(sorted(disk for disk in self.disks - {real_path} if is_within(disk, real_path))),
+            moved_away=self.moved_away.get(path),
         )
 
     def foreign_use(self, names: list[str]) -> dict[str, ForeignUse]:

@@ -167,6 +167,7 @@ class Job:
         if order.name in self._host.staged:
             self._require_absent(order.name)
             self._volumes[order.name] = Directory(self._host.staged.pop(order.name), order.labels)
+            self._host.moved_away.pop(order.name, None)
 
     def move_discard(self, order: list[MovedVolume]) -> None:
         for moved in order:

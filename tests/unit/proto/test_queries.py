@@ -18,6 +18,7 @@ def test_the_names_are_those_of_release_0_3() -> None:
         queries.COMPARE_FILES,
         queries.ORDER_COPIES,
         queries.INSPECT_PATHS,
+        queries.MARK_MOVED_PATHS,
         queries.FOREIGN_USE,
         queries.LIST_TRASH,
         queries.UNDELETE_VOLUME,

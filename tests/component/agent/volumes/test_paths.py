@@ -14,6 +14,8 @@ from pyswarm.agent.volumes.paths import host as paths_host
 from pyswarm.agent.volumes.paths import inspection
 from pyswarm.common.docker.recorded_paths import FILE_LABEL
 from pyswarm.common.errors import FailedPrecondition, VolumeInUse
+from pyswarm.common.types import timestamp
+from pyswarm.common.types.copies import MovedAway
 from pyswarm.common.types.hosts import PathState
 from pyswarm.common.types.move import MovedVolume
 from pyswarm.common.types.replacement import STAGING_SUFFIX, Swap
@@ -279,6 +281,19 @@ async def test_a_path_that_hangs_holds_up_no_other_and_takes_one_thread(
         assert calls == [hanging]
     finally:
         released.set()
+
+
+async def test_a_restored_swarm_starts_no_task_on_a_path_that_has_moved_away(host: PathHost) -> None:
+    path, mark = str(host.srv), MovedAway(at=timestamp(200), hostname="h3")
+    await host.paths.mark_moved_away({path: mark})
+    await host.paths.mark_moved_away({path: MovedAway(at=timestamp(50), hostname="h4")})
+    assert [info.moved_away for info in await host.paths.inspect([path])] == [mark]
+    with pytest.raises(FailedPrecondition, match="has moved to h3 since the backup"):
+        await host.paths.require_for_task(TaskVolume(name=path, recorded_at=timestamp(100)))
+    await host.paths.require_for_task(TaskVolume(name=path, recorded_at=timestamp(300)))
+    await host.paths.require_for_task(TaskVolume(name=path))
+    host.paths.note_filled(path, "the move back")
+    await host.paths.require_for_task(TaskVolume(name=path, recorded_at=timestamp(100)))
 
 
 async def test_a_task_does_not_start_without_the_data_of_its_path(host: PathHost) -> None:
