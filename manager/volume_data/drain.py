@@ -3,22 +3,29 @@
 It moves away the volumes that keep service replicas on the node, one group (volumes that must be on one node)
 after the other, copies the backups that only this node has, and then sets the node's availability to drain. Until
 then the availability is unchanged, so that a task whose move fails can start there again.
+
+A volume that no service uses stays, and the drain names it. Without its services, as after ``compose down``,
+nothing says which hosts may have the volume, or which other volumes have to be on the same host.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 import msgspec
 from msgspec.structs import replace
 
 from pyswarm.common.causes import Stage
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import Node, NodeAvailability, Volume
 from pyswarm.common.types.operation import Operation, OperationSpec, OperationState
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.claims import binds
-from pyswarm.manager.resources.volume_records.dataset import is_gone
+from pyswarm.manager.resources.volume_records.copies import volume_ref
+from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
 from pyswarm.manager.resources.volume_records.groups import Group, Groups, group_of
+from pyswarm.manager.resources.volume_records.locations import is_per_node
+from pyswarm.manager.resources.volume_records.naming import display_name, largest_first
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.keeping import copy, redundancy
 from pyswarm.manager.volume_data.operations import move, steps
@@ -27,6 +34,8 @@ from pyswarm.manager.volume_data.operations.steps import Order, Run, WaitForChan
 from pyswarm.manager.volume_data.operations.targets import best_target, require_movable
 
 MOVING, COPYING = "moving volumes", "copying backups"
+#: How many of the volumes that stay get a warning of their own.
+_MAX_NAMED = 20
 
 
 class Drain(msgspec.Struct, frozen=True, kw_only=True):
@@ -111,10 +120,34 @@ def _take_backups(tx: Transaction, op: Operation, drain: Drain) -> Operation:
             op = replace(op, warnings=(*op.warnings, warning))
     elif (batch := _next_batch(tx.view, drain.node_id)) is not None:
         return steps.advanced(op, COPYING, replace(drain, move_id=copy.begin(tx, batch, parent=op.id).id))
-    op = replace(op, warnings=(*op.warnings, *move_port_hosts(tx, drain.node_id)))
+    op = replace(
+        op, warnings=(*op.warnings, *move_port_hosts(tx, drain.node_id), *_data_left(tx.view, drain.node_id))
+    )
     node = tx.view.nodes.find(drain.node_id)
     tx.update(replace(node, spec=replace(node.spec, availability=NodeAvailability.DRAIN)))
     return steps.completed(op)
+
+
+def _data_left(view: View, node_id: str) -> Iterator[str]:
+    """Yields a warning for each volume and path whose data stays on a drained node, the largest first. Caches and
+    the volumes of global services, of which each host has its own, are left out.
+    """
+    hostname = view.nodes.display_name(node_id)
+    left = [
+        volume
+        for volume in view.volumes.values()
+        if volume.node_id == node_id
+        and Dataset(volume).is_irreplaceable
+        and not Dataset(volume).is_missing_on_host
+        and not is_per_node(volume, view.services.get)
+    ]
+    for volume in largest_first(view, left)[:_MAX_NAMED]:
+        name = display_name(view, volume)
+        command = quoted_command("pyswarm volume move", volume_ref(view, volume), "NODE")
+        yield f"{name} stays on {hostname}, as no deployed service uses it: move it with {command}"
+    if len(left) > _MAX_NAMED:
+        listing = quoted_command("pyswarm volume ls", option("--filter", f"node={view.nodes.ref_of(node_id)}"))
+        yield f"{len(left) - _MAX_NAMED} more volumes stay on {hostname}: see {listing}"
 
 
 def _next_batch(view: View, node_id: str) -> redundancy.Batch | None:

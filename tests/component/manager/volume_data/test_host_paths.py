@@ -1,5 +1,6 @@
 """On a simulated swarm: the paths that a Compose project writes to are kept like volumes, and stay the user's."""
 
+import re
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -92,6 +93,25 @@ def test_a_drain_takes_the_path_along_and_back(user: User) -> None:
         user.run(f"node update --availability drain --move-data {host.name}")
         assert (user.home(), user.started_on[-1]) == (*user.others(host), data)
         user.run(f"node update --availability active {host.name}")
+
+
+@pytest.mark.parametrize("source", [DATA, "data"])
+def test_a_drain_names_the_data_of_a_project_that_is_down(user: User, source: str) -> None:
+    service = {"image": "db", "pull_policy": "never", "volumes": [f"{source}:/data"]}
+    user.world.write_project({"db": service}, {} if source == DATA else {source: {}})
+    user.run("compose -p app up -d")
+    (name,) = user.records
+    former = user.home(name)
+    former.volumes[name].data = (1,)
+    (target,) = user.others(former)
+    user.run("compose -p app down")
+    said = user.run(f"node update --availability drain --move-data {former.name}")
+    assert f"{name} stays on {former.name}" in said
+    (command,) = re.findall(r"'pyswarm (volume move .*) NODE'", said)
+    user.run(f"{command} {target.name}")
+    assert "stays on" not in user.run(f"node update --availability drain --move-data {former.name}")
+    user.run("compose -p app up -d")
+    assert (user.home(name), target.volumes[name].data) == (target, (1,))
 
 
 def test_a_recovery_passes_over_a_host_with_other_data(user: User) -> None:
@@ -293,6 +313,7 @@ def test_a_restored_swarm_asks_if_a_path_has_moved_since(user: User, keeps_earli
     user.run(f"volume move {DATA} {target.name}")
     user.write(1, 2)
     user.back_up()
+    former.moved_away.clear()  # as on a host that was down when the path left
     user.world.run(user.world.restore_swarm(swarm_backup))
     user.world.wait(30)
     assert not any(each.is_running for host in user.world.hosts for each in host.containers.values())
