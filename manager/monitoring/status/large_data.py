@@ -16,6 +16,8 @@ from pyswarm.manager.volume_data.backups import defaults, large
 from pyswarm.manager.volume_data.backups.keeping import redundancy
 from pyswarm.manager.volume_data.backupstores.choice import stores_of
 
+_DATABASE_GUIDE = "docs/guides/large-database.md"
+
 
 def remedy_for(view: View, volume: Volume, obstacle: large.LargeObstacle) -> tuple[str, tuple[str, ...]]:
     """Returns what to do about an obstacle to the backups of large data, and the commands for it."""
@@ -27,7 +29,10 @@ def remedy_for(view: View, volume: Volume, obstacle: large.LargeObstacle) -> tup
     if obstacle.cause is large.Cause.DATABASE:
         ref = on_host(view.nodes.ref_of(volume.node_id), volume.spec.name)
         pause = [] if has_snapshots(volume.settings) else [option("--backup-max-pause", "5m")]
-        remedy = "Give the volume a backup schedule of its own, which has no such limit."
+        remedy = (
+            f"For PostgreSQL, schedule pg_basebackup as {_DATABASE_GUIDE} shows, which needs no pause. "
+            "Or give the volume a backup schedule of its own, which has no such limit."
+        )
         return remedy, (command_line("pyswarm volume update", ref, option("--backup-every", "1d"), *pause),)
     if obstacle.cause is large.Cause.NO_ROOM_FOR_COPY:
         return "Free that space.", ()

@@ -1,6 +1,7 @@
 """On a simulated swarm: the default schedule backs up a library of any size that fits, as a guest, and nothing
 else waits for that backup or for its restore."""
 
+import re
 from collections.abc import Iterator
 from datetime import timedelta
 from pathlib import Path
@@ -9,6 +10,7 @@ from unittest import mock
 
 import pytest
 from msgspec.structs import replace
+from support.pages import ROOT
 from support.simulated.host import Host
 from support.simulated.world import World, simulated_swarm
 
@@ -344,6 +346,8 @@ def test_a_large_database_is_left_out(site: Site) -> None:
     site.world.wait(SOON_S)
     assert (site.count(DATABASE), site.count(LIBRARY)) == (0, 1)
     assert "as in a large database" in site.status()
+    (guide,) = re.findall(r"docs/\S+\.md", site.status())
+    assert "pg_basebackup" in (ROOT / guide).read_text()
 
 
 def test_a_large_second_copy_delays_no_other(site: Site) -> None:
