@@ -2,16 +2,18 @@
 one.
 """
 
-from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Annotated, Any
 
 import msgspec
 from aiohttp import web
 
 from pyswarm.common.compatibility.formats import encode_spec
 from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError
-from pyswarm.common.types import NetworkSpec, ServiceSpec
+from pyswarm.common.types import ServiceSpec
 from pyswarm.common.types.hosts import HostAnswer, HostsQuery
+from pyswarm.common.volumes.names import on_host
 from pyswarm.gateway.backend import BACKEND, Backend, Route, json_response
 from pyswarm.gateway.docker_json.fields import convert, decode_json
 from pyswarm.gateway.docker_json.specs import config_spec, needs_present, network_spec, secret_spec, service_spec
@@ -19,52 +21,106 @@ from pyswarm.gateway.routes.networks import conflicts_with_engine_network, name_
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
-T = TypeVar("T")
+#: The timeout for checking a stack that came in batches, which may have thousands of services.
+_LARGE_TIMEOUT_S = 150.0
+_MAX_BATCHES = 100_000
 
 
 class _PartRefused(Exception):
-    """Raised when a network or service of a stack would be refused. ``answer`` is the JSON for the client."""
+    """Raised when a part of a stack would be refused. ``answer`` is the JSON for the client."""
 
     def __init__(self, kind: str, name: str, why: str) -> None:
         super().__init__(why)
         self.answer = {"Kind": kind, "Name": name, "Message": why}
 
 
+class _VolumeUpdate(msgspec.Struct, rename="pascal"):
+    """New settings for an existing volume."""
+
+    name: str
+    node_id: str = msgspec.field(name="NodeID")
+    settings: dict[str, str]
+
+
+class _Batch(msgspec.Struct, rename="pascal"):
+    """The fields of a check's or a batch's body other than its lists of specs."""
+
+    upload: str = ""
+    position: Annotated[int, msgspec.Meta(ge=0, le=_MAX_BATCHES)] = 0
+    batches: Annotated[int, msgspec.Meta(ge=0, le=_MAX_BATCHES)] = 0
+    keeps_containers: bool = False
+    lists_files: bool = False
+    volumes: tuple[_VolumeUpdate, ...] = ()
+
+
 async def check(request: web.Request) -> web.Response:
-    """Checks whether a stack could be deployed, without changing anything. Returns the first network or service
-    that would be refused, with the reason, or an empty object.
+    """Checks whether a stack could be deployed, without changing anything. Returns the first part that would be
+    refused, with the reason, or an empty object.
 
-    The body has the specs of the ``Networks`` and ``Services``, and in ``Removed`` the names of the services that
-    will be removed first.
+    The body has the stack's parts, or names the ``Upload`` whose ``Batches`` have them. ``Removed`` has the names
+    of the services that will be removed first.
     """
-    backend = request.app[BACKEND]
-    raw = decode_json(await request.read())
-    control = await backend.control()
-
-    async def network(given: Any) -> NetworkSpec:
-        spec = network_spec(given)
-        if await conflicts_with_engine_network(backend, spec):
-            raise name_taken_error(spec.name)
-        return spec
-
-    async def service(given: Any) -> ServiceSpec:
-        return service_spec(given, await _stored_spec(backend, given) if needs_present(given) else None)
-
+    backend, raw = request.app[BACKEND], decode_json(await request.read())
+    control, about = await backend.control(), _batch_in(raw)
     try:
-        networks = [await _read("network", given, network) for given in _listed(raw, "Networks")]
-        services = [await _read("service", given, service) for given in _listed(raw, "Services")]
+        asked = await _parts_in(backend, raw, about)
     except _PartRefused as exc:
         return json_response(exc.answer)
-    asked = pb.CheckStackRequest(
-        removed=[str(name) for name in _listed(raw, "Removed")],
-        networks=[encode_spec(spec) for spec in networks],
-        services=[encode_spec(spec) for spec in services],
-    )
-    reply = await control.call(calls.CHECK_STACK, asked)
+    asked.removed.extend(str(name) for name in _listed(raw, "Removed"))
+    asked.upload, asked.batches = about.upload, about.batches
+    asked.lists_files, asked.keeps_containers = about.lists_files, about.keeps_containers
+    reply = await control.call(calls.CHECK_STACK, asked, timeout_s=_LARGE_TIMEOUT_S if about.batches else None)
     refusal = {"Kind": reply.kind, "Name": reply.name, "Message": reply.error}
     if reply.holder:
         refusal["Holder"] = reply.holder
     return json_response(refusal if reply.kind else {})
+
+
+async def stage(request: web.Request) -> web.Response:
+    """Hands the leader some parts of a stack that is too large for one request, as the batch at ``Position`` of an
+    ``Upload``. Answers as ``check`` does, but finds only the parts that cannot be read.
+    """
+    backend, raw = request.app[BACKEND], decode_json(await request.read())
+    control, about = await backend.control(), _batch_in(raw)
+    try:
+        batch = await _parts_in(backend, raw, about)
+    except _PartRefused as exc:
+        return json_response(exc.answer)
+    await control.call(
+        calls.STAGE_STACK, pb.StageStackRequest(upload=about.upload, position=about.position, batch=batch)
+    )
+    return json_response({})
+
+
+def _batch_in(raw: Any) -> _Batch:
+    try:
+        return msgspec.convert(raw, _Batch)
+    except msgspec.ValidationError as exc:
+        raise InvalidArgument(f"invalid stack: {exc}") from exc
+
+
+async def _parts_in(backend: Backend, raw: Any, about: _Batch) -> pb.CheckStackRequest:
+    """Returns the volumes, secrets, configs, networks and services in a body. Raises ``_PartRefused``."""
+    parts = pb.CheckStackRequest()
+    for update in about.volumes:
+        parts.volumes.add(ref=on_host(update.node_id, update.name), settings=update.settings)
+    for given in _listed(raw, "Secrets"):
+        with _reading("secret", given):
+            parts.secrets.append(encode_spec(secret_spec(given)))
+    for given in _listed(raw, "Configs"):
+        with _reading("config", given):
+            parts.configs.append(encode_spec(config_spec(given)))
+    for given in _listed(raw, "Networks"):
+        with _reading("network", given):
+            network = network_spec(given)
+            if await conflicts_with_engine_network(backend, network):
+                raise name_taken_error(network.name)
+            parts.networks.append(encode_spec(network))
+    for given in _listed(raw, "Services"):
+        with _reading("service", given):
+            present = await _stored_spec(backend, given) if needs_present(given) else None
+            parts.services.append(encode_spec(service_spec(given, present)))
+    return parts
 
 
 async def compare(request: web.Request) -> web.Response:
@@ -91,12 +147,13 @@ def _listed(raw: Any, name: str) -> list[Any]:
     return found or []
 
 
-async def _read(kind: str, given: Any, read: Callable[[Any], Awaitable[T]]) -> T:
-    """Returns the network's or service's spec that ``read`` parses from the JSON ``given``. An error with a 4xx
-    status that a retry cannot help is raised as ``_PartRefused``, which names the refused network or service.
+@contextmanager
+def _reading(kind: str, given: Any) -> Iterator[None]:
+    """Wraps the parsing of a stack's part from the JSON ``given``. An error with a 4xx status that a retry cannot
+    help is raised as ``_PartRefused``, which names the part.
     """
     try:
-        return await read(given)
+        yield
     except PyswarmError as exc:
         if exc.retryable or not 400 <= exc.http_status < 500:
             raise
@@ -129,6 +186,7 @@ async def hosts(request: web.Request) -> web.Response:
 
 ROUTES = (
     Route("POST", "/pyswarm/stacks/check", check, "operator"),
+    Route("POST", "/pyswarm/stacks/stage", stage, "operator"),
     Route("POST", "/pyswarm/stacks/hosts", hosts, "operator"),
     Route("POST", "/pyswarm/stacks/compare", compare, "operator"),
 )

@@ -124,6 +124,66 @@ def _deployed_labels(view: View, found: Secret | Config, labels: dict[str, str],
     return {**labels, STACK_LABEL: owner} if stack in isolated else labels
 
 
+def add_file(tx: Transaction, spec: SecretSpec | ConfigSpec, file_id: str) -> Secret | Config:
+    """Validates a new secret or config, creates it in a transaction, and returns it."""
+    check_file_spec(spec)
+    new = Secret(id=file_id, spec=spec) if isinstance(spec, SecretSpec) else Config(id=file_id, spec=spec)
+    tx.create(new)
+    return new
+
+
+def update_file(
+    tx: Transaction, kind: FileKind, ref: str, version: int, spec: SecretSpec | ConfigSpec, stack: str
+) -> str:
+    """Makes the change of ``FileControl.update`` in a transaction, and returns the ID of the secret or config."""
+    found = find_file(callers_view(tx.view), kind, ref)
+    labels = _deployed_labels(tx.view, found, spec.labels, stack)
+    newest = newest_of(tx.view, kind, found.id)
+    name, pinned = split_name(found.spec.name)
+    if newest is None or pinned:
+        raise InvalidArgument(f"a version never changes: update {kind} {name} instead")
+    check_file_update(found.spec, spec)
+    if found.version.index != version:
+        raise UpdateOutOfSequence
+    relabelled = _with_spec(newest, replace(newest.spec, labels=labels))
+    if not makes_version(tx.view, kind, found.id, stack, spec):
+        if stack and spec.data and newest.number > 1 and has_same_content(newest.spec, spec):
+            # The stack's file now has the content that `secret update` brought.
+            relabelled = replace(relabelled, deployed_with=stack, deployed_digest=b"")
+        tx.update(relabelled)
+        return found.id
+    _check_for_domains(tx.view, found, spec.data, stack)
+    number = newest.number + 1
+    added = _with_spec(newest, replace(spec, name=versioned(found.spec.name, number), labels=labels))
+    tx.create(
+        replace(
+            added,
+            id=version_id(found.id, number),
+            version=Version(),
+            number=number,
+            deployed_with=stack,
+            left=(),
+            deployed_digest=b"",
+        )
+    )
+    with _keeping_deployed(tx, kind, found.id):
+        drop_old(tx, kind, found.id)
+    return found.id
+
+
+@contextmanager
+def _keeping_deployed(tx: Transaction, kind: FileKind, file_id: str) -> Iterator[None]:
+    """Wraps the removal of versions of a secret or config, so that it stays known which content a stack last
+    deployed. If the removal loses that content's digest, the digest is stored in the field ``deployed_digest``
+    of the newest version. That is done only if every manager runs a release of pyswarm that supports this
+    field. Otherwise the digest is lost.
+    """
+    digest = last_deployed(tx.view, kind, file_id)
+    yield
+    if last_deployed(tx.view, kind, file_id) != digest and tx.can_store(features.DEPLOYED_DIGESTS):
+        tx.update(replace(file_versions(tx.view, kind, file_id)[-1], deployed_digest=digest))
+
+
 class FileControl:
     """Handles the calls that create, update and remove secrets and configs. Runs on the leader only."""
 
@@ -168,16 +228,9 @@ class FileControl:
 
     async def create(self, spec: SecretSpec | ConfigSpec) -> Secret | Config:
         """Stores a new secret or config; its name must be free."""
-        check_file_spec(spec)
+        kind: FileKind = "secret" if isinstance(spec, SecretSpec) else "config"
         file_id = new_id()
-        new: Secret | Config
-        new = Secret(id=file_id, spec=spec) if isinstance(spec, SecretSpec) else Config(id=file_id, spec=spec)
-        kind: FileKind = "secret" if isinstance(new, Secret) else "config"
-
-        def build(tx: Transaction) -> None:
-            tx.create(new)
-
-        await self._store.update(build, reason=f"{kind} create")
+        new = await self._store.update(lambda tx: add_file(tx, spec, file_id), reason=f"{kind} create")
         return file_object(self._store.view, kind, file_id) or new
 
     async def update(
@@ -190,43 +243,9 @@ class FileControl:
         deployment this update is part of, or is empty. A deployment also keeps the current content if it sends the
         same content as the stack's last deployment, so that it does not undo a manual update.
         """
-
-        def build(tx: Transaction) -> str:
-            found = find_file(callers_view(tx.view), kind, ref)
-            labels = _deployed_labels(tx.view, found, spec.labels, stack)
-            newest = newest_of(tx.view, kind, found.id)
-            name, pinned = split_name(found.spec.name)
-            if newest is None or pinned:
-                raise InvalidArgument(f"a version never changes: update {kind} {name} instead")
-            check_file_update(found.spec, spec)
-            if found.version.index != version:
-                raise UpdateOutOfSequence
-            relabelled = _with_spec(newest, replace(newest.spec, labels=labels))
-            if not makes_version(tx.view, kind, found.id, stack, spec):
-                if stack and spec.data and newest.number > 1 and has_same_content(newest.spec, spec):
-                    # The stack's file now has the content that `secret update` brought.
-                    relabelled = replace(relabelled, deployed_with=stack, deployed_digest=b"")
-                tx.update(relabelled)
-                return found.id
-            _check_for_domains(tx.view, found, spec.data, stack)
-            number = newest.number + 1
-            added = _with_spec(newest, replace(spec, name=versioned(found.spec.name, number), labels=labels))
-            tx.create(
-                replace(
-                    added,
-                    id=version_id(found.id, number),
-                    version=Version(),
-                    number=number,
-                    deployed_with=stack,
-                    left=(),
-                    deployed_digest=b"",
-                )
-            )
-            with self._keeping_deployed(tx, kind, found.id):
-                drop_old(tx, kind, found.id)
-            return found.id
-
-        file_id = await self._store.update(build, reason=f"{kind} update")
+        file_id = await self._store.update(
+            lambda tx: update_file(tx, kind, ref, version, spec, stack), reason=f"{kind} update"
+        )
         return find_file(self._store.view, kind, file_id)
 
     async def remove(self, kind: FileKind, ref: str) -> None:
@@ -238,7 +257,7 @@ class FileControl:
         def build(tx: Transaction) -> None:
             found = find_file(callers_view(tx.view), kind, ref)
             if number := split_name(found.spec.name)[1]:
-                with self._keeping_deployed(tx, kind, file_of(found.id)):
+                with _keeping_deployed(tx, kind, file_of(found.id)):
                     _remove_version(tx, found, number)
                 return
             require_no_zone(tx.view, found)
@@ -264,18 +283,6 @@ class FileControl:
         until_s = self._clock.monotonic() + min(MONITOR_WAIT_S, limit_s)
         while self._clock.monotonic() < until_s and _is_needed_only_by_ending_updates(self._store.view, kind, ref):
             await self._clock.sleep(_POLL_S)
-
-    @contextmanager
-    def _keeping_deployed(self, tx: Transaction, kind: FileKind, file_id: str) -> Iterator[None]:
-        """Wraps the removal of versions of a secret or config, so that it stays known which content a stack last
-        deployed. If the removal loses that content's digest, the digest is stored in the field ``deployed_digest``
-        of the newest version. That is done only if every manager runs a release of pyswarm that supports this
-        field. Otherwise the digest is lost.
-        """
-        digest = last_deployed(tx.view, kind, file_id)
-        yield
-        if last_deployed(tx.view, kind, file_id) != digest and self._store.can_store(features.DEPLOYED_DIGESTS):
-            tx.update(replace(file_versions(tx.view, kind, file_id)[-1], deployed_digest=digest))
 
 
 def _is_needed_only_by_ending_updates(view: View, kind: FileKind, ref: str) -> bool:

@@ -142,7 +142,7 @@ class ControlServicer:
         domains = DomainControl(store, raft, clock, queries, status.domains)
         users = UserActions(store, clock)
         registries = RegistryControl(store)
-        locks, check = ProjectLocks(store, raft, clock), StackCheck(store, raft, clock, mounted)
+        locks, check = ProjectLocks(store, raft, clock), StackCheck(store, raft, clock, mounted, queries)
         controls = (
             backup_stores,
             check,

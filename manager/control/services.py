@@ -1,9 +1,9 @@
 """Creates, changes and removes services, on the leader. The orchestrator then changes their tasks."""
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from datetime import datetime
 from functools import partial
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
@@ -81,6 +81,8 @@ from pyswarm.manager.volume_data.synchronous.refusals import check_service
 from pyswarm.manager.volume_data.synchronous.warnings import kept_standbys
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
+
+T = TypeVar("T")
 
 #: How long a service waits for a name that a standalone container has, as the user may just have removed that
 #: container.
@@ -358,11 +360,7 @@ class ServiceChanges:
     async def _store_service(
         self, build: Callable[[Transaction], Service], reason: str, existing: ExistingVolumes | None
     ) -> StoredService:
-        """Commits the service that ``build`` puts into a transaction, and returns it with warnings.
-
-        This retries briefly while a standalone container has one of the service's names, as a script may just have
-        removed the container to replace it by the service.
-        """
+        """Commits the service that ``build`` puts into a transaction, and returns it with warnings."""
 
         def checked(tx: Transaction) -> tuple[Service, Service | None, list[str]]:
             service = build(tx)
@@ -373,15 +371,9 @@ class ServiceChanges:
             update_closed_paths(tx, stored, service)
             return service, stored, existing.claim(tx, service, stored) if existing is not None else []
 
-        until_s = self._clock.monotonic() + REMOVED_TIMEOUT_S
-        while True:
-            try:
-                built, before, warnings = await self._store.update(checked, reason=reason)
-                break
-            except ContainerNameConflict:
-                if self._clock.monotonic() >= until_s:
-                    raise
-            await self._clock.sleep(REMOVED_POLL_S)
+        built, before, warnings = await outlasting_removed_containers(
+            self._clock, lambda: self._store.update(checked, reason=reason)
+        )
         view = callers_view(self._store.view, built)
         warnings += [*cluster_checks.warnings(view, built.spec), *service_label_warnings(built.spec)]
         warnings += domain_warnings(view, built, before)
@@ -403,6 +395,20 @@ class ServiceChanges:
             return list(loss_warnings(tx.view, callers_view(tx.view), service))
 
         return await self._store.update(build, reason="service remove")
+
+
+async def outlasting_removed_containers(clock: Clock, change: Callable[[], Awaitable[T]]) -> T:
+    """Returns the result of a service's ``change``, which is retried briefly while a standalone container has one
+    of the service's names. A script may just have removed the container to replace it by the service.
+    """
+    until_s = clock.monotonic() + REMOVED_TIMEOUT_S
+    while True:
+        try:
+            return await change()
+        except ContainerNameConflict:
+            if clock.monotonic() >= until_s:
+                raise
+        await clock.sleep(REMOVED_POLL_S)
 
 
 def _rolls_back_on_failure(spec: ServiceSpec) -> bool:

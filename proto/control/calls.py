@@ -199,6 +199,7 @@ GET_HOST_REPORT = Call(
     "GetHostReport", pb.HostReportRequest, pb.HostReport, READ, None, _REPORT_TIMEOUT_S, large_reply=True
 )
 CHECK_STACK = Call("CheckStack", pb.CheckStackRequest, pb.CheckStackReply, READ, None)
+STAGE_STACK = Call("StageStack", pb.StageStackRequest, pb.Empty, READ, None)
 FIND_HOSTS = Call("FindHosts", pb.FindHostsRequest, pb.ListReply, READ, None, _ALL_NODES_TIMEOUT_S)
 RECORD_PATHS = Call(
     "RecordPaths", pb.RecordPathsRequest, pb.WarningsReply, WRITE, "operator", _ALL_NODES_TIMEOUT_S

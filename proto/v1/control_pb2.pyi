@@ -271,14 +271,38 @@ class CheckNetworksRequest(_message.Message):
     def __init__(self, networks: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class CheckStackRequest(_message.Message):
-    __slots__ = ("removed", "networks", "services")
+    __slots__ = ("removed", "networks", "services", "secrets", "configs", "volumes", "lists_files", "keeps_containers", "upload", "batches")
     REMOVED_FIELD_NUMBER: _ClassVar[int]
     NETWORKS_FIELD_NUMBER: _ClassVar[int]
     SERVICES_FIELD_NUMBER: _ClassVar[int]
+    SECRETS_FIELD_NUMBER: _ClassVar[int]
+    CONFIGS_FIELD_NUMBER: _ClassVar[int]
+    VOLUMES_FIELD_NUMBER: _ClassVar[int]
+    LISTS_FILES_FIELD_NUMBER: _ClassVar[int]
+    KEEPS_CONTAINERS_FIELD_NUMBER: _ClassVar[int]
+    UPLOAD_FIELD_NUMBER: _ClassVar[int]
+    BATCHES_FIELD_NUMBER: _ClassVar[int]
     removed: _containers.RepeatedScalarFieldContainer[str]
     networks: _containers.RepeatedScalarFieldContainer[bytes]
     services: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, removed: _Optional[_Iterable[str]] = ..., networks: _Optional[_Iterable[bytes]] = ..., services: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    secrets: _containers.RepeatedScalarFieldContainer[bytes]
+    configs: _containers.RepeatedScalarFieldContainer[bytes]
+    volumes: _containers.RepeatedCompositeFieldContainer[UpdateVolumeRequest]
+    lists_files: bool
+    keeps_containers: bool
+    upload: str
+    batches: int
+    def __init__(self, removed: _Optional[_Iterable[str]] = ..., networks: _Optional[_Iterable[bytes]] = ..., services: _Optional[_Iterable[bytes]] = ..., secrets: _Optional[_Iterable[bytes]] = ..., configs: _Optional[_Iterable[bytes]] = ..., volumes: _Optional[_Iterable[_Union[UpdateVolumeRequest, _Mapping]]] = ..., lists_files: _Optional[bool] = ..., keeps_containers: _Optional[bool] = ..., upload: _Optional[str] = ..., batches: _Optional[int] = ...) -> None: ...
+
+class StageStackRequest(_message.Message):
+    __slots__ = ("upload", "position", "batch")
+    UPLOAD_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    BATCH_FIELD_NUMBER: _ClassVar[int]
+    upload: str
+    position: int
+    batch: CheckStackRequest
+    def __init__(self, upload: _Optional[str] = ..., position: _Optional[int] = ..., batch: _Optional[_Union[CheckStackRequest, _Mapping]] = ...) -> None: ...
 
 class CheckStackReply(_message.Message):
     __slots__ = ("kind", "name", "error", "holder")

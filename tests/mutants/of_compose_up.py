@@ -5,6 +5,8 @@ from safeguard import Mutant, safeguard
 _UP = "component/cli/deploy/test_compose_up.py"
 _VERBS = "component/cli/deploy/test_compose_verbs.py"
 _ELECTIONS = "component/cli/deploy/test_elections.py"
+_REFUSED = "component/cli/deploy/test_refused_deployments.py"
+_UPLOADS = "unit/manager/control/test_stack_uploads.py"
 _HEALTH = "unit/cli/deploy/waiting/test_health.py"
 
 MUTANTS: tuple[Mutant, ...] = (
@@ -23,6 +25,38 @@ MUTANTS: tuple[Mutant, ...] = (
         "if not self._deployment.owns(file):",
         "if False:",
         f"{_UP}::test_projects_share_a_secret_or_network_only_if_it_is_external",
+    ),
+    safeguard(
+        "staged-parts-are-not-checked",
+        "a deployment above the size of a request is checked before it changes anything",
+        "StackCheck._check_stack",
+        "(*staged, request)",
+        "(request,)",
+        f"{_REFUSED}::test_a_stack_above_the_size_of_a_request_is_checked",
+    ),
+    safeguard(
+        "secrets-are-not-checked-first",
+        "a refused secret leaves the deployment's other secrets as they are",
+        "StackCheck._check_stack",
+        "files=files if request.lists_files else None",
+        "files=None",
+        f"{_REFUSED}::test_a_refused_secret_leaves_the_earlier_secrets_alone",
+    ),
+    safeguard(
+        "volumes-are-not-checked-first",
+        "a refused update of a volume leaves the deployment's other volumes as they are",
+        "StackCheck._check_stack",
+        "refusal or await self._refused_volume(volumes)",
+        "refusal",
+        f"{_REFUSED}::test_a_refused_volume_leaves_the_earlier_volumes_alone",
+    ),
+    safeguard(
+        "uploads-fill-the-leader",
+        "the staged parts of one user's stacks take a limited amount of the leader's memory",
+        "StackUploads.add",
+        "if staged_bytes > MAX_STAGED_BYTES:",
+        "if False:",
+        f"{_UPLOADS}::test_each_sender_has_a_limit_of_their_own",
     ),
     safeguard(
         "secret-compared-across-stacks",

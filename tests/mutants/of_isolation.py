@@ -61,9 +61,9 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "versions-for-others",
         "a secret of another stack gets no new version, and no guess at its content is confirmed",
-        "FileControl.update",
-        "find_file(callers_view(tx.view), kind, ref)\n            labels =",
-        "find_file(tx.view, kind, ref)\n            labels =",
+        "update_file",
+        "find_file(callers_view(tx.view), kind, ref)\n    labels =",
+        "find_file(tx.view, kind, ref)\n    labels =",
         _PROPERTY,
     ),
     safeguard(

@@ -186,7 +186,11 @@ class _Mover:
         bridge_names = frozenset(bridge["Name"] for bridge in found.move.bridges)
         choices = choices._replace(
             takeover=Takeover(
-                partial(self._vacate, plan, bridges), plan.old_ports, bridge_names, bridges.external
+                partial(self._vacate, plan, bridges),
+                plan.old_ports,
+                bridge_names,
+                bridges.external,
+                stops_containers=True,
             ),
             resolve_image="never" if options["pull"] == "never" else None,
             may_pull_builds=False,

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection
 from typing import TYPE_CHECKING, NamedTuple
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import listed
 from pyswarm.cli.deploy.stack.deployment import StackFile
+from pyswarm.cli.deploy.stack.leader_check import by_field, in_batches
 from pyswarm.cli.shared.errors import Unsupported
 from pyswarm.cli.specs.file_references import REFERENCE_KEYS, references_in
 from pyswarm.cli.specs.file_versions import newest_version
@@ -15,10 +16,6 @@ from pyswarm.cli.specs.file_versions import newest_version
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import SecretOrConfig
     from pyswarm.cli.api.types.specs import ServiceSpec
-
-#: The size at which a batch of files is full. Even with the largest config added, a request stays below the
-#: gateway's limit of 4 MiB.
-_BATCH_BYTES = 2 * 1024 * 1024
 
 FileKey = tuple[str, str]
 
@@ -85,25 +82,9 @@ def _ask_leader(client: Client, files: list[StackFile], services: list[str]) -> 
     if not files and not services:
         return changed, rebuilt
     fields = {kind: keys.references for kind, keys in REFERENCE_KEYS.items()}
-    for batch in _batches(files):
-        body = {field: [file.spec for file in batch if file.kind == kind] for kind, field in fields.items()}
-        answer = client.post("/pyswarm/stacks/compare", {**body, "Services": services})
+    for batch in in_batches(file.part for file in files):
+        answer = client.post("/pyswarm/stacks/compare", {**by_field(batch), "Services": services})
         changed.update((kind, name) for kind, field in fields.items() for name in answer[field])
         rebuilt.update(answer["Services"])
         services = []
     return changed, rebuilt
-
-
-def _batches(files: list[StackFile]) -> Iterator[list[StackFile]]:
-    """Yields the secrets and configs in batches that each fit into one request. Without any, it yields one empty
-    batch.
-    """
-    batch: list[StackFile] = []
-    size_bytes = 0
-    for file in files:
-        if size_bytes > _BATCH_BYTES:
-            yield batch
-            batch, size_bytes = [], 0
-        batch.append(file)
-        size_bytes += len(file.spec["Data"])
-    yield batch

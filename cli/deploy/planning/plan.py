@@ -126,7 +126,7 @@ class ProjectPlan(NamedTuple):
     ``before``.
 
     ``steps`` has only the services, networks, secrets and configs that may change, and the leader was asked
-    whether it would accept those services and networks. ``services`` says by name why each service in the steps
+    whether it would accept them. ``services`` says by name why each service in the steps
     changes.
     """
 
@@ -394,24 +394,26 @@ class Planner:
         swarm does not allow, because an external network is missing, or because a secret or config that would be
         updated exists outside the project and ``--take-over`` is not given.
         """
-        if not services and not gone and all(file.key in contents.same for file in self._files):
+        if not (services or gone or volumes) and all(file.key in contents.same for file in self._files):
             return DeploymentSteps([], [], [], [], [])
         needs = [need for need in self._needs if service_name(self._project.name, need.service) in services]
         if needs and (allowed := allowed_by_policy(self._client)) is not None:
             check_policy(needs, [self._project.source], allowed)
         specs = [change.request.spec for change in services.values()]
         checked = self._stack._replace(services=[before_conversions(spec, volumes) for spec in specs])
-        steps = self._deployment.check(checked, self._files, gone)._replace(services=specs)
         # Services follow a new version by themselves, so those that are to stay as they are must get none.
-        updated = [] if self._choices.keep_existing else steps.present_files
+        kept = {file.key for file in self._files} if self._choices.keep_existing else contents.same
+        # The check of a service covers an adoption, which is made after the service's update.
+        updates = [change.part for change in volumes if not change.is_adoption]
+        steps = self._deployment.check(checked, self._files, gone, kept=kept, volumes=updates)
         if not self._choices.take_over:
-            for file in updated:
+            for file in steps.present_files:
                 if not self._deployment.owns(file):
                     raise CliError(
                         f"the {file.kind} {file.spec['Name']} exists outside the project: declare it with "
                         "external: true, or use --take-over to replace its content"
                     )
-        return steps._replace(present_files=[file for file in updated if file.key not in contents.same])
+        return steps._replace(services=specs)
 
     def _private_platforms(self, built: Collection[str], spec: ServiceSpec) -> list[Platform]:
         """Returns the platforms of a service's image if it is pulled with the user's credentials, which the

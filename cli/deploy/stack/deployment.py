@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 import base64
-from collections.abc import Callable
+from collections.abc import Callable, Container, Iterable
 from copy import deepcopy
-from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
 from urllib.parse import quote
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import failed, listed, remove_services, swarm_if_admin
+from pyswarm.cli.deploy.stack.leader_check import StackPart, first_refused
 from pyswarm.cli.deploy.stack.order import in_order
 from pyswarm.cli.deploy.stack.service_request import ServiceRequest
 from pyswarm.cli.deploy.stack.takeover import Takeover
-from pyswarm.cli.shared.errors import CliError, DaemonError, StackRefused, Unsupported
+from pyswarm.cli.shared.errors import CliError, DaemonError, StackRefused
 from pyswarm.cli.shared.labels import warn_of_labels
 from pyswarm.cli.shared.messages import warn_last
 from pyswarm.cli.shared.output import emit, fail_with, warn
@@ -24,7 +24,6 @@ from pyswarm.cli.specs.domains import require_protection
 from pyswarm.cli.specs.file_references import REFERENCE_KEYS, references_in
 from pyswarm.cli.specs.file_versions import newest_version
 from pyswarm.cli.specs.schedule import require_schedules
-from pyswarm.common import older_texts
 from pyswarm.common.command_lines import command_line, option
 from pyswarm.common.docker.encrypted_option import asks_encryption
 from pyswarm.common.docker.labels import DOMAIN_AUTH_LABEL, DOMAIN_CERTIFICATE_LABEL, STACK_LABEL
@@ -57,6 +56,10 @@ class StackFile(NamedTuple):
     def key(self) -> tuple[str, str]:
         """The kind and the name of the secret or config."""
         return self.kind, self.spec["Name"]
+
+    @property
+    def part(self) -> StackPart:
+        return StackPart(self.kind, self.spec["Name"], self.spec)
 
 
 class DeploymentSteps(NamedTuple):
@@ -100,24 +103,31 @@ class StackDeployer:
         #: The stack's existing secrets and configs, by kind and name.
         self._files: dict[tuple[str, str], SecretOrConfig] = {}
 
-    def check(self, wanted: Stack, files: list[StackFile], gone: list[Service]) -> DeploymentSteps:
+    def check(
+        self,
+        wanted: Stack,
+        files: list[StackFile],
+        gone: list[Service],
+        *,
+        kept: Container[tuple[str, str]] = (),
+        volumes: Iterable[StackPart] = (),
+    ) -> DeploymentSteps:
         """Returns the steps that deploy the stack ``wanted`` with its secrets and configs (``files``), and remove
-        the services ``gone``.
+        the services ``gone``. The existing secrets and configs whose kinds and names are in ``kept`` stay as they
+        are. ``volumes`` are the updates of volumes that the caller makes before the steps.
 
-        Changes nothing, and raises CliError if it finds a part that the cluster would refuse. It does not find
-        every such part.
+        Changes nothing, and raises CliError if the cluster would refuse a part.
         """
         self._check_external(wanted.external_networks, wanted.external_files)
         missing = self._missing_files(files)
         require_protection(self._client, wanted.services)
         require_schedules(self._client, wanted.services)
         _check_domain_secrets(missing, files, wanted.services)
-        networks = self._missing_networks(wanted.networks)
-        checked_networks, checked_services = self._before_takeover(networks, wanted.services)
-        self._ask_leader(gone, checked_networks, missing, checked_services)
-        return DeploymentSteps(
-            [file for file in files if file.key in self._files], missing, gone, networks, wanted.services
-        )
+        updated = [file for file in files if file.key in self._files and file.key not in kept]
+        steps = DeploymentSteps(updated, missing, gone, self._missing_networks(wanted.networks), wanted.services)
+        networks, services = self._before_takeover(steps.networks, steps.services)
+        self._ask_leader(steps._replace(networks=networks, services=services), volumes)
+        return steps
 
     def apply(self, steps: DeploymentSteps, request_of: RequestOf) -> list[str]:
         """Carries out a deployment's ``steps``: updates and creates secrets and configs, removes services, creates
@@ -162,7 +172,7 @@ class StackDeployer:
         """
         for _ in rounds(_POLL_S, _REPORT_S):
             try:
-                return self._ask_leader(steps.gone, steps.networks, steps.new_files, steps.services)
+                return self._ask_leader(steps)
             except CliError as exc:
                 refusal = exc
         raise refusal
@@ -222,40 +232,23 @@ class StackDeployer:
                 _require_encryption(spec, present[spec["Name"]])
         return [spec for spec in networks if spec["Name"] not in present]
 
-    def _ask_leader(
-        self,
-        gone: list[Service],
-        networks: list[NetworkSpec],
-        files: list[StackFile],
-        services: list[ServiceSpec],
-    ) -> None:
-        """Has the leader check the changes of services and networks without making them, and raises CliError for a
-        part that it would refuse. The new secrets and configs, ``files``, are not checked.
-
-        The check is skipped if the daemon has an earlier release, or rejects the request itself, for example as
-        too large. A part is then refused only when it is created.
+    def _ask_leader(self, steps: DeploymentSteps, volumes: Iterable[StackPart] = ()) -> None:
+        """Has the leader check the steps without making them, and raises CliError for a part that it would
+        refuse.
         """
-        made = {(kind, spec["Name"]): f"new-{kind}-{spec['Name']}" for kind, spec, _ in files}
-        stack = {
-            "Removed": [service["Spec"]["Name"] for service in gone],
-            "Networks": networks,
-            "Services": [self._with_file_ids(spec, made) for spec in in_order(services, self.services)],
-        }
-        try:
-            refused = self._client.post("/pyswarm/stacks/check", stack)
-        except Unsupported:
-            return
-        except DaemonError as exc:
-            # The whole stack may be too large for one request, although each of its parts fits.
-            if exc.status in (HTTPStatus.BAD_REQUEST, HTTPStatus.REQUEST_ENTITY_TOO_LARGE):
-                return
-            raise
-        if refused:
-            step = "update" if refused["Name"] in self.services else "create"
-            holder = refused.get("Holder") or older_texts.service_in_the_way(refused["Message"])
-            raise StackRefused(
-                f"failed to {step} {refused['Kind']} {refused['Name']}: {refused['Message']}", holder
+        made = {(kind, spec["Name"]): f"new-{kind}-{spec['Name']}" for kind, spec, _ in steps.new_files}
+        parts = [*volumes, *(file.part for file in (*steps.present_files, *steps.new_files))]
+        parts += [StackPart("network", spec["Name"], spec) for spec in steps.networks]
+        for spec in in_order(steps.services, self.services):
+            parts.append(StackPart("service", spec["Name"], self._with_file_ids(spec, made)))
+        removed = [service["Spec"]["Name"] for service in steps.gone]
+        keeps_containers = self._takeover is None or not self._takeover.stops_containers
+        if refused := first_refused(self._client, parts, removed, keeps_containers=keeps_containers):
+            kind, name, reason, holder = refused
+            exists = (
+                kind == "volume" or (kind, name) in self._files or (kind == "service" and name in self.services)
             )
+            raise StackRefused(f"failed to {'update' if exists else 'create'} {kind} {name}: {reason}", holder)
 
     def _update_files(self, files: list[StackFile]) -> None:
         """Updates existing secrets and configs. ``apply`` does this before its other changes, as managers of an
@@ -349,7 +342,7 @@ def _check_domain_secrets(missing: list[StackFile], files: list[StackFile], serv
     the password file of its domain has invalid content. Certificates are checked only if they are ``missing`` from
     the swarm, and password files even if they exist there.
 
-    The leader's check of a deployment does not see the contents of secrets.
+    The error names the user's file, and managers before release 0.9 do not check contents in advance.
     """
     for spec in services:
         labels = spec.get("Labels") or {}

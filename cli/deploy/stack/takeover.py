@@ -24,6 +24,8 @@ class Takeover(NamedTuple):
     ports: frozenset[tuple[str, int]] = frozenset()
     networks: frozenset[str] = frozenset()
     external: frozenset[str] = frozenset()
+    #: Whether ``vacate`` stops containers, whose names on overlay networks the services may then take.
+    stops_containers: bool = False
 
     def network_before(self, spec: NetworkSpec) -> NetworkSpec:
         """Returns a network's spec without its subnets if a bridge of Docker Compose still holds them, so that the

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.composefile.cluster.mounts.sharing import SLOT
+from pyswarm.cli.deploy.stack.leader_check import StackPart
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import emit, warn
 from pyswarm.cli.tasks.progress.operation import follow
@@ -50,6 +51,12 @@ class VolumeChange(NamedTuple):
         fixed size.
         """
         return is_sync(self.settings.get("standby", "")) and not self.is_conversion
+
+    @property
+    def part(self) -> StackPart:
+        """The update as the leader's check of a deployment takes it."""
+        name, node_id = self.volume["Name"], self.volume["Pyswarm"]["NodeID"]
+        return StackPart("volume", name, {"Name": name, "NodeID": node_id, "Settings": self.settings})
 
     def __str__(self) -> str:
         settings = ", ".join(f"{name} {text}" for name, text in self.settings.items())

@@ -53,7 +53,7 @@ class ExistingVolumes:
         warnings: list[str] = []
         if not is_project:  # ``compose up`` has asked the hosts itself.
             for name in names:
-                self._require_compose_stopped(tx.view, service.spec, name)
+                self.require_compose_stopped(tx.view, service.spec, name)
             warnings += self._silence_warnings(tx.view, service.spec, names)
         claims = FirstClaims(tx, service, self.listed, has_new_mount=_has_new_source(service.spec, former))
         for replica in replicas:
@@ -65,7 +65,7 @@ class ExistingVolumes:
             )
         return warnings + claims.warnings()
 
-    def _require_compose_stopped(self, view: View, spec: ServiceSpec, name: str) -> None:
+    def require_compose_stopped(self, view: View, spec: ServiceSpec, name: str) -> None:
         """Raises FailedPrecondition if containers run on a volume called ``name`` that Docker Compose has made for
         a project with the name of the spec's stack. The containers on a recorded volume are taken for tasks.
         """
@@ -104,7 +104,7 @@ async def find_existing(
     otherwise. ``present`` is None for a new service.
     """
     sources = _sources(spec)
-    if not sources or spec.mode.is_global or not follows(spec.pyswarm):
+    if not _takes_volumes(spec):
         return None
     is_templated = any(map(has_template, sources))
     # A template is not filled in here before the spec's validation has checked its limits.
@@ -113,6 +113,38 @@ async def find_existing(
     if (is_validated or not is_templated) and not any(new_replicas(view, service)):
         return None
     query = VolumeQuery(name=min(sources) if len(sources) == 1 and not is_templated else "")
+    return await _ask_nodes(view, queries, query)
+
+
+async def first_beside_compose(
+    view: View, queries: QueryBroker, specs: Sequence[ServiceSpec]
+) -> tuple[ServiceSpec, FailedPrecondition] | None:
+    """Returns the first of a stack's validated specs that would be refused because Docker Compose still runs the
+    stack on one of the service's new volumes, with the error. Returns None if there is none. The nodes are asked
+    at most once.
+    """
+    existing = None
+    for spec in specs:
+        present = view.services.by_name(spec.name)
+        if PROJECT_LABEL in spec.labels or not _takes_volumes(spec) or not _has_new_source(spec, present):
+            continue
+        existing = existing or await _ask_nodes(view, queries, VolumeQuery())
+        service = replace(present, spec=spec) if present is not None else Service(id="", spec=spec)
+        try:
+            for replica in islice(new_replicas(view, service), _MAX_REPLICAS):
+                for volume in replica.volumes:
+                    existing.require_compose_stopped(view, spec, volume.name)
+        except FailedPrecondition as exc:
+            return spec, exc
+    return None
+
+
+def _takes_volumes(spec: ServiceSpec) -> bool:
+    """Returns whether a service keeps data in volumes, and its replicas stay on the nodes of those volumes."""
+    return bool(_sources(spec)) and not spec.mode.is_global and follows(spec.pyswarm)
+
+
+async def _ask_nodes(view: View, queries: QueryBroker, query: VolumeQuery) -> ExistingVolumes:
     answers = await queries.ask_all(LIST_VOLUMES, {node.id: query for node in view.nodes.values()})
     listed: dict[str, dict[str, VolumeInfo]] = defaultdict(dict)
     for node_id, infos in answers.replies.items():

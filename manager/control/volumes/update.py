@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Mapping
 from contextlib import nullcontext
+from datetime import datetime
 
 from msgspec.structs import replace
 
@@ -75,23 +76,13 @@ class VolumeUpdates:
 
     async def _update(self, volume: Volume, options: Mapping[str, str], caller: User | None) -> VolumeUpdated:
         view = self._store.view
-        settings = _changed(view, volume, options).settings
-        check_volume(view, volume, settings, timestamp(self._clock.now()))
-        if (more_bytes := settings.reserved_bytes - volume.settings.reserved_bytes) > 0:
-            require_allowance(caller, view, more_bytes)
+        settings = checked_settings(view, volume, options, caller, timestamp(self._clock.now()))
         size_bytes = settings.size_bytes
         is_conversion = size_bytes > 0 and not volume.settings.size_bytes
         if size_bytes > volume.settings.size_bytes:
             require_idle(view, volume.id)
             if not is_conversion:
-                _require_room_on_standby(view, volume, size_bytes)
                 await self._grow(volume, size_bytes)
-            elif Dataset(volume).is_lost(view):
-                # The conversion would wait for minutes, and keep the volume from being recovered meanwhile.
-                raise FailedPrecondition(
-                    f"volume {volume.spec.name} cannot get a size, as {hostname_of(view, volume)} is gone or no "
-                    f"longer has it: {remedies(view, volume)}"
-                )
         if settings.is_synchronous != volume.settings.is_synchronous:
             # The tasks are stopped for the switch, and the volume cannot be unmounted while a backup reads it.
             await preempt(self._store, self._clock, volume.id)
@@ -126,6 +117,28 @@ class VolumeUpdates:
         except NodeUnreachable as exc:
             hostname = hostname_of(self._store.view, volume)
             raise Unavailable(f"volume {name} cannot grow, as {hostname} does not answer ({exc})") from exc
+
+
+def checked_settings(
+    view: View, volume: Volume, options: Mapping[str, str], caller: User | None, now: datetime
+) -> VolumeSettings:
+    """Returns the settings that an update with these options gives a volume. Raises an error if the volume cannot
+    get them. Whether the volume is busy at the moment is not checked.
+    """
+    settings = _changed(view, volume, options).settings
+    check_volume(view, volume, settings, now)
+    if (more_bytes := settings.reserved_bytes - volume.settings.reserved_bytes) > 0:
+        require_allowance(caller, view, more_bytes)
+    if settings.size_bytes > volume.settings.size_bytes:
+        if volume.settings.size_bytes:
+            _require_room_on_standby(view, volume, settings.size_bytes)
+        elif Dataset(volume).is_lost(view):
+            # The conversion would wait for minutes, and keep the volume from being recovered meanwhile.
+            raise FailedPrecondition(
+                f"volume {volume.spec.name} cannot get a size, as {hostname_of(view, volume)} is gone or no "
+                f"longer has it: {remedies(view, volume)}"
+            )
+    return settings
 
 
 def _require_room_on_standby(view: View, volume: Volume, size_bytes: int) -> None:

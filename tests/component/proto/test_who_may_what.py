@@ -301,6 +301,7 @@ FOR_OPERATORS = (
     *("POST /configs/create", "POST /configs/{ref}/update", "DELETE /configs/{ref}"),
     "POST /pyswarm/volumes/paths",
     *("POST /pyswarm/stacks/check", "POST /pyswarm/stacks/hosts", "POST /pyswarm/stacks/compare"),
+    "POST /pyswarm/stacks/stage",
     "POST /pyswarm/stacks/foreign",
     *("POST /pyswarm/backups/{ref}/verify", "POST /pyswarm/backups/{ref}/download"),
     *("POST /pyswarm/volumes/{name}/backup", "POST /pyswarm/volumes/{name}/restore"),

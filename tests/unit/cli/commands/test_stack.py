@@ -65,6 +65,8 @@ class Daemon:
             return self.images[image]
         if method == "GET":
             return self._get(kind, rest[0] if rest else "", query or {})
+        if path == "/pyswarm/stacks/stage":
+            raise Unsupported("upgrade that host")
         if path == "/pyswarm/stacks/check":
             self.checked = json.loads(json.dumps(body))
             if error := self.refuse.get(f"{method} {path}"):
@@ -215,9 +217,13 @@ def test_a_stack_that_could_not_be_checked_changes_nothing(daemon: Daemon) -> No
     assert daemon.changes == []
 
 
-def test_a_stack_that_is_too_large_to_be_checked_at_once_is_deployed(daemon: Daemon) -> None:
+def test_managers_that_take_no_batches_check_the_services_or_cause_a_warning(daemon: Daemon) -> None:
+    Path("conf.txt").write_bytes(b"x" * 1_000_000)
+    daemon.refusal = {"Kind": "service", "Name": "app_web", "Message": "no"}
+    assert str(run("deploy", "-c", "s.yml", "app").exception) == "failed to create service app_web: no"
+    assert (sorted(daemon.checked), daemon.changes) == (["Networks", "Removed", "Services"], [])
     daemon.refuse["POST /pyswarm/stacks/check"] = DaemonError(413, "Maximum request body size 4194304 exceeded")
-    done("deploy", "-c", "s.yml", "app")
+    assert "too large to be checked in advance" in run("deploy", "-c", "s.yml", "app").stderr
     assert "app_web" in daemon.objects["services"]
 
 

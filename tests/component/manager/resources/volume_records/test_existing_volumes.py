@@ -71,6 +71,8 @@ async def test_a_stack_is_not_led_to_a_volume_that_docker_compose_still_uses() -
     async with running(2) as (cluster, hosts):
         labels = {"com.docker.compose.project": "shop"}
         hosts[1].has("shop_data", labels=labels, used_by=("old",), has_running_user=True)
+        _, name, error = await cluster.client().check_stack([], [], [spec("shop_db", STACK)])
+        assert (name, "containers on h2 use Docker Compose's volume shop_data" in error) == ("shop_db", True)
         with pytest.raises(FailedPrecondition, match="containers on h2 use Docker Compose's volume shop_data"):
             await hosts_of(cluster, spec("shop_db", STACK))
         # As after "docker compose stop", which was enough for release 0.4.

@@ -179,7 +179,8 @@ async def checking_a_stack(size: int) -> Callable[[], Awaitable[object]]:
 
     raft: Any = SimpleNamespace(read_barrier=ready, is_leader=True)
     mounted: Any = SimpleNamespace(refused=refused)
-    check = StackCheck(store, raft, SystemClock(), mounted)
+    queries: Any = SimpleNamespace()
+    check = StackCheck(store, raft, SystemClock(), mounted, queries)
     return lambda: check.check((), (), [spec(number + 1_000_000) for number in range(size)])
 
 
