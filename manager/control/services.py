@@ -78,7 +78,6 @@ from pyswarm.manager.tasks.orchestrator.trial import is_on_trial
 from pyswarm.manager.tasks.orchestrator.version_watch import continues_watch
 from pyswarm.manager.tasks.scheduler.platforms import PlatformNeeds
 from pyswarm.manager.volume_data.synchronous.refusals import check_service
-from pyswarm.manager.volume_data.synchronous.warnings import kept_standbys
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
@@ -135,7 +134,7 @@ class ServiceControl:
         auth, auth_from = request.registry_auth, request.registry_auth_from
         if request.rollback:
             stored = await self._changes.rollback(ref, version, auth, auth_from)
-            return _reply(stored, list(kept_standbys(callers_view(self._store.view), stored.service)))
+            return _reply(stored, self._volume_warnings.of_rollback(stored.service))
         if request.restart:
             return _reply(await self._changes.restart(ref, version))
         spec = decoded(request.spec, ServiceSpec)

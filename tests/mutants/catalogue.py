@@ -57,6 +57,7 @@ import of_proxy_path
 import of_proxy_process
 import of_proxy_requests
 import of_recovery_order
+import of_releases
 import of_remote
 import of_replacements
 import of_replication
@@ -130,6 +131,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_backups.MUTANTS,
     *of_large_backups.MUTANTS,
     *of_replacements.MUTANTS,
+    *of_releases.MUTANTS,
     *of_remote.MUTANTS,
     *of_provision.MUTANTS,
     *of_client.MUTANTS,

@@ -25,6 +25,7 @@ from pyswarm.common.types import (
 from pyswarm.common.types.task import MADE_BY_REBALANCE
 from pyswarm.manager.consensus.state import Event, Store, StoreLoop, View
 from pyswarm.manager.resources.volume_records import named_volumes
+from pyswarm.manager.resources.volume_records.lasting_data import runs_database
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
 from pyswarm.manager.tasks.orchestrator.move import MOVED, NOT_MOVED
@@ -210,6 +211,7 @@ class Auditor(StoreLoop):
         service = self.services[task.service_id]
         # With a maximum per node there may be no place for a task beside it.
         alone = host_ports(task) or service.spec.task_template.placement.max_replicas
+        alone = alone or runs_database(service.spec, task)
         first = rollback.config_of(service).order == "start-first" and not alone
         return (
             not first

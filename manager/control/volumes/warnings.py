@@ -1,10 +1,13 @@
 """Warns if creating or updating a service may harm its data. Docker does that silently."""
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
+
+from msgspec.structs import replace
 
 from pyswarm.common.docker.databases import shared_database_warnings
 from pyswarm.common.docker.image_volumes import added_volumes, clean_path, keeps_image_volumes, mounted_paths
 from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL, PROJECT_LABEL
+from pyswarm.common.docker.update_order import START_FIRST
 from pyswarm.common.docker.volume_drivers import is_off_host_disk
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.text import excerpt
@@ -13,8 +16,9 @@ from pyswarm.common.types.container import Mount
 from pyswarm.manager.access.users import callers_view
 from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.nodes.queries import QueryBroker
+from pyswarm.manager.resources.volume_records.lasting_data import lasting_databases
 from pyswarm.manager.resources.volume_records.mounts import outlives_task
-from pyswarm.manager.volume_data.synchronous.warnings import service_warnings
+from pyswarm.manager.volume_data.synchronous.warnings import kept_standbys, service_warnings
 from pyswarm.proto.queries import IMAGE_VOLUMES
 
 #: How many nodes are asked for the volumes of an image, and how long a user waits for them.
@@ -42,13 +46,19 @@ class VolumeWarnings:
             return writers
         found = [*writers, *service_warnings(callers_view(self._store.view), service, former)]
         declared = await self._image_volumes(service)
+        written = _image_mounts(self._store.view, service)
+        found += order_warnings(service, written)
         if PROJECT_LABEL in service.spec.labels:
-            return [
-                *found,
-                *volume_warnings(service, ()),
-                *_image_volume_warnings(self._store.view, service, declared),
-            ]
+            return [*found, *volume_warnings(service, ()), *_image_volume_warnings(service, declared, written)]
         return found + volume_warnings(service, declared)
+
+    def of_rollback(self, service: Service) -> list[str]:
+        """Returns the warnings about the volumes of a service that was just rolled back."""
+        view = self._store.view
+        return [
+            *kept_standbys(callers_view(view), service),
+            *order_warnings(service, _image_mounts(view, service)),
+        ]
 
     async def _image_volumes(self, service: Service) -> list[str]:
         """Returns the paths that the service's image declares with ``VOLUME``. The list is empty if none of the
@@ -70,12 +80,11 @@ class VolumeWarnings:
 
 
 def volume_warnings(service: Service, image_volumes: Collection[str]) -> list[str]:
-    """Returns warnings about a service's anonymous volumes, and about an update order that lets two tasks write to
-    one volume. ``image_volumes`` are the paths that its image declares with ``VOLUME``. Pure.
+    """Returns warnings about a service's anonymous volumes. ``image_volumes`` are the paths that its image
+    declares with ``VOLUME``. Pure.
     """
     mounts = service.spec.task_template.container_spec.mounts
     writable = [mount for mount in mounts if mount.type == "volume" and not mount.read_only]
-    found = list(_start_first_warnings(service, [mount.source for mount in writable if outlives_task(mount)]))
     mounted = {clean_path(mount.target) for mount in mounts}
     # For each path, the words that say where its volume comes from.
     anonymous = {}
@@ -85,45 +94,67 @@ def volume_warnings(service: Service, image_volumes: Collection[str]) -> list[st
     for mount in writable:
         if _is_anonymous(mount):
             anonymous[clean_path(mount.target)] = ""
-    found += [
+    return [
         f"service {service.spec.name} has an anonymous volume at {excerpt(path)}{origin}: every update and "
         "restart replaces it with an empty one. To keep the data, mount a named volume at exactly that path"
         for path, origin in list(anonymous.items())[:_MAX_SHOWN]
     ]
-    return found
 
 
-def _image_volume_warnings(view: View, service: Service, image_volumes: Collection[str]) -> Iterator[str]:
-    """Yields warnings about the ``VOLUME`` paths of a Compose service's image: the service will stay on its node
-    once it writes there, and the update order start-first would give such a volume two writers.
+def _image_volume_warnings(
+    service: Service, image_volumes: Collection[str], written: Iterable[Mount]
+) -> Iterator[str]:
+    """Yields a warning that a Compose service will stay on its node once it writes to a ``VOLUME`` of its image.
 
-    Paths that have data already get no warning of the first kind, as ``compose up`` itself names them.
+    The mounts in ``written`` have data already. They get no warning, as ``compose up`` itself names them.
     """
     container = service.spec.task_template.container_spec
     if not keeps_image_volumes(service.spec.labels, container):
         return
-    written = dict(item for task in view.tasks.by_service(service.id) for item in added_volumes(task.spec).items())
-    yield from _start_first_warnings(service, list(written.values()))
-    if paths := sorted(set(map(clean_path, image_volumes)) - mounted_paths(container) - written.keys()):
+    known = mounted_paths(container) | {mount.target for mount in written}
+    if paths := sorted(set(map(clean_path, image_volumes)) - known):
         yield (
             f"once {service.spec.name} writes to {', '.join(map(excerpt, paths[:_MAX_SHOWN]))}, a VOLUME of its "
             f"image, it stays on that host, unless it has the label {IMAGE_VOLUMES_LABEL}: cache"
         )
 
 
-def _start_first_warnings(service: Service, names: Collection[str]) -> Iterator[str]:
+def order_warnings(service: Service, image_mounts: Iterable[Mount] = ()) -> Iterator[str]:
+    """Yields what the order start-first means for a service's data: a database stops first all the same, and any
+    other writable volume gets two writers. ``image_mounts`` are the mounts that the service's tasks have for the
+    ``VOLUME`` paths of their image. Pure.
+    """
     spec = service.spec
     # With a fixed port of the host or a fixed address, the old task stops first whatever the order is.
-    if not names or service.endpoint.exclusive_part:
+    if service.endpoint.exclusive_part:
         return
-    shown = ", ".join(map(excerpt, list(dict.fromkeys(names))[:_MAX_SHOWN]))
-    for change, config in (("update", spec.update_config), ("rollback", spec.rollback_config)):
-        if config is not None and config.order == "start-first":
+    configs = (("update", spec.update_config), ("rollback", spec.rollback_config))
+    changes = [change for change, config in configs if config is not None and config.order == START_FIRST]
+    container = spec.task_template.container_spec
+    container = replace(container, mounts=(*container.mounts, *image_mounts))
+    if changes and (found := next(lasting_databases(container), None)):
+        mount, database = found
+        yield (
+            f"service {spec.name} has the {' and '.join(changes)} order start-first, but its old task stops "
+            f"first, because two writers would corrupt the data of {database} at {excerpt(mount.target)}"
+        )
+        return
+    names = (m.source for m in container.mounts if m.type == "volume" and not m.read_only and outlives_task(m))
+    if shown := ", ".join(map(excerpt, list(dict.fromkeys(names))[:_MAX_SHOWN])):
+        for change in changes:
             yield (
                 f"service {spec.name} has the {change} order start-first: the old and the new task write to "
                 f"volume {shown} at the same time, which can corrupt a database. Use stop-first, or mount it "
                 "read-only"
             )
+
+
+def _image_mounts(view: View, service: Service) -> list[Mount]:
+    """Returns the mounts that the service's tasks have for ``VOLUME`` paths of their image, one for each path."""
+    if not keeps_image_volumes(service.spec.labels, service.spec.task_template.container_spec):
+        return []
+    written = dict(item for task in view.tasks.by_service(service.id) for item in added_volumes(task.spec).items())
+    return [Mount(type="volume", source=name, target=path) for path, name in written.items()]
 
 
 def _is_scaled(former: Service, service: Service) -> bool:

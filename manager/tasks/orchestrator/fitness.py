@@ -5,6 +5,7 @@ from collections.abc import Collection, Iterable, Mapping
 from pyswarm.common.docker.image_volumes import added_volumes
 from pyswarm.common.docker.update_order import START_FIRST
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Resources, Service, Task, TaskState
+from pyswarm.manager.resources.volume_records.lasting_data import runs_database
 from pyswarm.manager.resources.volume_records.mounts import keeps_data
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.drain import drains_start_first
@@ -34,7 +35,7 @@ class Fitness:
         self._platform = PlatformNeeds.of_service(service.spec)
         self._matching: dict[str, bool] = {}
         self._can_keep_tasks: dict[str, bool] = {}
-        self.late_refusal = _why_not_start_first(service)
+        self._late_refusal = _why_not_start_first(service)
         self._may_fit_one_node = _may_fit_one_node_only(service)
         if service.spec.mode.is_global and nodes and not any(map(self._is_active_and_matches, nodes.values())):
             # No node can run this image, so platforms are ignored here. Otherwise an update to the image would
@@ -106,8 +107,8 @@ class Fitness:
         if node is None:
             return act.NODE_REMOVED
         if node.spec.availability is NodeAvailability.DRAIN:
-            late = node.spec.pyswarm.drain_order == START_FIRST and self.late_refusal
-            return f"{act.NODE_DRAINED} ({self.late_refusal})" if late else act.NODE_DRAINED
+            refusal = self._why_stops_first(task) if node.spec.pyswarm.drain_order == START_FIRST else ""
+            return f"{act.NODE_DRAINED} ({refusal})" if refusal else act.NODE_DRAINED
         if self._service.spec.mode.is_global:
             return act.NODE_UNFIT if self._is_unfit(node) else ""
         if node.spec.availability is NodeAvailability.ACTIVE:
@@ -162,16 +163,22 @@ class Fitness:
         may keep running until its replacement runs.
 
         A task may not do so if its service is global or a job, has a fixed host port or address, or if the task
-        keeps data on the node.
+        keeps data on the node or a database's data anywhere.
         """
         node = self._nodes.get(task.node_id)
         return (
             node is not None
-            and not self.late_refusal
-            and not added_volumes(task.spec)
             and task.status.state is TaskState.RUNNING
             and drains_start_first(node)
+            and not self._why_stops_first(task)
+            and not added_volumes(task.spec)
         )
+
+    def _why_stops_first(self, task: Task) -> str:
+        """Returns why a drain cannot start a replacement beside the task, or an empty string if it can."""
+        if not self._late_refusal and runs_database(self._service.spec, task):
+            return "its database must not have two writers"
+        return self._late_refusal
 
     def is_open(self, node: Node | None) -> bool:
         """Returns whether the node can take new tasks of the service: it is ready, active, and matches the

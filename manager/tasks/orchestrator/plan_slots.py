@@ -10,7 +10,7 @@ A *held* task has the desired state READY: its node prepares it, but does not st
 - An up-to-date task that may still run on a node that is down, and perhaps fits nowhere else, is stopped only once
   its replacement is placed, unless it has another reason to leave.
 - A new task is held until the slot's former task has ended. It does not wait for a node that is down or for a task
-  that hangs, unless it uses the same data.
+  that hangs, unless it uses the same data. It always waits for a database that hangs.
 - In a start-first update or drain, the old task usually stops once the new task runs. In a stop-first update, the
   old task usually stops once the new task, its *successor*, is prepared.
 - A slot of a job completes only once in each run.
@@ -35,6 +35,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.common.values.durations import go_duration
 from pyswarm.manager.consensus.state.taskhistory import told_to_end_at
+from pyswarm.manager.resources.volume_records.lasting_data import runs_database
 from pyswarm.manager.resources.volume_records.mounts import finds_data
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator import drain
@@ -138,8 +139,9 @@ class PlanContext:
         """Returns whether the next task of this task's slot no longer has to wait for this task.
 
         That is so if the task has ended or was never placed, or its node was removed. It is also so if the node is
-        down or the task is long past its stop grace period, unless the next task uses the same data. Host ports
-        are not considered here, because the scheduler makes the next task wait for them.
+        down or the task is long past its stop grace period, unless the next task uses the same data. A database
+        that hangs is always waited for. Host ports are not considered here, because the scheduler makes the next
+        task wait for them.
         """
         if task.status.state.ended or not task.is_placed:
             return True
@@ -148,7 +150,9 @@ class PlanContext:
             return True
         if finds_data(self.service.spec, task):
             return False
-        return node.status.state is NodeState.DOWN or self._hangs(task, node)
+        if node.status.state is NodeState.DOWN:
+            return True
+        return not runs_database(self.service.spec, task) and self._hangs(task, node)
 
     def _hangs(self, task: Task, node: Node) -> bool:
         """Returns whether a task that was told to stop is ``HANGS_AFTER_S`` past its stop grace period. If not,

@@ -7,7 +7,7 @@ complete.
   tolerated.
 - Slots without a running task are updated first.
 - The order ``start-first`` becomes ``stop-first`` if the service publishes a fixed port in host mode, has a
-  fixed address, or its maximum per node leaves no room.
+  fixed address, keeps a database's data, or its maximum per node leaves no room.
 - A new task has failed if it ends by itself within the ``monitor`` period. The update fails if the share of such
   slots exceeds ``max_failure_ratio``, unless the failure action is ``continue``.
 - The update also fails if it makes no progress within the service's progress deadline. ``plan_rollback.py``
@@ -27,6 +27,7 @@ from pyswarm.common.types import SECOND_NS, Task, TaskState, UpdateConfig, times
 from pyswarm.common.types.task import MADE_BY_REBALANCE
 from pyswarm.common.values.durations import go_duration
 from pyswarm.manager.consensus.state.taskhistory import held_for, takes_room
+from pyswarm.manager.resources.volume_records.lasting_data import runs_database
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
 from pyswarm.manager.tasks.orchestrator.details import changes_of, ended_unasked
@@ -149,8 +150,14 @@ def _replace_next_slots(
     # update. Replacing their tasks does not reduce the number of running slots.
     due.sort(key=lambda slot: (slot.is_running and len(slot.wanted) < 2, slot.order))
     for slot in due[: max(capacity, 0)]:
-        beside = slot.is_running and config.order == "start-first" and not planning.service.endpoint.exclusive_part
+        beside = slot.is_running and config.order == "start-first" and not _must_run_alone(planning, slot)
         _replace(planning, slot, start_first=beside and planning.room.take())
+
+
+def _must_run_alone(planning: PlanContext, slot: PlannedSlot) -> bool:
+    """Returns whether the slot's old task has to stop before the new task starts, whatever the order says."""
+    service = planning.service
+    return bool(service.endpoint.exclusive_part) or any(runs_database(service.spec, task) for task in slot.wanted)
 
 
 def _is_wait_text_outdated(planning: PlanContext) -> bool:

@@ -16,7 +16,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.common.types.container import Driver, Mount, VolumeOptions
 from pyswarm.common.types.service import Endpoint, PortConfig
-from pyswarm.manager.control.volumes.warnings import volume_warnings
+from pyswarm.manager.control.volumes.warnings import order_warnings, volume_warnings
 
 START_FIRST = UpdateConfig(order="start-first")
 
@@ -45,17 +45,28 @@ def spec_with(*mounts: Mount, **fields: Any) -> ServiceSpec:
     ],
 )
 def test_start_first_is_a_risk_where_both_tasks_write_to_one_volume(mount: Mount, warned: bool) -> None:
-    found = volume_warnings(Service(id="s", spec=spec_with(mount, update_config=START_FIRST)), ())
+    found = order_warnings(Service(id="s", spec=spec_with(mount, update_config=START_FIRST)))
     assert [text.partition(":")[0] for text in found] == ["service pg has the update order start-first"] * warned
-    assert volume_warnings(Service(id="s", spec=spec_with(mount, update_config=UpdateConfig())), ()) == []
+    assert not any(order_warnings(Service(id="s", spec=spec_with(mount, update_config=UpdateConfig()))))
 
 
 def test_the_order_of_rollbacks_counts_unless_a_host_port_makes_tasks_stop_first() -> None:
     service = Service(id="s", spec=spec_with(volume(), rollback_config=START_FIRST))
-    (warning,) = volume_warnings(service, ())
+    (warning,) = order_warnings(service)
     assert "rollback order start-first: the old and the new task write to volume data" in warning
     port = PortConfig(target_port=5432, published_port=5432, publish_mode="host")
-    assert volume_warnings(replace(service, endpoint=Endpoint(ports=(port,))), ()) == []
+    assert not any(order_warnings(replace(service, endpoint=Endpoint(ports=(port,)))))
+
+
+@pytest.mark.parametrize("is_of_image", [False, True])
+def test_a_database_gets_a_notice_that_it_stops_first_in_place_of_the_warning(is_of_image: bool) -> None:
+    data = volume(target="/var/lib/mysql")
+    own = (volume("uploads"),) if is_of_image else (volume("uploads"), data)
+    service = Service(id="s", spec=spec_with(*own, update_config=START_FIRST, rollback_config=START_FIRST))
+    assert list(order_warnings(service, [data] * is_of_image)) == [
+        "service pg has the update and rollback order start-first, but its old task stops first, because two "
+        "writers would corrupt the data of MySQL or MariaDB at /var/lib/mysql"
+    ]
 
 
 @pytest.mark.parametrize(
