@@ -318,11 +318,12 @@ class TaskManager(TaskDriver):
         return bool(self._observer.lost_networks(container))
 
     def _reported_status(self) -> TaskStatus:
+        traits, listening = self._observer.traits, self._watches.listening
         return msgspec.structs.replace(
             self.record.status,
             image_port=self.image_port,
-            traits=self._observer.traits,
-            has_listened=self._watches.listening.has_listened,
+            traits=traits and msgspec.structs.replace(traits, open_ports=listening.open_ports),
+            has_listened=listening.has_listened,
         )
 
     def set_status(self, status: TaskStatus) -> int:

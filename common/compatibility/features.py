@@ -186,3 +186,5 @@ REPORTED_FAILURES: Final = 9
 CAUSES: Final = 9
 #: Nodes mark the paths that have moved away from them, and a restored swarm starts no task there.
 MOVED_PATHS: Final = 9
+#: Tasks report each port on which they listen, and their successors have to open these ports.
+INHERITED_PORTS: Final = 9

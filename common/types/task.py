@@ -82,6 +82,8 @@ class ContainerTraits(Object, frozen=True):
     has_checked_port: bool = False
     #: Whether the container has a volume that the spec does not name, and that is not declared to be a cache.
     has_image_volume: bool = False
+    #: Those of its service's TCP ports on which the task of a Compose project listens at present.
+    open_ports: Annotated[tuple[int, ...], Since(9)] = ()
 
 
 class TaskStatus(Object, frozen=True):
@@ -133,6 +135,11 @@ class TaskStatus(Object, frozen=True):
         return replace(self, err=error, noted_causes=(*of_message, *causes))
 
     @property
+    def open_ports(self) -> tuple[int, ...]:
+        """The open ports in the task's traits, or none before its node has reported these."""
+        return self.traits.open_ports if self.traits is not None else ()
+
+    @property
     def has_process(self) -> bool:
         """Whether the task's container runs, also before it is healthy. It is also true for a stopped standalone
         container, whose task stays in the state ``running``.
@@ -181,7 +188,7 @@ class TaskEvent(Object, frozen=True):
     """An entry of a task's history, which records one decision of the leader about the task."""
 
     at: datetime = EPOCH
-    #: ``made``, ``placed``, ``held``, ``released`` or ``stopped``.
+    #: ``made``, ``kept``, ``updated``, ``placed``, ``held``, ``released`` or ``stopped``.
     event: str = ""
     #: The reason and its details, for people.
     why: str = ""
@@ -234,7 +241,7 @@ class Task(Object, frozen=True):
     reason: str = ""
     #: Why the task was told to end.
     stop_reason: str = ""
-    #: The service's ``spec_version`` when the task was created.
+    #: The service's ``spec_version`` when the task was created, or that of the task whose settings it has kept.
     spec_version: int = 0
     #: The run of a job that the task belongs to; None if the service is not a job.
     job_iteration: int | None = None
@@ -268,6 +275,9 @@ class Task(Object, frozen=True):
     paths: Annotated[tuple[str, ...], Since(5)] = ()
     #: Whether the task is ready only once it listens on one of its service's ports, however long that takes.
     must_listen: Annotated[bool, Since(8)] = False
+    #: The TCP ports on which the old task of its slot listens. The task is ready only once it listens on each of
+    #: them that its service still has. The field is emptied when the old task is told to stop.
+    inherited_ports: Annotated[tuple[int, ...], Since(9)] = ()
     #: Whether the task gets ``SLOW_START_S`` to become healthy, even if its health check gives up sooner.
     may_start_slowly: Annotated[bool, Since(8)] = False
     #: The last tasks of its slot that have failed in a row before it, the newest first.

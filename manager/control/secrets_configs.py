@@ -36,7 +36,7 @@ from pyswarm.manager.resources.domains.protection import password_warnings
 from pyswarm.manager.resources.fileversions.deployed import has_same_content, last_deployed, makes_version
 from pyswarm.manager.resources.fileversions.present import find_file, newest_of
 from pyswarm.manager.resources.zones.secrets import check_new_credentials, require_no_zone
-from pyswarm.manager.tasks.orchestrator.plan_rollback import is_active, is_halted
+from pyswarm.manager.tasks.orchestrator.plan_rollback import is_active, is_unfinished
 from pyswarm.manager.tasks.orchestrator.version_retention import drop, drop_old, services_needing
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -78,7 +78,7 @@ def _needing_for_domains(view: View, file: Secret | Config) -> list[Service]:
         return []
     found = []
     for service in view.services.values():
-        if not (is_active(service) or is_halted(service)) or service.previous_spec is None:
+        if not is_unfinished(service) or service.previous_spec is None:
             continue
         labels = labels_of(service.previous_spec)
         if any(labels.get(label) == file.spec.name for label in DOMAIN_SECRET_LABELS):

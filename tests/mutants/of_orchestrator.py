@@ -170,8 +170,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "drained-stop-first",
         "what runs on a node drained start-first goes on until its replacement runs",
         "Fitness.leaves_late",
-        "            and drains_start_first(node)\n        )\n",
-        "            and False\n        )\n",
+        "and drains_start_first(node)",
+        "and False",
         f"{NODE_PLANS}::test_tasks_leave_a_drained_node_one_by_one_once_replacements_run",
     ),
     safeguard(
@@ -267,8 +267,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "attempts-of-another-spec",
         "only restarts of the present spec count",
         "PlannedSlot._restarts",
-        "        clean = [t for t in self.tasks if self._planning.is_clean(t)]\n",
-        "        clean = self.tasks\n",
+        "alike = [t for t in self.tasks if self._planning.is_clean(t)]",
+        "alike = self.tasks",
         f"{PLANS}::test_restarts_of_another_spec_do_not_count",
     ),
     safeguard(

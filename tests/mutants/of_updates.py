@@ -189,7 +189,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "resumed-by-scaling",
         "a paused update stays so when the service is scaled",
         "updated",
-        "    if only_scales_or_relabels(spec, present) and (is_active(service) or is_halted(service)):\n",
+        "    if only_scales_or_relabels(spec, present) and is_unfinished(service):\n",
         "    if False:\n",
         f"{UPDATES}::test_a_paused_update_is_resumed_by_the_same_spec_but_not_by_scaling",
     ),

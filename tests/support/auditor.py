@@ -178,6 +178,9 @@ class Auditor(StoreLoop):
             assert self._may_be_updated(task, others), f"an update took what runs before the new one did: {task}"
         elif why in (MOVED, NOT_MOVED):
             assert why == NOT_MOVED or any(t.is_serving for t in others), f"moved before the new one ran: {task}"
+        elif why == act.UPDATE_PAUSED:
+            self._left[key] += 1
+            assert rollback.is_halted(self.services[task.service_id]), f"its update is not paused: {task}"
         elif why == act.SURPLUS or why == act.COMPLETED:
             self._left[key] += 1
             assert others or why == act.COMPLETED, f"there is no other: {task}"

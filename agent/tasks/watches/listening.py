@@ -1,5 +1,5 @@
-"""Tells the managers whether a task has listened on one of its service's ports, which they then demand of the
-task's successor.
+"""Tells the managers on which of its service's ports a task listens, which they then demand of the task's
+successor.
 """
 
 from pyswarm.agent.engine import ContainerInfo
@@ -10,41 +10,56 @@ from pyswarm.common.runtime.backoff import Backoff
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import TaskState
 
-#: The first and the longest interval at which a running task is examined until it has listened.
+#: The first and the longest interval at which a running task is examined.
 _FIRST_POLL_S, _LONGEST_POLL_S = 0.25, 5.0
+#: The interval while the task listens on all of its ports, which seldom changes.
+_ALL_OPEN_POLL_S = 60.0
 
 
 class Listening:
-    """Finds out whether one task has listened."""
+    """Finds out whether one task has listened, and on which TCP ports it listens now."""
 
     def __init__(self, watched: WatchedTask, clock: Clock) -> None:
         self._watched = watched
         self._clock = clock
+        self._polls = Backoff(_FIRST_POLL_S, _LONGEST_POLL_S)
+        self._are_all_open = False
+        self._examined_at_s = clock.monotonic()
+        self._found: tuple[int, ...] | None = None
         self.has_listened = False
 
+    @property
+    def open_ports(self) -> tuple[int, ...]:
+        """The TCP ports that were open when the task was last examined, perhaps before the agent's restart."""
+        return self._watched.task.status.open_ports if self._found is None else self._found
+
     def wait(self, container: ContainerInfo) -> Wait | None:
-        is_due = self._watched.state is TaskState.RUNNING and self._is_unrecorded
+        is_due = self._watched.state is TaskState.RUNNING and has_watched_ports(self._watched.task)
         return self._keep_reporting(container.pid) if is_due else None
 
     async def examine(self, pid: int) -> None:
         """Looks once at the ports of the container with the process ``pid``, if the managers need to know."""
-        if self._is_unrecorded and not self.has_listened:
+        if has_watched_ports(self._watched.task):
             ports = service_ports(self._watched.task, self._watched.image_port)
-            self.has_listened = bool(await open_among(pid, ports))
+            found = await open_among(pid, ports)
+            self._are_all_open, self._examined_at_s = found == ports, self._clock.monotonic()
+            self.has_listened = self.has_listened or bool(found)
+            self._found = tuple(sorted(number for protocol, number in found if protocol == "tcp"))
 
     @property
-    def _is_unrecorded(self) -> bool:
-        """Whether the managers have to know if the task listens, and have not stored that it does."""
-        task = self._watched.task
-        return has_watched_ports(task) and not task.status.has_listened
+    def _is_recorded(self) -> bool:
+        """Whether the managers have stored all that was found."""
+        stored = self._watched.task.status
+        return stored.open_ports == self.open_ports and (stored.has_listened or not self.has_listened)
 
     async def _keep_reporting(self, pid: int) -> None:
-        """Tells the managers that the task listens, once it does. The report is repeated until the call is
-        cancelled, because the managers store it only once all of them are upgraded.
+        """Tells the managers whenever the task's open ports differ from the stored ones, until the call is
+        cancelled. So a report is repeated if the managers store it only once all of them are upgraded.
         """
-        polls = Backoff(_FIRST_POLL_S, _LONGEST_POLL_S)
         while True:
-            await self._clock.sleep(polls.next_s())
+            is_settled = self._are_all_open and self._is_recorded
+            due_s = self._examined_at_s + (_ALL_OPEN_POLL_S if is_settled else self._polls.next_s())
+            await self._clock.sleep(max(due_s - self._clock.monotonic(), 0.0))
             await self.examine(pid)
-            if self.has_listened:
+            if not self._is_recorded:
                 self._watched.report_again()

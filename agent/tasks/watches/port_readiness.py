@@ -27,22 +27,27 @@ class AwaitedPorts(NamedTuple):
     are waited for only briefly. The optional ports are those that the service publishes or declares, and only some
     tasks that take over from another task have any, as in an update of a Compose project.
 
-    The wait for these two kinds times out. The wait for one of the ports in ``any_of`` does not.
+    The wait for these two kinds times out. The wait for one of the ports in ``any_of``, and for all ports in
+    ``inherited``, does not.
     """
 
     required: frozenset[Port] = frozenset()
     optional: frozenset[Port] = frozenset()
     any_of: frozenset[Port] = frozenset()
+    inherited: frozenset[Port] = frozenset()
 
 
 def ports_to_await(task: Task, image_port: int, *, has_health_check: bool) -> AwaitedPorts:
-    """Returns the ports that a starting task has to open. A health check spares the task all but ``any_of``,
-    because a check usually asks the loopback address, and so passes although no client can connect.
+    """Returns the ports that a starting task has to open. A health check spares the task all but ``any_of`` and
+    ``inherited``, because a check usually asks the loopback address, and so passes although no client can
+    connect.
     """
     any_of = service_ports(task, image_port) if task.must_listen else frozenset()
+    # A port that the service no longer declares was given up on purpose.
+    inherited = any_of & {("tcp", number) for number in task.inherited_ports}
     if has_health_check:
-        return AwaitedPorts(any_of=any_of)
-    return AwaitedPorts(_domain_ports(task, image_port), frozenset(awaited_ports(task)), any_of)
+        return AwaitedPorts(any_of=any_of, inherited=inherited)
+    return AwaitedPorts(_domain_ports(task, image_port), frozenset(awaited_ports(task)), any_of, inherited)
 
 
 def service_ports(task: Task, image_port: int) -> frozenset[Port]:
@@ -83,7 +88,7 @@ class PortReadiness:
 
     def wait(self, container: ContainerInfo) -> Wait | None:
         ports = self.awaited(container)
-        return self._inspect_once_ready(container.pid, ports) if ports else None
+        return self._inspect_once_ready(container, ports) if ports else None
 
     def awaited(self, container: ContainerInfo) -> AwaitedPorts | None:
         """Returns the ports on which the container has to listen before its task counts as running. Returns None
@@ -108,11 +113,14 @@ class PortReadiness:
 
         The result is empty once the wait has timed out. That is ``LISTEN_TIMEOUT_S`` after the first call or, if
         that is sooner, ``OPTIONAL_TIMEOUT_S`` after all required ports (or, if there are none, one optional port)
-        were found open. But while all of ``ports.any_of`` are closed, these are the result, at any time.
+        were found open. But while one of ``ports.inherited`` or all of ``ports.any_of`` are closed, these are the
+        result, at any time.
         """
         now_s = self._clock.monotonic()
         if self._deadline_s is None:
             self._deadline_s = now_s + LISTEN_TIMEOUT_S
+        if ports.inherited and (closed := ports.inherited - await open_among(pid, ports.inherited)):
+            return closed
         if ports.any_of and not await open_among(pid, ports.any_of):
             return ports.any_of
         if self.has_timed_out:
@@ -123,7 +131,8 @@ class PortReadiness:
             self._deadline_s = min(self._deadline_s, now_s + OPTIONAL_TIMEOUT_S)
         return ports.required - found or wanted - found
 
-    async def _inspect_once_ready(self, pid: int, ports: AwaitedPorts) -> None:
-        while await self.missing(pid, ports):
+    async def _inspect_once_ready(self, container: ContainerInfo, ports: AwaitedPorts) -> None:
+        # The leader may withdraw the inherited ports meanwhile.
+        while ports == self.awaited(container) and await self.missing(container.pid, ports):
             await self._clock.sleep(self._polls.next_s())
         self._watched.request_inspection()

@@ -2,7 +2,7 @@
 
 from pyswarm.common.docker.secret_versions import file_of, split_name
 from pyswarm.common.docker.secrets_configs import FileKey, FileKind, FileUse, file_keys, file_uses, key_of
-from pyswarm.common.types import Config, Secret, Service, ServiceSpec
+from pyswarm.common.types import ENGINE_NETWORKS, Config, Secret, Service, ServiceSpec
 from pyswarm.manager.consensus.state.view import View
 
 
@@ -34,6 +34,18 @@ def missing_files(view: View, spec: ServiceSpec) -> list[FileUse]:
         if found is None or not _matches_name(found, use.name):
             missing.append(use)
     return missing
+
+
+def first_missing(view: View, spec: ServiceSpec) -> str:
+    """Names the first secret, config or network of a spec that no longer exists; returns an empty string if all
+    exist.
+    """
+    if missing := missing_files(view, spec):
+        return f"{missing[0].kind} {missing[0].name}"
+    for attachment in spec.task_template.networks:
+        if attachment.target not in ENGINE_NETWORKS and view.networks.get(attachment.target) is None:
+            return f"network {attachment.target}"
+    return ""
 
 
 def _matches_name(file: Secret | Config, name: str) -> bool:

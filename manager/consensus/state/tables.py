@@ -412,7 +412,8 @@ class LiveTaskTable(LiveTable[Task], TaskTable):
         if target.ports or target.is_h2c or obj.stop_grace_ns is not None or obj.network_container or obj.volumes:
             return format_of(obj)
         has_format_3_field = obj.image_key or obj.replaces or obj.domain_port is not None
-        if obj.noted_cause or obj.noted_stop_cause or any(event.noted_cause for event in obj.history):
+        has_cause = obj.noted_cause or obj.noted_stop_cause or any(event.noted_cause for event in obj.history)
+        if has_cause or obj.inherited_ports:
             own_format = 9
         elif obj.must_listen or obj.may_start_slowly or obj.past_failures:
             own_format = max([8, *(format_of(past.status) for past in obj.past_failures)])

@@ -5,14 +5,17 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from pyswarm.common.causes import DecisionCause
-from pyswarm.common.types import Task, TaskEvent, TaskState
+from pyswarm.common.causes import DecisionCause, TaskCause
+from pyswarm.common.types import Service, Task, TaskEvent, TaskState
 
 MADE: Final = "made"
 PLACED: Final = "placed"
 HELD: Final = "held"
 RELEASED: Final = "released"
 STOPPED: Final = "stopped"
+#: During a paused update, the task got the settings of the task before it, or could not get them.
+KEPT: Final = "kept"
+UPDATED: Final = "updated"
 MAX_EVENTS: Final = 8
 
 
@@ -32,6 +35,24 @@ def takes_room(task: Task) -> bool:
     resources that it needs on the node.
     """
     return any(event.event == PLACED and event.cause is DecisionCause.TAKES_ROOM for event in task.history)
+
+
+def may_have_run(task: Task) -> bool:
+    """Returns whether the task's program has run or may start at any time, even if the task was never ready."""
+    status, events = task.status, {event.event for event in task.history}
+    if status.running_since is not None:
+        return True
+    if not task.is_placed or (HELD in events and RELEASED not in events):
+        return False
+    return status.state is not TaskState.REJECTED and TaskCause.START_FAILED not in status.causes
+
+
+def update_despite_pause(service: Service, task: Task) -> TaskEvent | None:
+    """Returns the event that says why the task could not get the old settings during the service's present update,
+    or None if the task has no such event.
+    """
+    events = (event for event in task.history if event.event == UPDATED)
+    return next((event for event in events if event.spec_version == service.spec_version), None)
 
 
 def told_to_end_at(task: Task) -> datetime:

@@ -23,6 +23,7 @@ from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.access.users.isolation import find_dependency
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.consensus.state.statuses import status_of
+from pyswarm.manager.consensus.state.taskhistory import update_despite_pause
 from pyswarm.manager.monitoring.status.failures import Explanation, explain_failure, explain_unready
 from pyswarm.manager.monitoring.status.open_ports import ignored_label
 from pyswarm.manager.monitoring.status.slots import (
@@ -107,7 +108,9 @@ def service_problem(
         if rollback.is_halted(service) or is_site_down or _lacks_replacement(view, health, now):
             severity = Severity.ERROR
         explanation = _explain(view, service, trouble, placement, now)
-        explanation = _with_context(health, trouble.task, explanation, placement)
+        explanation = _with_lost_settings(
+            view, service, _with_context(health, trouble.task, explanation, placement)
+        )
         if not acute:
             explanation = explanation._replace(what="runs again after repeated failures")
         return _problem(service, explanation, trouble.since, next(iter(trouble.failures), None), severity)
@@ -415,7 +418,17 @@ def _halted_problem(view: View, service: Service, update: UpdateStatus) -> Probl
             remedy=f"{explanation.remedy} Then start the update again, or undo it.",
             commands=(*explanation.commands, *commands),
         )
-    return _problem(service, explanation, update.started_at, failed)
+    return _problem(service, _with_lost_settings(view, service, explanation), update.started_at, failed)
+
+
+def _with_lost_settings(view: View, service: Service, explanation: Explanation) -> Explanation:
+    """Adds to an explanation why an old task's replacement got the settings of a paused update, if one did."""
+    if rollback.is_halted(service):
+        for task in view.tasks.by_service(service.id):
+            if event := update_despite_pause(service, task):
+                fact = f"Task {task.name} could not keep its old settings, because {event.detail}."
+                return explanation._replace(cause=f"{explanation.cause} {fact}")
+    return explanation
 
 
 def _last_failed(tasks: Iterable[Task]) -> Task | None:

@@ -152,6 +152,11 @@ def outlives_task(mount: Mount) -> bool:
     return _OF_ONE_TASK.isdisjoint(_fields_in(mount.source))
 
 
+def differs_by_slot(mount: Mount) -> bool:
+    """Returns whether the mount's source is a template that gives each replica a volume or path of its own."""
+    return ".Task.Slot" in _fields_in(mount.source)
+
+
 @lru_cache(maxsize=1024)
 def _fields_in(source: str) -> frozenset[str]:
     """Returns the fields that the template in a volume's name reads, such as ``.Task.Slot``."""

@@ -33,6 +33,8 @@ def relevant(task: Task) -> tuple[object, ...]:
         task.domain_port,
         task.domain_target,
         task.status.has_listened,
+        task.status.open_ports,
+        task.inherited_ports,
     )
 
 

@@ -144,6 +144,8 @@ class StatusWriter:
             status = replace(status, traits=None)
         if status.has_listened and not self._store.can_store(features.START_TERMS):
             status = replace(status, has_listened=False)
+        if status.traits and status.open_ports and not self._store.can_store(features.INHERITED_PORTS):
+            status = replace(status, traits=replace(status.traits, open_ports=()))
         return status
 
     async def _write(self, items: list[tuple[str, StatusReport]], refused: Refused) -> None:

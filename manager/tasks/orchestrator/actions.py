@@ -46,6 +46,7 @@ COMPLETED: Final = "another task of this slot completed"
 SERVICE_REMOVED: Final = "service removed"
 SERVICE_STOPPED: Final = Caused("service stopped", DecisionCause.SERVICE_STOPPED)
 SERVICE_STARTED: Final = Caused("service started again", DecisionCause.SERVICE_STARTED)
+UPDATE_PAUSED: Final = "the update is paused, and the old task has to be replaced"
 SURPLUS: Final = "another task has this slot"
 ENDED: Final = Caused("ended", DecisionCause.ENDED)
 #: The reason of a sidecar's task that is replaced together with its owner's.
@@ -68,7 +69,8 @@ def is_given_up(task: Task) -> bool:
 
 
 class CreateTask(msgspec.Struct, frozen=True):
-    """An action that creates a task from the service's current spec.
+    """An action that creates a task from the service's current spec, or during a paused update from the spec of
+    the task that it replaces (``old_settings.py``).
 
     With ``desired`` READY the task is held: its node prepares it, but does not start it until a later action says
     so. For a global service ``slot`` is 0 and ``node_id`` is the task's node. ``detail`` explains ``reason`` to

@@ -51,9 +51,15 @@ from pyswarm.manager.tasks.orchestrator.actions import (
     WaitFor,
 )
 from pyswarm.manager.tasks.orchestrator.dirty import domain_port_of
+from pyswarm.manager.tasks.orchestrator.old_settings import with_settings_for_pause
 from pyswarm.manager.tasks.orchestrator.past_failures import failures_up_to
 from pyswarm.manager.tasks.orchestrator.rollback import note_version, roll_back
-from pyswarm.manager.tasks.orchestrator.start_terms import may_start_slowly, must_listen
+from pyswarm.manager.tasks.orchestrator.start_terms import (
+    inherited_ports,
+    may_start_slowly,
+    must_listen,
+    released_from_ports,
+)
 
 
 async def commit_steps(
@@ -139,7 +145,16 @@ def carry_out(tx: Transaction, step: Step) -> bool:
         else:
             service = _changed_service(tx, service, action)
             tx.update(service)
+    _end_demands_for_ports(tx, step)
     return True
+
+
+def _end_demands_for_ports(tx: Transaction, step: Step) -> None:
+    """Spares new tasks the ports of the old tasks that the step has told to stop."""
+    for action in step.actions:
+        if isinstance(action, ChangeTask) and action.task.status.has_listened:
+            for task in released_from_ports(tx.view.tasks.by_slot(action.task.service_id, action.task.slot_key)):
+                tx.update(task)
 
 
 def _requested_state(service: Service) -> tuple[ServiceSpec, int, bool, JobStatus | None, ServiceRecovery | None]:
@@ -254,10 +269,11 @@ def _new_task(tx: Transaction, service: Service, action: CreateTask) -> Task:
         replaces=action.replaces,
         history=(made,),
     )
-    if tx.can_store(features.START_TERMS):
-        task = _with_start_terms(tx.view, service, task)
     if service.pull_auth.value:
         task = replace(task, pull_auth=RegistryAuth(value=service.pull_auth.value))
+    task = with_settings_for_pause(tx.view, service, task, tx.now)
+    if tx.can_store(features.START_TERMS):
+        task = _with_start_terms(tx.view, service, task)
     return (
         with_history_event(task, TaskEvent(at=tx.now, event=HELD, why=action.held_for))
         if action.held_for
@@ -269,9 +285,13 @@ def _with_start_terms(view: View, service: Service, task: Task) -> Task:
     """Returns a new task with the terms of its start, and with the failures that came before it."""
     in_slot = view.tasks.by_slot(service.id, task.slot_key)
     earlier = sorted(in_slot, key=lambda other: other.created_at, reverse=True)
+    if task.spec_version != service.spec_version:
+        # The task has kept the old settings, so the attempts of the new release say nothing about it.
+        earlier = [other for other in earlier if other.spec_version == task.spec_version]
+    task = replace(task, must_listen=must_listen(view, service, task, earlier))
     return replace(
         task,
-        must_listen=must_listen(view, service, task, earlier),
+        inherited_ports=inherited_ports(task, earlier),
         may_start_slowly=may_start_slowly(service, task),
         past_failures=failures_up_to(earlier[0]) if earlier else (),
     )

@@ -4,6 +4,8 @@
 - A task of a removed service or slot (replica) is deleted as soon as the first rule allows.
 - Other ended tasks stay as their slot's history, up to the swarm's task history limit. ``_is_obsolete``,
   ``_of_removed_node`` and ``_too_old`` have the exceptions.
+- During an update, the slot's last task that may have written to a volume or path stays, even if the slot was
+  removed. It is the evidence that keeps an earlier release away from that data (``old_settings.py``).
 - A task on a node that is down may still run, so it stays in the store and keeps its address reserved.
 - The task is marked as orphaned when its node is removed, or has been down for a day.
 - Three kinds of task are not orphaned after that day: a container that a user attached to a network, a task that
@@ -15,9 +17,12 @@ from collections.abc import Mapping, Sequence
 
 from pyswarm.common.docker.labels import PROJECT_LABEL
 from pyswarm.common.types import SECOND_NS, Node, NodeState, RestartPolicy, Service, Task, TaskState
+from pyswarm.manager.consensus.state.taskhistory import may_have_run
+from pyswarm.manager.resources.volume_records.lasting_data import writes_lasting_data
 from pyswarm.manager.resources.volume_records.mounts import finds_data
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.actions import Step
+from pyswarm.manager.tasks.orchestrator.plan_rollback import is_unfinished
 
 #: How long a node must be down before its tasks are marked as orphaned.
 ORPHAN_AFTER_S = 24 * 3600.0
@@ -52,18 +57,26 @@ def plan_reap(
     """
     steps: list[Step] = []
     kept: list[Task] = []
+    writer = _last_writer(tasks) if service is not None and is_unfinished(service) else None
     for task in tasks:
         if lost := _orphan_reason(task, service, nodes, now_s):
             steps.append(Step(None, (act.OrphanTask(task, lost),)))
             kept.append(task)
-        elif _is_obsolete(task, service):
+        elif task is not writer and _is_obsolete(task, service):
             steps.append(Step(None, (act.DeleteTask(task),)))
         else:
             kept.append(task)
     if service is not None and history_limit >= 0:
         old = _of_removed_node(kept, service, nodes) or _too_old(kept, service, history_limit, now_s)
-        steps.extend(Step(None, (act.DeleteTask(task),)) for task in old)
+        steps.extend(Step(None, (act.DeleteTask(task),)) for task in old if task is not writer)
     return tuple(steps)
+
+
+def _last_writer(tasks: Sequence[Task]) -> Task | None:
+    """Returns the last task of the latest release that may have written to a volume or path, or None."""
+    # A task that has not ended may yet be rejected, so it is evidence only once it has run.
+    ran = (t for t in tasks if t.status.running_since is not None or (t.status.state.ended and may_have_run(t)))
+    return max(filter(writes_lasting_data, ran), key=lambda t: (t.spec_version, t.created_at), default=None)
 
 
 def _orphan_reason(task: Task, service: Service | None, nodes: Mapping[str, Node], now_s: float) -> str:

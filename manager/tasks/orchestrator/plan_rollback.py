@@ -42,6 +42,18 @@ def is_halted(service: Service) -> bool:
     return _state(service) in (PAUSED, ROLLBACK_PAUSED)
 
 
+def is_unfinished(service: Service) -> bool:
+    """Returns whether an update or a rollback of the service is under way or paused."""
+    return is_active(service) or is_halted(service)
+
+
+def can_keep_old_settings(service: Service) -> bool:
+    """Returns whether the service's old tasks are worth keeping if its update pauses. They are not after an
+    automatic rollback, which leaves no previous spec: then the outdated tasks have the release that has failed.
+    """
+    return service.previous_spec is not None
+
+
 def config_of(service: Service) -> UpdateConfig:
     """Returns the service's rollback configuration while a rollback is under way and not paused, and otherwise its
     update configuration.
@@ -151,7 +163,7 @@ def updated(service: Service, spec: ServiceSpec, *, on_trial: bool) -> Service:
     unless it brings a new build of the image while the update is not paused.
     """
     present, changed = service.spec, replaced_spec(service, spec)
-    if only_scales_or_relabels(spec, present) and (is_active(service) or is_halted(service)):
+    if only_scales_or_relabels(spec, present) and is_unfinished(service):
         changed = replace(changed, spec_version=service.spec_version, update_status=service.update_status)
     before = service.previous_spec
     if before is None or not on_trial or not _wants_same_tasks(spec, present):

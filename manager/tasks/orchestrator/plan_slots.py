@@ -13,6 +13,8 @@ A *held* task has the desired state READY: its node prepares it, but does not st
   that hangs, unless it uses the same data. It always waits for a database that hangs.
 - In a start-first update or drain, the old task usually stops once the new task runs. In a stop-first update, the
   old task usually stops once the new task, its *successor*, is prepared.
+- While an update is paused, a new task that does not run yet gives way to the replacement of the old task, which
+  gets the old settings (``old_settings.py``).
 - A slot of a job completes only once in each run.
 """
 
@@ -34,8 +36,8 @@ from pyswarm.common.types import (
     timestamp,
 )
 from pyswarm.common.values.durations import go_duration
-from pyswarm.manager.consensus.state.taskhistory import told_to_end_at
-from pyswarm.manager.resources.volume_records.lasting_data import runs_database
+from pyswarm.manager.consensus.state.taskhistory import may_have_run, told_to_end_at, update_despite_pause
+from pyswarm.manager.resources.volume_records.lasting_data import runs_database, written_data
 from pyswarm.manager.resources.volume_records.mounts import finds_data
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator import drain
@@ -45,6 +47,7 @@ from pyswarm.manager.tasks.orchestrator.dirty import is_clean
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
 from pyswarm.manager.tasks.orchestrator.gates import is_gated
 from pyswarm.manager.tasks.orchestrator.move import move_among
+from pyswarm.manager.tasks.orchestrator.plan_rollback import can_keep_old_settings
 from pyswarm.manager.tasks.scheduler.requirements import host_ports
 
 #: About how many held tasks of one replicated service get a changed ``waiting_for`` text each second, at most.
@@ -129,6 +132,10 @@ class PlanContext:
         if known is None:
             known = self._clean[task.id] = is_clean(self.service, task, self.nodes.get(task.node_id))
         return known
+
+    def is_kept(self, task: Task) -> bool:
+        """Returns whether the task has old settings, which its replacement is to keep as the update is paused."""
+        return self.paused and can_keep_old_settings(self.service) and not self.is_clean(task)
 
     def node_name(self, task: Task) -> str:
         """Returns the name of the task's node, or the node's ID if the node was removed."""
@@ -268,6 +275,13 @@ class PlannedSlot:
         return len(self.wanted) == 1 and self._is_at_rest(self.wanted[0])
 
     @property
+    def must_run_alone(self) -> bool:
+        """Whether the slot's old task has to stop before an update's new task starts, whatever the order says."""
+        service = self._planning.service
+        is_database = any(runs_database(service.spec, task) for task in self.wanted)
+        return is_database or bool(service.endpoint.exclusive_part)
+
+    @property
     def successor(self) -> Task | None:
         """The new task that a stop-first update has created in the slot, while it is only being prepared and the
         task that it replaces has not been told to stop; else None.
@@ -293,17 +307,25 @@ class PlannedSlot:
         if task in self.leaving:
             self.leaving.remove(task)
 
-    def create(self, reason: act.Reason, delay_s: float = 0.0, *, detail: str = "", replaces: str = "") -> None:
+    def create(
+        self,
+        reason: act.Reason,
+        delay_s: float = 0.0,
+        *,
+        detail: str = "",
+        replaces: str = "",
+        ended: Task | None = None,
+    ) -> None:
         """Plans the creation of a new task in the slot, with ``reason`` and ``detail`` for its history.
 
         The task is prepared but not started while the slot's former task is still stopping or may still run, for
         ``delay_s`` seconds, and while it waits for other services. ``replaces`` is the ID of a running task that
-        is stopped only once the new task is prepared.
+        is stopped only once the new task is prepared. ``ended`` is the task whose end calls for a restart.
         """
         waits_for = self._planning.waits_for
         held_for = self._hold_reason(delay_s, replaces)
         desired = TaskState.READY if held_for else self._planning.goal
-        restarts = self._restarts()
+        restarts = self._restarts(ended)
         if reason == act.RESTART:
             restarts += 1
         self.created = act.CreateTask(
@@ -461,10 +483,31 @@ class PlannedSlot:
             self._stop_unreachable_tasks()
         if self.done:
             return
+        if self._planning.paused:
+            self._stop_for_old_release(ended, refusal)
         if not self.wanted:
             self._refill(ended, refusal, loss)
         elif move_among(self.wanted) is None:
             self._examine_siblings(ended, refusal)
+
+    def _stop_for_old_release(self, ended: list[Task], refusal: str) -> None:
+        """Plans the stop of the paused update's new task if it does not run yet, and the old task beside it has
+        ended or has to leave its node. The new task would otherwise take the old task's place.
+
+        The new task stays if it may have written to the old task's data, or if it has the new settings only
+        because the old ones could not be kept. ``ended`` and ``refusal`` are as for ``_refill``.
+        """
+        planning = self._planning
+        kept = [task for task in self.tasks if task.is_wanted and planning.is_kept(task)]
+        if not kept or any(task in self.wanted and task not in self.leaving for task in kept):
+            return
+        if refusal and ended[-1] in kept:
+            return
+        for task in list(self.wanted):
+            if task.status.state is TaskState.RUNNING or update_despite_pause(planning.service, task):
+                continue
+            if not (may_have_run(task) and written_data(planning.service.spec, kept[0], task)):
+                self.stop(task, act.UPDATE_PAUSED)
 
     def _examine_wanted_tasks(self) -> tuple[list[Task], _NodeLoss | None]:
         """Sorts the slot's tasks that were not told to stop: ``wanted`` gets those that stay for now, and
@@ -528,7 +571,8 @@ class PlannedSlot:
                 self.create(loss.reason, detail=loss.detail)
         elif ended and not refusal:
             if self._is_open:
-                self.create(act.RESTART, self._planning.policy.effective_delay_s, detail=end_of(ended[-1]))
+                delay_s = self._planning.policy.effective_delay_s
+                self.create(act.RESTART, delay_s, detail=end_of(ended[-1]), ended=ended[-1])
         elif self.tasks:
             self.settled = bool(ended) or self._is_settled(self.tasks[-1])
 
@@ -571,7 +615,7 @@ class PlannedSlot:
         if not refusal:
             replaces = next((t.id for t in self.wanted if t.id == failed.replaces), "")
             delay_s = self._planning.policy.effective_delay_s
-            self.create(act.RESTART, delay_s, detail=end_of(failed), replaces=replaces)
+            self.create(act.RESTART, delay_s, detail=end_of(failed), replaces=replaces, ended=failed)
         elif self.leaving:
             # The node has to become empty, even without a replacement.
             for task in list(self.wanted):
@@ -591,14 +635,20 @@ class PlannedSlot:
         for task in list(self.wanted):
             if task is chosen:
                 continue
-            if self._is_new(task):
+            if task in new:
                 self.stop(task, act.SURPLUS)
             elif running:
                 self.stop(task, act.NODE_DRAINED if task in self.leaving else act.UPDATE)
 
     def _is_new(self, task: Task) -> bool:
-        """Returns whether the task has the current spec and does not have to leave a drained node."""
-        return self._planning.is_clean(task) and task not in self.leaving
+        """Returns whether the task has the spec that the slot is to run, and need not leave a drained node.
+
+        That is the current spec, or the old spec if the update is paused and the slot has no up-to-date task.
+        """
+        planning = self._planning
+        if task in self.leaving:
+            return False
+        return planning.is_clean(task) or (planning.is_kept(task) and not any(map(planning.is_clean, self.wanted)))
 
     @property
     def waits_to_leave(self) -> bool:
@@ -647,25 +697,28 @@ class PlannedSlot:
         ):
             return "it completed"
         if policy.max_attempts:
-            attempts = self._restarts((policy.window_ns or 0) / SECOND_NS)
+            attempts = self._restarts(task, (policy.window_ns or 0) / SECOND_NS)
             if attempts >= policy.max_attempts:
                 return f"restarted {times(attempts)} already"
         return ""
 
-    def _restarts(self, window_s: float = 0.0) -> int:
-        """Returns how often the slot was restarted with the current spec, within the last ``window_s`` if that is
-        given. Restarts before the recovery of a dependency do not count.
+    def _restarts(self, ended: Task | None, window_s: float = 0.0) -> int:
+        """Returns how often the slot was restarted with the spec that the replacement of ``ended`` is to get,
+        within the last ``window_s`` if that is given. Restarts before the recovery of a dependency do not count.
         """
-        clean = [t for t in self.tasks if self._planning.is_clean(t)]
-        first = max((i for i, t in enumerate(clean) if t.cause is DecisionCause.DEPENDENCY_RECOVERED), default=0)
-        clean = clean[first:]
-        restarted = [t for t in clean if t.reason == act.RESTART]
+        if ended is not None and self._planning.is_kept(ended):
+            alike = [t for t in self.tasks if t.spec_version == ended.spec_version]
+        else:
+            alike = [t for t in self.tasks if self._planning.is_clean(t)]
+        first = max((i for i, t in enumerate(alike) if t.cause is DecisionCause.DEPENDENCY_RECOVERED), default=0)
+        alike = alike[first:]
+        restarted = [t for t in alike if t.reason == act.RESTART]
         if window_s:
             # If a clock was set back, it is not known how long ago the restarts from the future were.
             now = timestamp(self._planning.now_s)
             return sum(1 for t in restarted if 0 <= (now - t.created_at).total_seconds() <= window_s)
         # Each task carries the count so far, because most records of earlier restarts have been deleted.
-        return max((t.restarts for t in clean), default=0)
+        return max((t.restarts for t in alike), default=0)
 
 
 def grouped(tasks: Iterable[Task]) -> dict[int, list[Task]]:

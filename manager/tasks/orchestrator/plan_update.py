@@ -27,7 +27,6 @@ from pyswarm.common.types import SECOND_NS, Task, TaskState, UpdateConfig, times
 from pyswarm.common.types.task import MADE_BY_REBALANCE
 from pyswarm.common.values.durations import go_duration
 from pyswarm.manager.consensus.state.taskhistory import held_for, takes_room
-from pyswarm.manager.resources.volume_records.lasting_data import runs_database
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
 from pyswarm.manager.tasks.orchestrator.details import changes_of, ended_unasked
@@ -150,14 +149,8 @@ def _replace_next_slots(
     # update. Replacing their tasks does not reduce the number of running slots.
     due.sort(key=lambda slot: (slot.is_running and len(slot.wanted) < 2, slot.order))
     for slot in due[: max(capacity, 0)]:
-        beside = slot.is_running and config.order == "start-first" and not _must_run_alone(planning, slot)
+        beside = slot.is_running and config.order == "start-first" and not slot.must_run_alone
         _replace(planning, slot, start_first=beside and planning.room.take())
-
-
-def _must_run_alone(planning: PlanContext, slot: PlannedSlot) -> bool:
-    """Returns whether the slot's old task has to stop before the new task starts, whatever the order says."""
-    service = planning.service
-    return bool(service.endpoint.exclusive_part) or any(runs_database(service.spec, task) for task in slot.wanted)
 
 
 def _is_wait_text_outdated(planning: PlanContext) -> bool:

@@ -13,6 +13,7 @@ from pyswarm.manager.consensus.state.tables import SlotKey
 from pyswarm.manager.tasks.orchestrator.actions import Step
 from pyswarm.manager.tasks.orchestrator.commit import commit_steps, tasks_of
 from pyswarm.manager.tasks.orchestrator.plan_reaper import orphaned_at_s, plan_reap
+from pyswarm.manager.tasks.orchestrator.plan_rollback import is_unfinished
 
 
 class TaskReaper(StoreLoop):
@@ -53,7 +54,7 @@ class TaskReaper(StoreLoop):
                 or _reaping_fields(old) != _reaping_fields(new)
             ):
                 self._mark([obj])
-        elif isinstance(obj, Service) and new is None:
+        elif isinstance(obj, Service) and (new is None or _has_finished_update(old, obj)):
             self._mark(self.store.view.tasks.by_service(obj.id))
         elif isinstance(obj, Node):
             if new is None:
@@ -101,6 +102,12 @@ class TaskReaper(StoreLoop):
 
     def _mark(self, tasks: list[Task]) -> None:
         self._dirty.update(dict.fromkeys(map(_key_of, tasks)))
+
+
+def _has_finished_update(old: object, service: Service) -> bool:
+    """Returns whether a change has ended the service's update, and has not begun another."""
+    was_updating = isinstance(old, Service) and is_unfinished(old) and old.spec_version == service.spec_version
+    return was_updating and not is_unfinished(service)
 
 
 def _key_of(task: Task) -> SlotKey:

@@ -11,9 +11,9 @@ from pyswarm.common.errors import PyswarmError
 from pyswarm.common.ids import new_id
 from pyswarm.common.services.published_ports import kept_by_automatic_rollback
 from pyswarm.common.services.update_messages import reason_of
-from pyswarm.common.types import ENGINE_NETWORKS, GivenAuth, Service, ServiceSpec, TaskState
+from pyswarm.common.types import GivenAuth, Service, TaskState
 from pyswarm.manager.consensus.state import Transaction, View
-from pyswarm.manager.consensus.state.references import missing_files
+from pyswarm.manager.consensus.state.references import first_missing
 from pyswarm.manager.resources.allocator.endpoints import allocate_endpoint
 from pyswarm.manager.resources.allocator.ingress import ensure_ingress
 from pyswarm.manager.resources.domains.closed_paths import update_closed_paths
@@ -47,7 +47,7 @@ def roll_back(tx: Transaction, service: Service, action: RollBack) -> Service:
         return replace(service, update_status=cannot_roll_back(service, "there is no previous spec"))
     kept = kept_by_automatic_rollback(service.spec, spec)
     spec = replace(spec, labels=spec.labels | kept)
-    gone = _first_missing(tx.view, spec)
+    gone = first_missing(tx.view, spec)
     if gone:
         return replace(service, update_status=cannot_roll_back(service, f"{gone} is gone"))
     why, task_id = _reason(tx.view, service, action.facts)
@@ -88,15 +88,3 @@ def _reason(view: View, service: Service, facts: UpdateFacts) -> tuple[str, str]
         return reason_of(facts), ""
     last = max(failed, key=lambda task: (task.updated_at, task.id))
     return end_of(last), last.id
-
-
-def _first_missing(view: View, spec: ServiceSpec) -> str:
-    """Names the first secret, config or network of a spec that no longer exists; returns an empty string if all
-    exist.
-    """
-    if missing := missing_files(view, spec):
-        return f"{missing[0].kind} {missing[0].name}"
-    for attachment in spec.task_template.networks:
-        if attachment.target not in ENGINE_NETWORKS and view.networks.get(attachment.target) is None:
-            return f"network {attachment.target}"
-    return ""

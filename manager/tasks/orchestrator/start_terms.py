@@ -1,13 +1,17 @@
 """Decides what a new task has to prove before it is ready, and how much time it gets. Pure.
 
-Both rules apply only to Compose projects:
+These rules apply only to Compose projects:
 
 - The task of a new release must listen if the task that it follows has listened. The demand passes from attempt to
-  attempt until one has met it. A restart of a release that has already run has nothing to prove.
+  attempt until one has met it. A restart of a release that has already run has nothing to prove, and neither has
+  a task that keeps the old settings during a paused update.
+- While that earlier task still serves, the new task must open each TCP port on which the earlier task listens.
 - A task may start slowly, unless it belongs to an update that rolls back by itself when a task fails.
 """
 
 from collections.abc import Sequence
+
+from msgspec.structs import replace
 
 from pyswarm.common.docker.labels import PROJECT_LABEL
 from pyswarm.common.docker.update_order import has_watched_ports
@@ -22,7 +26,7 @@ def must_listen(view: View, service: Service, task: Task, earlier: Sequence[Task
     """Returns whether a new task is ready only once it listens on one of its ports. ``earlier`` are the other
     tasks of its slot, the newest first.
     """
-    if not has_watched_ports(task) or not service.spec_version:
+    if not has_watched_ports(task) or not service.spec_version or task.spec_version < service.spec_version:
         return False
     for other in earlier:
         if other.must_listen or other.status.running_since is not None:
@@ -38,6 +42,23 @@ def _demands_listening(view: View, service: Service, task: Task) -> bool:
     if task.status.running_since is None:
         return task.must_listen
     return task.status.has_listened and not is_clean(service, task, view.nodes.get(task.node_id))
+
+
+def inherited_ports(task: Task, earlier: Sequence[Task]) -> tuple[int, ...]:
+    """Returns the TCP ports on which the task that a new release is to take over from listens. ``earlier`` are the
+    other tasks of the slot. Only a task that must listen at all inherits ports.
+    """
+    serving = (other for other in earlier if other.is_serving and task.must_listen)
+    return tuple(sorted({port for other in serving for port in other.status.open_ports}))
+
+
+def released_from_ports(in_slot: Sequence[Task]) -> list[Task]:
+    """Returns the starting tasks of a slot without their inherited ports, if no task of the slot serves any more.
+    A release that opens some of its ports is then better than none.
+    """
+    if any(task.is_serving for task in in_slot):
+        return []
+    return [replace(task, inherited_ports=()) for task in in_slot if task.inherited_ports and task.is_wanted]
 
 
 def may_start_slowly(service: Service, task: Task) -> bool:

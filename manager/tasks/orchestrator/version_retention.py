@@ -9,7 +9,7 @@ from pyswarm.common.docker.secrets_configs import FileKey, FileKind, file_keys, 
 from pyswarm.common.types import Config, ConfigSpec, Secret, SecretSpec, Service
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.consensus.state.references import file_versions, keys_in, users_of
-from pyswarm.manager.tasks.orchestrator.plan_rollback import is_active, is_halted
+from pyswarm.manager.tasks.orchestrator.plan_rollback import is_unfinished
 
 #: How many of the newest versions are kept even if no service needs them.
 KEPT_VERSIONS = 5
@@ -41,7 +41,7 @@ def services_needing(view: View, file: Secret | Config, *, any_version: bool) ->
     named = {service.id for service in users_of(view, file, previous=True)}
     found = []
     for service in view.services.values():
-        is_updating = is_active(service) or is_halted(service)
+        is_updating = is_unfinished(service)
         keys = needed_by(view, service, to_go_back=is_updating) if is_updating or service.id in named else ()
         if any((of, file_of(version) if any_version else version) == (kind, wanted) for of, version in keys):
             found.append(service)

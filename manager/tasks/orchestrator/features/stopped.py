@@ -12,7 +12,7 @@ from pyswarm.common.types import Service, Task, TaskState
 from pyswarm.common.types.service import ServiceStop
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.actions import Plan, Step
-from pyswarm.manager.tasks.orchestrator.plan_rollback import is_active, is_halted
+from pyswarm.manager.tasks.orchestrator.plan_rollback import is_unfinished
 
 
 def plan_stopped(service: Service, stop: ServiceStop, tasks: Sequence[Task]) -> Plan:
@@ -27,7 +27,7 @@ def plan_stopped(service: Service, stop: ServiceStop, tasks: Sequence[Task]) -> 
         for task in tasks
         if task.is_wanted and not (service.spec.mode.is_job and task.status.state is TaskState.COMPLETE)
     ]
-    if is_active(service) or is_halted(service):
+    if is_unfinished(service):
         actions.append(act.SetUpdateStatus(None))
     return Plan(tuple(Step(service, (action,)) for action in actions))
 

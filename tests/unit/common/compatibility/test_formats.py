@@ -168,6 +168,8 @@ def test_new_fields_of_tasks_are_where_their_table_looks_for_them() -> None:
         for name, hint in get_type_hints(TaskEvent, include_extras=True).items()
         if hasattr(hint, "__metadata__")
     ] == ["noted_cause"]
+    del hints["inherited_ports"]
+    assert LiveTaskTable()._format_of(Task(id="t", inherited_ports=(80,))) == 9
     del hints["build_architecture"], hints["paths"]
     assert LiveTaskTable()._format_of(Task(id="t", paths=("/srv/a",))) == 5
     assert LiveTaskTable()._format_of(Task(id="t", build_architecture="arm64")) == 5

@@ -3,11 +3,23 @@
 from collections.abc import AsyncIterator
 
 import pytest
-from support.swarm import Swarm
+from msgspec.structs import replace
+from support.swarm import Swarm, service_spec
 from support.user import User
 
 from pyswarm.common.causes import DecisionCause
-from pyswarm.common.types import SECOND_NS, NodeAvailability, RestartPolicy, Task, TaskState, UpdateConfig
+from pyswarm.common.types import (
+    SECOND_NS,
+    ContainerSpec,
+    Mount,
+    NodeAvailability,
+    RestartPolicy,
+    ServiceSpec,
+    Task,
+    TaskSpec,
+    TaskState,
+    UpdateConfig,
+)
 
 SETTLE_S = 2.0
 #: Longer than any delay and monitor period here.
@@ -57,12 +69,19 @@ async def test_a_task_that_failed_and_is_not_restarted_is_not_tried_again(
 
 
 async def test_a_replacement_for_a_drained_node_that_fails_waits_for_its_delay(swarm: Swarm, user: User) -> None:
-    """The update is paused because its tasks fail. Draining a node must not try them without a delay."""
-    careful = UpdateConfig(failure_action="pause", monitor_ns=SECOND_NS)
-    await user.create("web", 2, update_config=careful)
+    """The update is paused because its tasks fail, and the old release cannot return to the path on which they
+    have run. Draining a node must not try them without a delay.
+    """
+
+    def release(image: str) -> ServiceSpec:
+        spec = service_spec("web", 2, update_config=UpdateConfig(failure_action="pause", monitor_ns=SECOND_NS))
+        container = ContainerSpec(image=image, mounts=(Mount(type="bind", source="/srv/web", target="/data"),))
+        return replace(spec, task_template=TaskSpec(container_spec=container))
+
+    await user.actions.create(release("busybox"))
     await swarm.clock.advance(SETTLE_S)
     swarm.agents.start_s = 0.5
-    await user.update("web", replicas=2, image="crash", update_config=careful)
+    await user.actions.update("web", user.service("web").version.index, release("crash"))
     await swarm.clock.advance(SETTLE_S)
     assert user.status("web")[0] == "paused"
     (still,) = (t for t in user.wanted("web") if t.status.state is TaskState.RUNNING)

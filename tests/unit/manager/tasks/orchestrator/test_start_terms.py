@@ -10,7 +10,7 @@ from support.status_world import running, service, task, view_of
 from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.labels import EXPOSE_LABEL, HAS_SIDECARS_LABEL, PROJECT_LABEL
 from pyswarm.common.types import Task, TaskState, TaskStatus, UpdateConfig
-from pyswarm.common.types.task import PastFailure
+from pyswarm.common.types.task import ContainerTraits, PastFailure
 from pyswarm.manager.consensus.state import entry
 from pyswarm.manager.tasks.orchestrator.start_terms import may_start_slowly, must_listen
 
@@ -19,7 +19,7 @@ LABELS = {PROJECT_LABEL: "shop", EXPOSE_LABEL: "80"}
 PLAIN = service("web")
 RELEASE = replace(PLAIN.spec, labels=LABELS, task_template=replace(PLAIN.spec.task_template, force_update=1))
 WEB = replace(PLAIN, spec=RELEASE, previous_spec=PLAIN.spec, spec_version=2)
-NEW = task(WEB, TaskStatus(), age_s=0, service_labels=LABELS, reason="update")
+NEW = task(WEB, TaskStatus(), age_s=0, service_labels=LABELS, reason="update", spec_version=2)
 SILENT = running(PLAIN)
 LISTENER = replace(SILENT, status=replace(SILENT.status, has_listened=True))
 ATTEMPT = task(WEB, TaskStatus(state=TaskState.FAILED), age_s=9, must_listen=True)
@@ -36,6 +36,10 @@ ATTEMPT = task(WEB, TaskStatus(state=TaskState.FAILED), age_s=9, must_listen=Tru
 )
 def test_the_earlier_tasks_are_the_evidence(earlier: list[Task], expected: bool) -> None:
     assert must_listen(view_of(WEB, *earlier), WEB, NEW, earlier) is expected
+
+
+def test_a_task_that_keeps_the_old_settings_has_nothing_to_prove() -> None:
+    assert not must_listen(view_of(WEB, LISTENER), WEB, replace(NEW, spec_version=0), [LISTENER])
 
 
 def test_a_replica_that_comes_with_the_release_has_to_listen_too() -> None:
@@ -62,4 +66,11 @@ def test_the_terms_are_stored_in_format_8() -> None:
     stored = Task(id="t", must_listen=True, may_start_slowly=True, past_failures=(past,))
     golden = GOLDEN.read_text().strip()
     assert (bytes(entry.encode_object(stored)).hex(), format_of(stored)) == (golden, 8)
+    assert entry.decode_object(entry.kind_of(stored), msgspec.Raw(bytes.fromhex(golden))) == stored
+
+
+def test_the_ports_are_stored_in_format_9() -> None:
+    stored = Task(id="t", inherited_ports=(80, 9100), status=TaskStatus(traits=ContainerTraits(open_ports=(80,))))
+    golden = GOLDEN.with_name("inherited_ports_task_v9.hex").read_text().strip()
+    assert (bytes(entry.encode_object(stored)).hex(), format_of(stored)) == (golden, 9)
     assert entry.decode_object(entry.kind_of(stored), msgspec.Raw(bytes.fromhex(golden))) == stored

@@ -1,0 +1,163 @@
+"""Decides whether a new task gets the settings of the task that it replaces, because the update is paused. Pure.
+
+While an update is paused, the replacement of an old task is made from that task's own spec, so that a crash, a
+drain or a lost node does not spread the release that has failed. It gets the service's current spec instead if:
+
+- a later release has run on one of its volumes or paths, and may have changed the data;
+- one of its secrets, configs, networks or paths is gone, or its image cannot be had;
+- the swarm's policy, or the service's access restrictions, do not allow the old settings.
+
+The new task's history says which of the two has happened.
+"""
+
+from collections.abc import Sequence
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from pyswarm.common.causes import TaskCause
+from pyswarm.common.docker.image_volumes import without_volumes
+from pyswarm.common.docker.recorded_paths import PATHS_LABEL, source_of
+from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.services.published_ports import allowed_by, kept_by_automatic_rollback
+from pyswarm.common.types import EndpointSpec, Service, ServiceSpec, Task, TaskEvent, TaskState
+from pyswarm.manager.access.policy import WORDS, permissions_of
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.consensus.state.references import first_missing
+from pyswarm.manager.consensus.state.taskhistory import (
+    KEPT,
+    UPDATED,
+    may_have_run,
+    told_to_end_at,
+    update_despite_pause,
+    with_history_event,
+)
+from pyswarm.manager.resources.volume_records.lasting_data import written_data
+from pyswarm.manager.resources.volume_records.mounts import innermost
+from pyswarm.manager.resources.volume_records.paths import recordable
+from pyswarm.manager.tasks.orchestrator import actions as act
+from pyswarm.manager.tasks.orchestrator.dirty import is_clean
+from pyswarm.manager.tasks.orchestrator.plan_rollback import can_keep_old_settings, is_halted
+
+_WITHOUT_IMAGE = frozenset({TaskCause.NO_IMAGE, TaskCause.NO_ACCESS})
+
+
+def with_settings_for_pause(view: View, service: Service, task: Task, at: datetime) -> Task:
+    """Returns a new task with the settings of the old task that it replaces, if the service's update is paused.
+
+    ``task`` has the service's current spec. The tasks that it replaces must have been told to stop in ``view``,
+    unless they run until it does.
+    """
+    if not (is_halted(service) and can_keep_old_settings(service)):
+        return task
+    old = _replaced_task(view.tasks.by_slot(service.id, task.slot_key))
+    if old is None:
+        return task
+    if is_clean(service, old, view.nodes.get(old.node_id)):
+        # The reason has to outlast the restarts of the new release.
+        noted = update_despite_pause(service, old)
+        return task if noted is None else with_history_event(task, replace(noted, at=at))
+    spec = _spec_of(old, service)
+    if obstacle := _obstacle(view, service, old, spec):
+        why = "got the new settings although the update is paused"
+        event = TaskEvent(at=at, event=UPDATED, why=why, detail=obstacle, spec_version=service.spec_version)
+        return with_history_event(task, event)
+    task = replace(
+        task,
+        spec=spec.task_template,
+        spec_version=old.spec_version,
+        service_labels=spec.labels,
+        ports=old.ports,
+        mesh_network_id=old.mesh_network_id,
+        domain_port=old.domain_port,
+        domain_target=old.domain_target,
+        image_key=old.image_key,
+        build_architecture=old.build_architecture,
+        pull_auth=old.pull_auth,
+    )
+    why = "the old settings, because the update is paused"
+    return with_history_event(task, TaskEvent(at=at, event=KEPT, why=why, spec_version=service.spec_version))
+
+
+def _replaced_task(in_slot: Sequence[Task]) -> Task | None:
+    """Returns the task that a slot's new task replaces: the one that still runs, or else the last that was told to
+    stop. Returns None if the update itself has stopped that task, or the slot was removed.
+    """
+    if wanted := [task for task in in_slot if task.is_wanted]:
+        return min(wanted, key=lambda task: task.created_at)
+    # Of tasks that were stopped together, the oldest has served.
+    last = max(
+        in_slot,
+        key=lambda task: (told_to_end_at(task), task.stop_reason != act.UPDATE, -task.spec_version),
+        default=None,
+    )
+    if last is None or last.stop_reason == act.UPDATE or last.desired_state is TaskState.REMOVE:
+        return None
+    return last
+
+
+def _spec_of(old: Task, service: Service) -> ServiceSpec:
+    """Returns the spec that an old task was made from, with the access restrictions that a rollback would keep."""
+    spec = replace(
+        service.spec,
+        labels=old.service_labels,
+        task_template=without_volumes(old.spec),
+        endpoint_spec=EndpointSpec(ports=old.ports),
+    )
+    return replace(spec, labels=spec.labels | kept_by_automatic_rollback(service.spec, spec))
+
+
+def _obstacle(view: View, service: Service, old: Task, spec: ServiceSpec) -> str:
+    """Returns why the replacement of ``old`` cannot have the old ``spec``, or an empty string if it can."""
+    tasks = view.tasks.by_service(service.id)
+    if data := _data_of_later_release(service, old, tasks):
+        return f"the new release has run on {data}"
+    if gone := first_missing(view, spec) or _missing_ingress(view, old) or _forgotten_path(service, spec):
+        return f"{gone} is gone"
+    if any(_lacked_image(task, old) for task in tasks):
+        return f"the old image {spec.image} is gone"
+    allowed = view.cluster.spec.pyswarm.policy.allowed if view.cluster is not None else ()
+    if forbidden := permissions_of(spec.task_template).difference(allowed):
+        return f"the swarm's policy no longer allows {WORDS[min(forbidden)]}"
+    try:
+        allowed_by(spec)
+    except InvalidArgument:
+        return "the old ports cannot be limited to the allowed clients"
+    return ""
+
+
+def _data_of_later_release(service: Service, old: Task, tasks: Sequence[Task]) -> str:
+    """Names a volume or path of ``old`` on which a task of a later release may have run. Returns an empty string
+    if there is none.
+    """
+    if not old.spec.container_spec.mounts:
+        return ""
+    # Scaling raises the version too, and a rollback brings an old release back under a new version.
+    version = max(task.spec_version for task in tasks if _is_same_release(task, old))
+    later = (task for task in tasks if task.spec_version > version and may_have_run(task))
+    return next(filter(None, (written_data(service.spec, old, task) for task in later)), "")
+
+
+def _is_same_release(task: Task, other: Task) -> bool:
+    return task.image_key == other.image_key and without_volumes(task.spec) == without_volumes(other.spec)
+
+
+def _missing_ingress(view: View, old: Task) -> str:
+    return "the ingress network" if old.mesh_network_id and old.mesh_network_id not in view.networks else ""
+
+
+def _forgotten_path(service: Service, spec: ServiceSpec) -> str:
+    """Names a path that the old ``spec`` writes to, and that no longer keeps the service's tasks on its host."""
+    recorded = recordable(spec.labels.get(PATHS_LABEL, ""))
+    present = set(map(source_of, service.spec.task_template.container_spec.mounts))
+    for mount in spec.task_template.container_spec.mounts:
+        path = source_of(mount)
+        if path in recorded and not (mount.read_only or path in present or innermost(service.paths, path)):
+            return f"the mount of {path}"
+    return ""
+
+
+def _lacked_image(task: Task, old: Task) -> bool:
+    """Returns whether the task is ``old`` or a later attempt to replace it, and could not get the old image."""
+    is_attempt = task.slot_key == old.slot_key and task.spec_version == old.spec_version
+    return is_attempt and task.created_at >= old.created_at and not _WITHOUT_IMAGE.isdisjoint(task.status.causes)
