@@ -48,9 +48,9 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "job-ignores-stack-volume",
         "a job prefers the host of its stack's volume",
-        "VolumeIndex.preferred",
-        "of_stack or earlier",
-        "earlier",
+        "_place_beside_stack",
+        "if not node_ids or",
+        "if True or",
         f"{_TESTS}::test_a_job_runs_on_the_host_of_the_volume_that_its_stack_has_made",
     ),
 )

@@ -28,11 +28,11 @@ from pyswarm.common.types import Service, Task, Volume, VolumeClaim, VolumeInfo,
 from pyswarm.common.types.copies import CopyState
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import Transaction, View
-from pyswarm.manager.resources.volume_records.claims import put_volume, volumes_named
+from pyswarm.manager.resources.volume_records.claims import namesakes_in, put_volume, volumes_named
 from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.groups import Group, Groups, Slot, next_task, slot_count
 from pyswarm.manager.resources.volume_records.index import VolumeIndex, why_closed
-from pyswarm.manager.resources.volume_records.locations import Namesakes, users_of_volume
+from pyswarm.manager.resources.volume_records.locations import users_of_volume
 from pyswarm.manager.resources.volume_records.mounts import claim_of, named_volumes, volume_id
 from pyswarm.manager.resources.volume_records.outdated import removed_volumes
 from pyswarm.manager.resources.volume_records.ownership import as_found
@@ -80,6 +80,8 @@ def slot_name(service: Service, slot: int) -> str:
 
 def _is_settled(view: View, service: Service, task: Task, name: str) -> bool:
     """Returns whether the swarm's records leave no choice of the task's volume or path ``name``."""
+    if service.spec.mode.is_job and namesakes_in(view, name).of_stack_for(service):
+        return False  # each run goes to the stack's volume if it can
     if is_path(name) or view.volumes.claimed_by(claim_of(task), name):
         return True
     records = volumes_named(view, name)
@@ -200,7 +202,7 @@ class FirstClaims:
     def _candidates(self, task: Task, spec: VolumeSpec) -> list[_Candidate]:
         """Returns the volumes that may have the task's data for the mount ``spec``."""
         view, taken = self._view, self._taken.get(spec.name, set())
-        namesakes = Namesakes(volumes_named(view, spec.name), view.services.get, view.services.by_name)
+        namesakes = namesakes_in(view, spec.name)
         if of_stack := namesakes.of_stack_for(self._service):
             return [
                 _Candidate(volume.node_id, is_known=True) for volume in of_stack if volume.node_id in view.nodes
@@ -280,7 +282,7 @@ class FirstClaims:
         """Returns why the task cannot take each of the candidates, by the volume's name and then by the node's ID.
         The text is empty if the task can.
         """
-        if (home_ids := self._index.nodes_for(task)) is None:
+        if (home_ids := self._index.stack_nodes(task) or self._index.nodes_for(task)) is None:
             home_ids = self._groups.nodes_for(task)
 
         def obstacle(candidate: _Candidate) -> str:

@@ -27,7 +27,7 @@ from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.consensus.state.taskhistory import given_up
 from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
 from pyswarm.manager.resources.volume_records.image_mounts import with_shadowing
-from pyswarm.manager.resources.volume_records.locations import is_binding, is_per_node, needs_data
+from pyswarm.manager.resources.volume_records.locations import Namesakes, is_binding, is_per_node, needs_data
 from pyswarm.manager.resources.volume_records.managed import (
     for_task,
     managed_volumes,
@@ -209,6 +209,11 @@ def volumes_named(view: View, name: str) -> list[Volume]:
     case-sensitive.
     """
     return [volume for volume in view.volumes.named(name) if volume.spec.name == name]
+
+
+def namesakes_in(view: View, name: str) -> Namesakes:
+    """Returns the volumes of this name on all nodes, with their lookup tables."""
+    return Namesakes(volumes_named(view, name), view.services.get, view.services.by_name)
 
 
 def release_service(tx: Transaction, service: Service) -> None:

@@ -178,23 +178,37 @@ class VolumeIndex:
                     found.append(Location([Volume(id=volume_id(node_id, spec.name), spec=spec, node_id=node_id)]))
         return found
 
+    def stack_nodes(self, task: Task) -> frozenset[str]:
+        """Returns the ids of the nodes on which a job's task would find a volume of its stack's services, and all
+        its other volumes. The set is empty for the task of any other service.
+        """
+        service = self._services.get(task.service_id)
+        if service is None or not service.spec.mode.is_job or not self._follows(task):
+            return frozenset()
+        shared, others = [], []
+        for spec in named_volumes(task):
+            namesakes = self._named(spec.name)
+            if of_stack := namesakes.of_stack_for(service):
+                own = namesakes.claimed.get((task.service_id, task.slot))
+                shared += [volume for volume in of_stack if volume is own] or of_stack
+            elif (location := namesakes.locate(task, spec, self._planned.get(spec.name, {}))) is not None:
+                others.append(location)
+        return self._nodes_with_all(task, [Location(shared, is_any=True), *others])
+
     def preferred(self, task: Task) -> frozenset[str]:
         """Returns the ids of the nodes to prefer for a task that follows its data, but may get new volumes. They
-        have a volume of the stack if the task is a job's, or else a volume that the task's slot had under an
-        earlier service, or else a volume that no service uses.
+        have a volume that the task's slot had under an earlier service, or else a volume that no service uses.
         """
         if not task.spec.container_spec.mounts or not self._follows(task):
             return frozenset()
-        service = self._services.get(task.service_id)
-        of_stack, earlier, unused = [], [], []
+        earlier, unused = [], []
         for spec in named_volumes(task):
             namesakes, planned = self._named(spec.name), self._planned.get(spec.name, {})
-            of_stack += namesakes.of_stack_for(service) if service is not None else []
             earlier += namesakes.of_slots[task.service_name].get(task.slot, [])
             unused += [volume for node_id, volume in namesakes.unused.items() if node_id not in planned]
         return frozenset(
             v.node_id
-            for v in of_stack or earlier or unused
+            for v in earlier or unused
             if v.id not in self._lacking_ids or not self._must_wait_for(task, v)
         )
 

@@ -4,7 +4,8 @@
 2. In a Compose project, a name normally means one volume in the whole swarm, whichever service mounts it.
 3. Elsewhere, a name means a separate volume on each node. A slot without a claim gets the volume that it had under
    an earlier service of the same name, or else a restored volume, or else a volume that no service uses.
-4. A job waits only for a volume that it has used itself. It prefers the node of its stack's volume.
+4. Outside projects, a job waits only for a volume that it has used itself, and never for the volume of its stack's
+   services. The scheduler tries the node of that volume first.
 5. Global services and services with ``--volume-placement free`` do not follow their data.
 
 ``start_gate.py`` checks each placement with rules of its own.
@@ -121,10 +122,10 @@ class Namesakes:
 
     def of_stack_for(self, job: Service) -> list[Volume]:
         """Returns the volumes that the services in the job's stack use, apart from its jobs. The list is empty for
-        a service that is no job, or is in no stack.
+        a service that is no job, is in no stack, or is in a Compose project.
         """
         stack = job.spec.labels.get(STACK_LABEL)
-        if not stack or not job.spec.mode.is_job:
+        if not stack or not job.spec.mode.is_job or PROJECT_LABEL in job.spec.labels:
             return []
         found = []
         # No task starts on a volume of which a newer copy is known.
@@ -155,7 +156,10 @@ class Namesakes:
         ``planned`` counts the slots that are about to claim a volume of this name, by node ID and service name.
         """
         service = self._find(task.service_id)
-        if (own := self.claimed.get((task.service_id, task.slot))) is not None:
+        own = self.claimed.get((task.service_id, task.slot))
+        if service is not None and (of_stack := self.of_stack_for(service)):
+            volumes = [own] if own is not None and own not in of_stack else []
+        elif own is not None:
             volumes = [own]
         elif is_path(spec.name):
             volumes = _path_for(task, self._volumes, self._find)

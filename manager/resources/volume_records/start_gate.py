@@ -8,7 +8,8 @@ A recorded copy counts even if its host is lost or removed, or no longer has it.
    copies. Another stack's copy does not count, and neither does one that a global service has left.
 
 Services that do not follow their data are owed nothing. Outside projects, a job is owed only what it has used
-itself, and so is a task whose volume is a cache, has the option ``device``, or was never made.
+itself, and so is a task whose volume is a cache, has the option ``device``, or was never made. A job is owed no
+volume of a name that its stack's services use.
 
 A database also waits until the database of a removed service has stopped on its volume.
 
@@ -24,7 +25,7 @@ from pyswarm.common.services.colocation import follows, needs_several_hosts
 from pyswarm.common.types import Service, Task, Volume, VolumeSpec
 from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.resources.volume_records.claims import volumes_named
+from pyswarm.manager.resources.volume_records.claims import namesakes_in, volumes_named
 from pyswarm.manager.resources.volume_records.copies import remedies
 from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.locations import is_in_use, is_per_node
@@ -76,6 +77,8 @@ class StartGate:
     def _owed(self, task: Task, service: Service, spec: VolumeSpec, here: Volume | None) -> list[Volume]:
         """Returns the copies of which the task has to get one. ``here`` is the record on its intended node."""
         view = self._view
+        if service.spec.mode.is_job and namesakes_in(view, spec.name).of_stack_for(service):
+            return []
         used = view.volumes.claimed_by(claim_of(task), spec.name)
         if own := [v for v in used if any((c.service_id, c.slot) == (service.id, task.slot) for c in v.claims)]:
             return own

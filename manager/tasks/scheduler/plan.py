@@ -1,7 +1,8 @@
 """Assigns a node to each pending task.
 
 1. A task gets only a node that passes all its filters (``filters.py``). A task whose volumes have data gets only
-   the node with that data, unless its service is global or has ``--volume-placement free``.
+   the node with that data, unless its service is global or has ``--volume-placement free``. A stack's job
+   goes to the node of its stack's volume if it fits there.
 2. Tasks of one spec are placed one after the other, each on the node that ranks first. The ranking considers the
    spread over labels, if the service asks for it, then the fewest tasks of the service, then the fewest tasks.
    Nodes on which the service keeps failing come last, as far as the spread allows. Some nodes are tried before the
@@ -298,6 +299,9 @@ def _place_alike(tasks: list[Task], snapshot: SchedulerSnapshot, now_s: float) -
         if task.spec.pyswarm.network_service and snapshot.owners is not None:
             yield _join_owner(task, snapshot.owners.task_for(task), snapshot)
             continue
+        if placement := _place_beside_stack(task, snapshot):
+            yield placement
+            continue
         nodes = snapshot.nodes_for(task)
         if nodes is not None:
             why = _HAS_DATA if snapshot.groups.port_host(task) is None else _HAS_PORTS
@@ -329,6 +333,20 @@ def _place_alike(tasks: list[Task], snapshot: SchedulerSnapshot, now_s: float) -
             continue
         err = chooser.explain()
         yield _last_resort(task, snapshot) or _unplaced(task, err)
+
+
+def _place_beside_stack(task: Task, snapshot: SchedulerSnapshot) -> TaskPlacement | None:
+    """Places a job's task on a node that has the volume of its stack's services. Returns None if there is no such
+    node, or if the task does not fit there.
+    """
+    node_ids = snapshot.volumes.stack_nodes(task)
+    if not node_ids or snapshot.groups.group_of(task) is not None:
+        return None
+    # The stack's volume has its disk space already.
+    requirements = msgspec.structs.replace(snapshot.requirements_of(task), new_volumes=())
+    if (load := _best_of(node_ids, task, requirements, snapshot)) is None:
+        return None
+    return _assign(task, load, snapshot, requirements, "the volume of its stack is on this node")
 
 
 def _place_first_of_group(

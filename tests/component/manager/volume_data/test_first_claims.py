@@ -61,9 +61,9 @@ class User:
         return found
 
     def host_of(self, job: str) -> str:
-        """Returns the name of the host on which the job's only task has been placed."""
+        """Returns the name of the host on which the job's latest task has been placed."""
         view = self.world.store.view
-        (task,) = view.tasks.by_service(view.services.find(job).id)
+        task = max(view.tasks.by_service(view.services.find(job).id), key=lambda task: task.created_at)
         return self.world.host(task.node_id).name
 
     def adopt(self, output: str, hostname: str) -> None:
@@ -243,6 +243,25 @@ def test_a_job_does_not_wait_for_the_volume_of_its_stack(user: User) -> None:
     user.run("node update --availability pause h3")
     assert f"shop_dump.0 {EMPTY} shop_data, although h3 has" in user.deploy(db=on("h3"), dump=JOB)
     assert user.host_of("shop_dump") != "h3"
+
+
+def test_each_run_of_a_job_prefers_the_volume_of_its_stack_and_does_not_wait(user: User) -> None:
+    user.deploy(db=on("h3"))
+    user.deploy(db=on("h3"), dump=JOB)
+    user.run("node update --availability pause h3")
+    assert f"shop_dump.0 {EMPTY}" in user.run("service update -d --force shop_dump")
+    assert user.host_of("shop_dump") != "h3"
+    user.run("node update --availability active h3")
+    assert "volume" not in user.run("service update -d --force shop_dump")
+    assert user.host_of("shop_dump") == "h3"
+
+
+def test_a_job_stays_with_a_volume_of_its_own(user: User) -> None:
+    user.deploy(db=on("h3"), dump=JOB | on("h1"))
+    user.run("service update -d --mount-add source=dumps,target=/dumps shop_dump")
+    output = user.run("service update -d --constraint-rm node.hostname==h1 shop_dump")
+    assert "its other data is on another host" in output
+    assert user.host_of("shop_dump") == "h1"
 
 
 def test_a_job_that_is_deployed_first_keeps_no_service_of_its_stack_from_the_data(user: User) -> None:
