@@ -15,6 +15,7 @@ PATTERNS = {
     "backups": "e2e/*backup*",
     "compose": "e2e/*_compose*",
     "kinds": "e2e/*_kinds*",
+    "lifecycle": "e2e/*_database_lifecycle*",
     "volumes": "e2e/*volume* e2e/*_move* e2e/*_standby*",
     "https": "e2e/*_https*",
     "networks": "e2e/*_network* e2e/*_addresses* e2e/*_attached* e2e/*_names* e2e/*_port* e2e/*_vips*",
