@@ -163,7 +163,15 @@ class Trash:
         self._emptying = threading.RLock()
         self._measuring = asyncio.Lock()
         self._changed = asyncio.Event()
-        self.open(directory)
+        self._is_first_home_read = False
+        # An error of this disk must not keep the daemon from starting. `check` tries again, and reports it.
+        with suppress(OSError):
+            self._read_first_home()
+
+    def _read_first_home(self) -> None:
+        if not self._is_first_home_read:
+            self.open(self._file.parent)
+            self._is_first_home_read = True
 
     def open(self, home: Path) -> None:
         """Reads the entries below a home, and forgets those that are no longer there."""
@@ -224,6 +232,7 @@ class Trash:
 
     def entries(self) -> list[TrashEntry]:
         """Returns the entries, the oldest first. Each expires when it would go if its disk stayed as it is."""
+        self._read_first_home()
         waits_s: dict[str, float] = {}
         short = [path for path in self._directories() if max(self._lacking_bytes(path), _lacking_inodes(path)) > 0]
         for directory in short:
@@ -398,6 +407,7 @@ class Trash:
 
     async def check(self) -> None:
         """Does the work of ``run`` once."""
+        self._read_first_home()
         if self._parcels or self._leftovers:
             await self.measure()
             await asyncio.to_thread(self._clean_up)

@@ -208,3 +208,15 @@ async def test_an_entry_that_cannot_be_deleted_keeps_no_other_and_goes_later(
     assert (host.on_disk(), failing_objects()) == ("a", {("volume", "a")})
     assert host.trash.held_bytes(host.directory) == 0, "its room does not count as free"
     assert await host.after(days=0) == ""
+
+
+async def test_a_trash_that_cannot_be_read_lets_the_daemon_start_and_does_not_look_empty(tmp_path: Path) -> None:
+    (tmp_path / "trash").symlink_to("trash")
+    unreadable = VolumeStore(tmp_path, SystemClock()).trash
+    with pytest.raises(OSError, match="symbolic links"):
+        unreadable.entries()
+    with pytest.raises(OSError, match="symbolic links"):
+        await unreadable.check()
+    (tmp_path / "trash").unlink()
+    await unreadable.check()
+    assert unreadable.entries() == []
