@@ -39,6 +39,14 @@ MUTANTS: tuple[Mutant, ...] = (
         DATABASES,
     ),
     safeguard(
+        "database-on-returned-node",
+        "a database waits for its former task on a node that has returned",
+        "_former_writer",
+        "runs_database(service.spec, other)",
+        "False",
+        f"{DATABASES}::test_a_database_stops_first_on_a_node_that_returns_after_an_update",
+    ),
+    safeguard(
         "pause-keeps-old-settings",
         "a paused update does not spread the failed release",
         "with_settings_for_pause",

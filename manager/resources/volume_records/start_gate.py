@@ -11,7 +11,8 @@ Services that do not follow their data are owed nothing. Outside projects, a job
 itself, and so is a task whose volume is a cache, has the option ``device``, or was never made. A job is owed no
 volume of a name that its stack's services use.
 
-A database also waits until the database of a removed service has stopped on its volume.
+A database also waits until its slot's former task has stopped on the node, and until the database of a removed
+service has stopped on its volume or path.
 
 The gate is a second opinion, so it shares the scheduler's predicates in ``locations.py``, but not its search.
 """
@@ -22,12 +23,13 @@ from functools import cached_property
 from pyswarm.common.docker.databases import database_mounts
 from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
 from pyswarm.common.services.colocation import follows, needs_several_hosts
-from pyswarm.common.types import Service, Task, Volume, VolumeSpec
+from pyswarm.common.types import Service, Task, TaskState, Volume, VolumeSpec
 from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.claims import namesakes_in, volumes_named
 from pyswarm.manager.resources.volume_records.copies import remedies
 from pyswarm.manager.resources.volume_records.dataset import Dataset
+from pyswarm.manager.resources.volume_records.lasting_data import runs_database
 from pyswarm.manager.resources.volume_records.locations import is_in_use, is_per_node
 from pyswarm.manager.resources.volume_records.mounts import claim_of, named_volumes, volume_id
 from pyswarm.manager.resources.volume_records.stopped import stopped_volumes, why_held
@@ -55,10 +57,14 @@ class StartGate:
         view, specs = self._view, named_volumes(task)
         if specs and (reason := why_held(self._stopped, task, node_id)):
             return reason
-        if specs and (reason := _former_database(view, task, node_id)):
+        if task.spec.container_spec.mounts and (reason := _former_database(view, task, node_id)):
             return reason
         service = view.services.get(task.service_id)
-        if service is None or not task.slot or not follows(service.spec.pyswarm):
+        if service is None:
+            return ""
+        if writer := _former_writer(view, service, task, node_id):
+            return f"the database of task {writer.id} has yet to stop on {view.nodes.ref_of(node_id)}"
+        if not task.slot or not follows(service.spec.pyswarm):
             return ""
         for spec in specs:
             here = view.volumes.get(volume_id(node_id, spec.name))
@@ -137,6 +143,21 @@ def _former_database(view: View, task: Task, node_id: str) -> str:
             if mount.source in sources:
                 return f"{database} of the removed service {other.service_name} has yet to stop on {mount.source}"
     return ""
+
+
+def _former_writer(view: View, service: Service, task: Task, node_id: str) -> Task | None:
+    """Returns a task of the same slot that was told to stop, and whose database may still run on the node.
+
+    The orchestrator does not wait for a node that is down, and that node may return before the task is placed. A
+    task that is still held may be prepared there, because the orchestrator looks again before it starts the task.
+    """
+    if task.desired_state is TaskState.READY:
+        return None
+    for other in view.tasks.by_slot(service.id, task.slot_key):
+        is_stopping = other.is_placed and not other.is_wanted and not other.status.state.ended
+        if is_stopping and other.node_id == node_id and runs_database(service.spec, other):
+            return other
+    return None
 
 
 def _sources(service: Service) -> list[str]:

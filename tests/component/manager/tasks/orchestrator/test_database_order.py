@@ -9,7 +9,15 @@ from support.user import User
 
 from pyswarm.common.docker.image_volumes import with_volumes
 from pyswarm.common.docker.labels import PROJECT_LABEL
-from pyswarm.common.types import GlobalService, Mount, NodeAvailability, ServiceMode, ServiceSpec, UpdateConfig
+from pyswarm.common.types import (
+    GlobalService,
+    Mount,
+    NodeAvailability,
+    Placement,
+    ServiceMode,
+    ServiceSpec,
+    UpdateConfig,
+)
 from pyswarm.common.types.container import Driver, VolumeOptions
 from pyswarm.common.types.service import ServiceExtras
 from pyswarm.common.types.task import ContainerTraits
@@ -121,3 +129,31 @@ async def test_a_database_stops_first_in_a_drain_and_is_not_rebalanced(
     assert (user.states("db"), most_running(swarm, user)) == (["running"], 1)
     stop_reason = swarm.store.view.tasks.find(old.id).stop_reason
     assert stop_reason == "node drained (its database must not have two writers)"
+
+
+@pytest.mark.parametrize("kind", ["free placement", "bind mount", "file server"])
+@pytest.mark.parametrize("mode", [{}, {"mode": ServiceMode(everywhere=GlobalService())}], ids=["one", "global"])
+async def test_a_database_stops_first_on_a_node_that_returns_after_an_update(
+    swarm: Swarm, user: User, kind: str, mode: dict[str, Any]
+) -> None:
+    more = {"placement": Placement(constraints=("node.hostname==h1",)), **DATABASES[kind], **mode}
+    await create(swarm, user, spec_of("db:1", **more))
+    (old,) = user.wanted("db")
+    await swarm.agents.lose(old.node_id)
+    await update(swarm, user, spec_of("db:2", **more))
+    await swarm.agents.heal(old.node_id)
+    await swarm.clock.advance(60)
+    (new,) = user.wanted("db")
+    assert (new.spec.container_spec.image, new.is_serving, most_running(swarm, user)) == ("db:2", True, 1)
+
+
+async def test_a_database_waits_for_that_of_a_removed_service_on_its_path(swarm: Swarm, user: User) -> None:
+    spec = spec_of("db:1", BIND, placement=Placement(constraints=("node.hostname==h1",)))
+    await create(swarm, user, spec)
+    swarm.agents.stop_s = 8.0
+    await swarm.store.update(lambda tx: tx.delete(user.service("db")))
+    await user.actions.create(spec)
+    await swarm.clock.advance(4)
+    assert user.states("db") == ["pending"]
+    await swarm.clock.advance(20)
+    assert user.states("db") == ["running"]
