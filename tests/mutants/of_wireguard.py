@@ -67,7 +67,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "unknown-services-are-forwarded",
         "a query for an unknown service of an encrypted network stays on the host",
         "Resolver._forward",
-        "client is not None and self._would_leak(query, client)",
+        "self._would_leak(query, client)",
         "False",
         "unit/overlay/test_encrypted_names.py::test_only_outside_names_are_forwarded",
     ),
