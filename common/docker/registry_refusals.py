@@ -23,7 +23,9 @@ class RegistryRefusal(Enum):
 _ERROR_START = r"(?:^|: |errors:(?:\s|\\u000a))"
 _ACCESS = re.compile(
     rf"{_ERROR_START}(?:unauthorized|denied)(?![\w/.-])|error parsing HTTP 40[13] response"
-    r"|no basic auth credentials"
+    r"|no basic auth credentials|: (?:401 Unauthorized|403 Forbidden)"
+    # Artifactory's errors have no code, for which the client prints "unknown".
+    rf"|{_ERROR_START}unknown: (?i:bad credentials|authentication is required|unauthorized|forbidden)"
 )
 #: With containerd's image store, a pull's error has either the status line or only the registry's own sentence
 #: (``translateRegistryError`` in moby), such as "You have reached your unauthenticated pull rate limit".

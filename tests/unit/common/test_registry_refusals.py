@@ -18,6 +18,13 @@ ACCESS, RATE_LIMIT = RegistryRefusal.ACCESS, RegistryRefusal.RATE_LIMIT
         (f"{HEAD}: unauthorized: incorrect username or password", ACCESS),
         (f"{HEAD}: no basic auth credentials", ACCESS),
         (f"{HEAD}: error parsing HTTP 403 response body: invalid character '<'", ACCESS),
+        (f"{HEAD}: unknown: Bad credentials", ACCESS),
+        ("unknown: Authentication is required", ACCESS),
+        ("unknown: Forbidden", ACCESS),
+        ("unexpected status from HEAD request to https://r/v2/a: 403 Forbidden", ACCESS),
+        ("failed to fetch oauth token: unexpected status: 401 Unauthorized", ACCESS),
+        ("unknown: Not Found", None),
+        ('Get "https://r/v2/": Forbidden', None),  # A proxy has refused the connection.
         (f"{HEAD}: toomanyrequests: You have reached your limit", RATE_LIMIT),
         ("error parsing HTTP 429 response body: no error details found in HTTP response body", RATE_LIMIT),
         ("unknown: unexpected status from HEAD request to https://r/v2/a: 429 Too Many Requests", RATE_LIMIT),
