@@ -143,6 +143,7 @@ class ControlServicer:
         users = UserActions(store, clock)
         registries = RegistryControl(store)
         locks, check = ProjectLocks(store, raft, clock), StackCheck(store, raft, clock, mounted, queries)
+        self._stack_check = check
         controls = (
             backup_stores,
             check,
@@ -225,7 +226,8 @@ class ControlServicer:
         self._streams.close()
 
     async def close(self) -> None:
-        """Closes the audit trail and the connections to other managers."""
+        """Stops the background work, and closes the audit trail and the connections to other managers."""
+        await self._stack_check.close()
         await self._trail.close()
         await self._leader.close()
 

@@ -1,5 +1,6 @@
 """Checks all parts of a stack before the first of them is created or updated."""
 
+import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import NamedTuple
@@ -7,6 +8,7 @@ from typing import NamedTuple
 from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.labels import MOVED_IN_LABEL, PROJECT_LABEL
 from pyswarm.common.errors import PyswarmError
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types import (
@@ -63,17 +65,35 @@ class StackCheck:
         self._mounted = mounted
         self._queries = queries
         self._uploads = StackUploads()
+        self._tasks = TaskGroupOwner("stack-check")
+        self._expiry: asyncio.Task[None] | None = None
+        # An upload no longer counts towards the limits once its check has taken it.
+        self._one_staged_check = asyncio.Lock()
+
+    async def close(self) -> None:
+        """Stops the timer of the uploads."""
+        await self._tasks.stop()
 
     @handles(calls.STAGE_STACK)
     async def _stage_stack(self, request: pb.StageStackRequest, _context: HandlerContext) -> pb.Empty:
         """Keeps a batch of a large stack's parts for the check that follows."""
         self._uploads.add(_sender(), request, self._clock.monotonic())
+        if self._expiry is None or self._expiry.done():
+            self._expiry = self._tasks.spawn(self._uploads.expire(self._raft, self._clock), "expiry")
         return pb.Empty()
 
     @handles(calls.CHECK_STACK)
     async def _check_stack(self, request: pb.CheckStackRequest, _context: HandlerContext) -> pb.CheckStackReply:
         """Returns the first part of a stack that would be refused, or an empty reply."""
-        staged = self._uploads.take(_sender(), request.upload, request.batches, self._clock.monotonic())
+        if not request.batches:
+            return await self._check_batches([], request)
+        async with self._one_staged_check:
+            staged = self._uploads.take(_sender(), request.upload, request.batches)
+            return await self._check_batches(staged, request)
+
+    async def _check_batches(
+        self, staged: Sequence[pb.CheckStackRequest], request: pb.CheckStackRequest
+    ) -> pb.CheckStackReply:
         files: list[SecretSpec | ConfigSpec] = []
         networks: list[NetworkSpec] = []
         services: list[ServiceSpec] = []

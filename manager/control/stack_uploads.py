@@ -1,4 +1,4 @@
-"""Keeps the parts of stacks that are too large for one request, until their check asks for them. Pure.
+"""Keeps the parts of stacks that are too large for one request, until their check asks for them.
 
 The parts are only in the leader's memory. So a client has to upload them again after an election.
 """
@@ -6,16 +6,21 @@ The parts are only in the leader's memory. So a client has to upload them again 
 from dataclasses import dataclass, field
 
 from pyswarm.common.errors import LimitReached, NotFound
+from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.values.sizes import human_bytes
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.proto.v1 import control_pb2 as pb
 
 #: The limit for all uploads of one user. The largest stack has 128 MiB of secrets and configs, and specs of
 #: 16,000,000 characters.
 MAX_STAGED_BYTES = 256 * 1024 * 1024
+#: The limit for the uploads of all users together.
+MAX_TOTAL_BYTES = 2 * MAX_STAGED_BYTES
 #: How long an upload is kept after its last batch.
 IDLE_TIMEOUT_S = 120.0
 #: What a batch counts at least, which limits the number of batches too.
 _MIN_BATCH_BYTES = 64 * 1024
+_EXPIRY_INTERVAL_S = 1.0
 
 
 @dataclass
@@ -33,8 +38,7 @@ class StackUploads:
         self._uploads: dict[tuple[str, str], _Upload] = {}
 
     def add(self, sender: str, request: pb.StageStackRequest, now_s: float) -> None:
-        """Keeps a batch. Raises LimitReached, and forgets the upload, if the sender has staged too much."""
-        self._forget_idle(now_s)
+        """Keeps a batch. Raises LimitReached, and forgets the upload, if too much is staged."""
         upload = self._uploads.setdefault((sender, request.upload), _Upload())
         upload.touched_s = now_s
         upload.batches[request.position] = request.batch
@@ -46,16 +50,28 @@ class StackUploads:
                 f"more than {human_bytes(MAX_STAGED_BYTES)} of your stacks are waiting for their check: "
                 "try again in a few minutes"
             )
+        if sum(other.size_bytes for other in self._uploads.values()) > MAX_TOTAL_BYTES:
+            del self._uploads[sender, request.upload]
+            raise LimitReached("too many large stacks are waiting for their check: try again in a few minutes")
 
-    def take(self, sender: str, upload_id: str, count: int, now_s: float) -> list[pb.CheckStackRequest]:
+    def take(self, sender: str, upload_id: str, count: int) -> list[pb.CheckStackRequest]:
         """Returns the ``count`` batches of an upload in their order, and forgets the upload. Raises NotFound if a
         batch is missing, as after an election.
         """
-        self._forget_idle(now_s)
         batches = self._uploads.pop((sender, upload_id), _Upload()).batches
         if any(position not in batches for position in range(count)):
             raise NotFound("the leader has lost the stack's parts before it could check them: try again")
         return [batches[position] for position in range(count)]
+
+    async def expire(self, raft: RaftLeadership, clock: Clock) -> None:
+        """Forgets each upload once it is idle, and all uploads once this manager's term as the leader has ended.
+        Returns when no upload is left.
+        """
+        term = raft.term
+        while self._uploads and raft.is_leader and raft.term == term:
+            await clock.sleep(_EXPIRY_INTERVAL_S)
+            self._forget_idle(clock.monotonic())
+        self._uploads.clear()
 
     def _forget_idle(self, now_s: float) -> None:
         self._uploads = {

@@ -29,7 +29,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "staged-parts-are-not-checked",
         "a deployment above the size of a request is checked before it changes anything",
-        "StackCheck._check_stack",
+        "StackCheck._check_batches",
         "(*staged, request)",
         "(request,)",
         f"{_REFUSED}::test_a_stack_above_the_size_of_a_request_is_checked",
@@ -37,7 +37,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "secrets-are-not-checked-first",
         "a refused secret leaves the deployment's other secrets as they are",
-        "StackCheck._check_stack",
+        "StackCheck._check_batches",
         "files=files if request.lists_files else None",
         "files=None",
         f"{_REFUSED}::test_a_refused_secret_leaves_the_earlier_secrets_alone",
@@ -45,7 +45,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "volumes-are-not-checked-first",
         "a refused update of a volume leaves the deployment's other volumes as they are",
-        "StackCheck._check_stack",
+        "StackCheck._check_batches",
         "refusal or await self._refused_volume(volumes)",
         "refusal",
         f"{_REFUSED}::test_a_refused_volume_leaves_the_earlier_volumes_alone",
@@ -57,6 +57,14 @@ MUTANTS: tuple[Mutant, ...] = (
         "if staged_bytes > MAX_STAGED_BYTES:",
         "if False:",
         f"{_UPLOADS}::test_each_sender_has_a_limit_of_their_own",
+    ),
+    safeguard(
+        "uploads-of-many-users-fill-the-leader",
+        "the staged parts of all users' stacks take a limited amount of the leader's memory",
+        "StackUploads.add",
+        "> MAX_TOTAL_BYTES:",
+        "< 0:",
+        f"{_UPLOADS}::test_all_senders_share_a_total_limit",
     ),
     safeguard(
         "secret-compared-across-stacks",
