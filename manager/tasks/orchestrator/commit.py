@@ -291,7 +291,7 @@ def _with_start_terms(view: View, service: Service, task: Task) -> Task:
     task = replace(task, must_listen=must_listen(view, service, task, earlier))
     return replace(
         task,
-        inherited_ports=inherited_ports(task, earlier),
+        inherited_ports=inherited_ports(view, service, task, earlier),
         may_start_slowly=may_start_slowly(service, task),
         past_failures=failures_up_to(earlier[0]) if earlier else (),
     )

@@ -54,6 +54,12 @@ def is_clean(service: Service, task: Task, node: Node | None) -> bool:
     return required is None or constraints.fits(required, node)
 
 
+def is_same_release(task: Task, other: Task) -> bool:
+    """Returns whether two tasks have the same image content and settings, apart from their placement."""
+    spec = replace(task.spec, placement=other.spec.placement)
+    return task.image_key == other.image_key and means_same(spec, other.spec)
+
+
 def domain_port_of(service: Service) -> int | None:
     """Returns the port to which the swarm's HTTPS proxy sends requests for the service's new tasks, or None if the
     service is served under no domain name.

@@ -36,7 +36,7 @@ from pyswarm.manager.resources.volume_records.lasting_data import written_data
 from pyswarm.manager.resources.volume_records.mounts import innermost
 from pyswarm.manager.resources.volume_records.paths import recordable
 from pyswarm.manager.tasks.orchestrator import actions as act
-from pyswarm.manager.tasks.orchestrator.dirty import is_clean
+from pyswarm.manager.tasks.orchestrator.dirty import is_clean, is_same_release
 from pyswarm.manager.tasks.orchestrator.plan_rollback import can_keep_old_settings, is_halted
 
 _WITHOUT_IMAGE = frozenset({TaskCause.NO_IMAGE, TaskCause.NO_ACCESS})
@@ -133,13 +133,9 @@ def _data_of_later_release(service: Service, old: Task, tasks: Sequence[Task]) -
     if not old.spec.container_spec.mounts:
         return ""
     # Scaling raises the version too, and a rollback brings an old release back under a new version.
-    version = max(task.spec_version for task in tasks if _is_same_release(task, old))
+    version = max(task.spec_version for task in tasks if is_same_release(task, old))
     later = (task for task in tasks if task.spec_version > version and may_have_run(task))
     return next(filter(None, (written_data(service.spec, old, task) for task in later)), "")
-
-
-def _is_same_release(task: Task, other: Task) -> bool:
-    return task.image_key == other.image_key and without_volumes(task.spec) == without_volumes(other.spec)
 
 
 def _missing_ingress(view: View, old: Task) -> str:

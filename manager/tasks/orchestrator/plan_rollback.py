@@ -78,6 +78,11 @@ def is_going_back(service: Service) -> bool:
     return _state(service) == ROLLBACK_STARTED
 
 
+def is_in_rollback(service: Service) -> bool:
+    """Returns whether a rollback of the service is under way or paused."""
+    return _state(service) in (ROLLBACK_STARTED, ROLLBACK_PAUSED)
+
+
 def started(at: datetime, waits_for: str = "", cause: UpdateCause | None = None) -> UpdateStatus:
     """Returns the status of an update that begins at ``at``.
 

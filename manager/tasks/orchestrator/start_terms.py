@@ -6,6 +6,7 @@ These rules apply only to Compose projects:
   attempt until one has met it. A restart of a release that has already run has nothing to prove, and neither has
   a task that keeps the old settings during a paused update.
 - While that earlier task still serves, the new task must open each TCP port on which the earlier task listens.
+  That does not hold for a rollback, or if both tasks have the same release.
 - A task may start slowly, unless it belongs to an update that rolls back by itself when a task fails.
 """
 
@@ -16,10 +17,11 @@ from msgspec.structs import replace
 from pyswarm.common.docker.labels import PROJECT_LABEL
 from pyswarm.common.docker.update_order import has_watched_ports
 from pyswarm.common.types import Service, Task
+from pyswarm.common.types.deployment import DeploymentState
 from pyswarm.common.types.task import MADE_BY_UPDATE
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
-from pyswarm.manager.tasks.orchestrator.dirty import is_clean
+from pyswarm.manager.tasks.orchestrator.dirty import is_clean, is_same_release
 
 
 def must_listen(view: View, service: Service, task: Task, earlier: Sequence[Task]) -> bool:
@@ -44,12 +46,30 @@ def _demands_listening(view: View, service: Service, task: Task) -> bool:
     return task.status.has_listened and not is_clean(service, task, view.nodes.get(task.node_id))
 
 
-def inherited_ports(task: Task, earlier: Sequence[Task]) -> tuple[int, ...]:
+def inherited_ports(view: View, service: Service, task: Task, earlier: Sequence[Task]) -> tuple[int, ...]:
     """Returns the TCP ports on which the task that a new release is to take over from listens. ``earlier`` are the
     other tasks of the slot. Only a task that must listen at all inherits ports.
     """
     serving = (other for other in earlier if other.is_serving and task.must_listen)
-    return tuple(sorted({port for other in serving for port in other.status.open_ports}))
+    ports = {port for other in serving if not _is_restart_of(task, other) for port in other.status.open_ports}
+    # The release to which a rollback returns may never have had a port that a later release has opened.
+    return () if not ports or _is_rolled_back(view, service) else tuple(sorted(ports))
+
+
+def _is_restart_of(task: Task, other: Task) -> bool:
+    """Returns whether a task has the same release as ``other``, even if an update was forced."""
+    forced = replace(other.spec, force_update=task.spec.force_update)
+    return is_same_release(task, replace(other, spec=forced))
+
+
+def _is_rolled_back(view: View, service: Service) -> bool:
+    """Returns whether a rollback of the service, or of its Compose project, has yet to succeed."""
+    if rollback.is_in_rollback(service):
+        return True
+    project = service.spec.labels.get(PROJECT_LABEL, "")
+    deployments = (each for each in view.deployments.named(project) if each.spec.name == project)
+    newest = max(deployments, key=lambda each: each.number, default=None)
+    return newest is not None and bool(newest.note.rollback_to) and newest.state is not DeploymentState.HEALTHY
 
 
 def released_from_ports(in_slot: Sequence[Task]) -> list[Task]:

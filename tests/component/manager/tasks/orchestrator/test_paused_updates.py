@@ -37,6 +37,7 @@ from pyswarm.common.types import (
     UpdateConfig,
     timestamp,
 )
+from pyswarm.common.types.deployment import Deployment, DeploymentNote, DeploymentSpec
 from pyswarm.common.types.service import ServiceExtras
 from pyswarm.common.types.task import ContainerTraits
 from pyswarm.manager.monitoring.status.services import examine, service_problem
@@ -417,6 +418,28 @@ async def test_a_successor_inherits_the_open_ports_while_the_old_task_serves(sit
 async def test_a_successor_inherits_no_ports_from_a_task_that_stops_first(site: Site) -> None:
     _, new = await begin_release(site, STOP_FIRST)
     assert (new.status.state, new.inherited_ports, new.must_listen) == (TaskState.STARTING, (), True)
+
+
+@pytest.mark.parametrize("change", ["service rollback", "compose rollback", "restart", "compose up"])
+async def test_only_a_new_release_inherits_ports(site: Site, change: str) -> None:
+    more = {"labels": EXPOSED, "rollback_config": START_FIRST}
+    await site.create(spec_of("web:1", **more))
+    await site.update(spec_of("web:2", **more))
+    (old,) = site.user.wanted("web")
+    await site.change(old, has_listened=True, traits=ContainerTraits(open_ports=(8000, 9100)))
+    site.swarm.agents.start_s = 10_000
+    if change == "service rollback":
+        await site.user.roll_back("web")
+    elif change == "restart":
+        await site.user.actions.restart("web", site.user.service("web").version.index)
+    else:
+        note = DeploymentNote(rollback_to=1 if change == "compose rollback" else 0)
+        deployment = Deployment(id="third", number=3, spec=DeploymentSpec(name="shop"), note=note)
+        await site.swarm.store.update(lambda tx: tx.create(deployment))
+        await site.update(spec_of("web:1", **more))
+    await site.swarm.clock.advance(5)
+    (new,) = [task for task in site.user.wanted("web") if task.id != old.id]
+    assert (new.must_listen, new.inherited_ports) == (True, (8000, 9100) if change == "compose up" else ())
 
 
 @pytest.mark.parametrize("can_store", [False, True])
