@@ -24,6 +24,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.common.types.task import MADE_BY_REBALANCE
 from pyswarm.manager.consensus.state import Event, Store, StoreLoop, View
+from pyswarm.manager.consensus.state.taskhistory import update_despite_pause
 from pyswarm.manager.resources.volume_records import named_volumes
 from pyswarm.manager.resources.volume_records.lasting_data import runs_database
 from pyswarm.manager.tasks.orchestrator import actions as act
@@ -141,6 +142,9 @@ class Auditor(StoreLoop):
     def _restarted(self, key: Key, task: Task, service: Service) -> None:
         self._restarts[key] += 1
         assert self._restarts[key] <= self._deaths[key], f"restarted, though nothing ended: {task}"
+        before = task.past_failures[-1:] if update_despite_pause(service, task) else ()
+        if any(failure.status.state is TaskState.REJECTED for failure in before):
+            return  # the attempt to keep the old settings during a paused update has not started
         policy = service.spec.task_template.restart_policy
         assert policy.condition != "none", f"restarted against its policy: {task}"
         now_s = self.clock.monotonic()

@@ -37,6 +37,11 @@ def takes_room(task: Task) -> bool:
     return any(event.event == PLACED and event.cause is DecisionCause.TAKES_ROOM for event in task.history)
 
 
+def could_not_get_image(task: Task) -> bool:
+    """Returns whether the task's image was missing, or its node was denied access to the image."""
+    return not {TaskCause.NO_IMAGE, TaskCause.NO_ACCESS}.isdisjoint(task.status.causes)
+
+
 def may_have_run(task: Task) -> bool:
     """Returns whether the task's program has run or may start at any time, even if the task was never ready."""
     status, events = task.status, {event.event for event in task.history}

@@ -15,7 +15,6 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from pyswarm.common.causes import TaskCause
 from pyswarm.common.docker.image_volumes import without_volumes
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, source_of
 from pyswarm.common.errors import InvalidArgument
@@ -27,6 +26,7 @@ from pyswarm.manager.consensus.state.references import first_missing
 from pyswarm.manager.consensus.state.taskhistory import (
     KEPT,
     UPDATED,
+    could_not_get_image,
     may_have_run,
     told_to_end_at,
     update_despite_pause,
@@ -38,8 +38,6 @@ from pyswarm.manager.resources.volume_records.paths import recordable
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean, is_same_release
 from pyswarm.manager.tasks.orchestrator.plan_rollback import can_keep_old_settings, is_halted
-
-_WITHOUT_IMAGE = frozenset({TaskCause.NO_IMAGE, TaskCause.NO_ACCESS})
 
 
 def with_settings_for_pause(view: View, service: Service, task: Task, at: datetime) -> Task:
@@ -156,4 +154,4 @@ def _forgotten_path(service: Service, spec: ServiceSpec) -> str:
 def _lacked_image(task: Task, old: Task) -> bool:
     """Returns whether the task is ``old`` or a later attempt to replace it, and could not get the old image."""
     is_attempt = task.slot_key == old.slot_key and task.spec_version == old.spec_version
-    return is_attempt and task.created_at >= old.created_at and not _WITHOUT_IMAGE.isdisjoint(task.status.causes)
+    return is_attempt and task.created_at >= old.created_at and could_not_get_image(task)

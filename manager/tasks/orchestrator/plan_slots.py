@@ -36,7 +36,12 @@ from pyswarm.common.types import (
     timestamp,
 )
 from pyswarm.common.values.durations import go_duration
-from pyswarm.manager.consensus.state.taskhistory import may_have_run, told_to_end_at, update_despite_pause
+from pyswarm.manager.consensus.state.taskhistory import (
+    could_not_get_image,
+    may_have_run,
+    told_to_end_at,
+    update_despite_pause,
+)
 from pyswarm.manager.resources.volume_records.lasting_data import runs_database, written_data
 from pyswarm.manager.resources.volume_records.mounts import finds_data
 from pyswarm.manager.tasks.orchestrator import actions as act
@@ -687,6 +692,9 @@ class PlannedSlot:
 
     def _restart_refusal(self, task: Task) -> str:
         """Returns why the restart policy does not replace an ended task, or an empty string if it does."""
+        if self._planning.is_kept(task) and could_not_get_image(task):
+            # The task was only an attempt to keep the old settings. The next task gets the new settings.
+            return ""
         policy = self._planning.policy
         if policy.condition == "none":
             return "the restart condition is none"

@@ -373,6 +373,21 @@ async def test_an_image_that_is_gone_is_tried_once_and_named(site: Site) -> None
     assert "because the old image web:1 is gone." in site.said()
 
 
+@pytest.mark.parametrize("event", [drain, drain_start_first, lose_node])
+async def test_an_image_that_is_gone_leaves_no_slot_empty_without_restarts(site: Site, event: Event) -> None:
+    never = RestartPolicy(condition="none")
+    old = await site.pause(spec_of("web:1", restart_policy=never), spec_of("missing", restart_policy=never))
+    site.swarm.agents.missing.clear()
+    site.swarm.agents.start_s = 5
+    await event(site.swarm, old)
+    await site.swarm.clock.advance(2)
+    (attempt,) = [task for task in site.user.wanted("web") if task.id != old.id]
+    assert image_of(attempt) == "web:1"
+    await site.change(attempt, state=TaskState.REJECTED, err="No such image", noted_causes=(TaskCause.NO_IMAGE,))
+    await site.swarm.clock.advance(30)
+    assert [(image_of(task), task.is_serving) for task in site.user.wanted("web")] == [("missing", True)]
+
+
 @pytest.mark.parametrize("event", [crash, drain_start_first])
 async def test_the_present_policy_applies(site: Site, event: Event) -> None:
     old = await site.pause(spec_of("web:1", mounts=(BIND,)), spec_of("missing"))
