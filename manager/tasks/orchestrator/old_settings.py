@@ -7,7 +7,8 @@ drain or a lost node does not spread the release that has failed. It gets the se
 - one of its secrets, configs, networks or paths is gone, or its image cannot be had;
 - the swarm's policy, or the service's access restrictions, do not allow the old settings.
 
-The new task's history says which of the two has happened.
+The new task's history says which of the two has happened. The old placement constraints give way to the present
+ones if only these leave the task a node.
 """
 
 from collections.abc import Sequence
@@ -19,7 +20,17 @@ from pyswarm.common.docker.image_volumes import without_volumes
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, source_of
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.services.published_ports import allowed_by, kept_by_automatic_rollback
-from pyswarm.common.types import EndpointSpec, Service, ServiceSpec, Task, TaskEvent, TaskState
+from pyswarm.common.types import (
+    EndpointSpec,
+    NodeAvailability,
+    NodeState,
+    Service,
+    ServiceSpec,
+    Task,
+    TaskEvent,
+    TaskSpec,
+    TaskState,
+)
 from pyswarm.manager.access.policy import WORDS, permissions_of
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.consensus.state.references import first_missing
@@ -33,11 +44,12 @@ from pyswarm.manager.consensus.state.taskhistory import (
     with_history_event,
 )
 from pyswarm.manager.resources.volume_records.lasting_data import written_data
-from pyswarm.manager.resources.volume_records.mounts import innermost
+from pyswarm.manager.resources.volume_records.mounts import claim_of, innermost, named_volumes
 from pyswarm.manager.resources.volume_records.paths import recordable
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean, is_same_release
 from pyswarm.manager.tasks.orchestrator.plan_rollback import can_keep_old_settings, is_halted
+from pyswarm.manager.tasks.scheduler import constraints
 
 
 def with_settings_for_pause(view: View, service: Service, task: Task, at: datetime) -> Task:
@@ -62,7 +74,7 @@ def with_settings_for_pause(view: View, service: Service, task: Task, at: dateti
         return with_history_event(task, event)
     task = replace(
         task,
-        spec=spec.task_template,
+        spec=_with_usable_constraints(view, task, old, spec.task_template),
         spec_version=old.spec_version,
         service_labels=spec.labels,
         ports=old.ports,
@@ -103,6 +115,33 @@ def _spec_of(old: Task, service: Service) -> ServiceSpec:
         endpoint_spec=EndpointSpec(ports=old.ports),
     )
     return replace(spec, labels=spec.labels | kept_by_automatic_rollback(service.spec, spec))
+
+
+def _with_usable_constraints(view: View, new: Task, old: Task, kept: TaskSpec) -> TaskSpec:
+    """Returns the ``kept`` spec, with the constraints of the ``new`` task if only these leave it a node.
+
+    The old constraints come first, because the new constraints may be what has paused the update.
+    """
+    present = new.spec.placement.constraints
+    if present == kept.placement.constraints:
+        return kept
+    volumes = (v for spec in named_volumes(old) for v in view.volumes.claimed_by(claim_of(old), spec.name))
+    tied_to = {new.node_id} if new.node_id else {volume.node_id for volume in volumes}
+    nodes = [
+        node
+        for node in view.nodes.values()
+        if node.status.state is NodeState.READY
+        and node.spec.availability is NodeAvailability.ACTIVE
+        and (not tied_to or node.id in tied_to)
+    ]
+
+    def leave_a_node(texts: Sequence[str]) -> bool:
+        required = constraints.readable(texts)
+        return any(constraints.fits(required, node) for node in nodes)
+
+    if leave_a_node(kept.placement.constraints) or not leave_a_node(present):
+        return kept
+    return replace(kept, placement=replace(kept.placement, constraints=present))
 
 
 def _obstacle(view: View, service: Service, old: Task, spec: ServiceSpec) -> str:

@@ -193,6 +193,22 @@ async def test_a_start_first_drain_keeps_the_old_task_until_its_replacement_runs
     assert [task.id for task in site.user.wanted("web")] == [old.id]
 
 
+@pytest.mark.parametrize(
+    ("event", "mounts", "hostname"),
+    [(drain, (), "h2"), (lose_node, (), "h2"), (crash, (), "h1"), (reboot, (VOLUME,), "h1")],
+)
+async def test_the_new_constraints_apply_if_only_they_leave_a_node(
+    site: Site, event: Event, mounts: tuple[Mount, ...], hostname: str
+) -> None:
+    moved = Placement(constraints=("node.hostname==h2",))
+    old = await site.pause(
+        spec_of("web:1", placement=ONE_NODE, mounts=mounts), spec_of("missing", placement=moved)
+    )
+    new = await site.replaced(old, event)
+    assert (image_of(new), new.is_serving) == ("web:1", True)
+    assert site.swarm.store.view.nodes.find(new.node_id).display_name == hostname
+
+
 async def test_a_global_service_returns_from_a_reboot_as_it_was(site: Site) -> None:
     mode = ServiceMode(everywhere=GlobalService())
     await site.pause(spec_of("web:1", mode=mode), spec_of("crash", mode=mode))
