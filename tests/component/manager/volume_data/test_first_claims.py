@@ -6,10 +6,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 from support.simulated.host import Container, Data, Directory, Host
 from support.simulated.world import World, simulated_swarm
 
-from pyswarm.common.types.volume import ForeignUse
+from pyswarm.common.types.volume import ForeignUse, RestoreState
+from pyswarm.manager.consensus.state import Transaction
+from pyswarm.manager.resources.volume_records.start_gate import StartGate
 
 pytestmark = pytest.mark.slow
 
@@ -254,6 +257,23 @@ def test_each_run_of_a_job_prefers_the_volume_of_its_stack_and_does_not_wait(use
     user.run("node update --availability active h3")
     assert "volume" not in user.run("service update -d --force shop_dump")
     assert user.host_of("shop_dump") == "h3"
+
+
+@pytest.mark.parametrize("is_partial", [False, True])
+def test_a_job_does_not_run_on_a_volume_of_its_stack_that_lacks_data(user: User, is_partial: bool) -> None:
+    user.deploy(db=on("h3"))
+    user.deploy(db=on("h3"), dump=JOB)
+    store = user.world.store
+    (volume,) = store.view.volumes.values()
+    (task,) = store.view.tasks.by_service(store.view.services.find("shop_dump").id)
+    assert StartGate(store.view).refusal(task, volume.node_id) == ""
+    lacking = replace(volume, restore=RestoreState.FAILED) if is_partial else replace(volume, is_missing=True)
+
+    def refusal(tx: Transaction) -> str:
+        tx.update(lacking)
+        return StartGate(tx.view).refusal(task, volume.node_id)
+
+    assert "volume shop_data lacks its data on h3" in user.world.run(store.update(refusal))
 
 
 def test_a_job_stays_with_a_volume_of_its_own(user: User) -> None:
