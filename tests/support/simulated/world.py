@@ -48,6 +48,7 @@ from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.control.backup_stores import BackupStoreControl
 from pyswarm.manager.control.handler_table import HANDLERS, HandlerContext
 from pyswarm.manager.control.servicer import ControlServicer
+from pyswarm.manager.control.stack_check import StackCheck
 from pyswarm.manager.monitoring.status.collector import StatusCollector
 from pyswarm.manager.monitoring.usage.loop import UsageLoop
 from pyswarm.manager.nodes.enginelinks import EngineLinks, EngineSockets
@@ -102,6 +103,13 @@ class Outcome(NamedTuple):
 
 class _Killed(Exception):
     """Raised inside a client command that has waited too long, to end it."""
+
+
+async def _closing_when_cancelled(check: StackCheck) -> None:
+    try:
+        await asyncio.Event().wait()
+    finally:
+        await check.close()
 
 
 class _DirectClient(ShorthandClient):
@@ -230,6 +238,7 @@ class World:
             status=self.status,
             progress=operations.progress,
         )
+        self._leader.spawn(_closing_when_cancelled(self._servicer._stack_check), "stack-check")
         self._rig.node.control = _DirectClient(lambda: self._servicer, node_id)
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:
