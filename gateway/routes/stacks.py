@@ -12,7 +12,7 @@ from aiohttp import web
 from pyswarm.common.compatibility.formats import encode_spec
 from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError
 from pyswarm.common.types import ServiceSpec
-from pyswarm.common.types.hosts import HostAnswer, HostsQuery
+from pyswarm.common.types.hosts import HostAnswer, HostsQuery, PathsRecord
 from pyswarm.common.volumes.names import on_host
 from pyswarm.gateway.backend import BACKEND, Backend, Route, json_response
 from pyswarm.gateway.docker_json.fields import convert, decode_json
@@ -51,6 +51,7 @@ class _Batch(msgspec.Struct, rename="pascal"):
     keeps_containers: bool = False
     lists_files: bool = False
     volumes: tuple[_VolumeUpdate, ...] = ()
+    adoptions: tuple[_VolumeUpdate, ...] = ()
 
 
 async def check(request: web.Request) -> web.Response:
@@ -100,10 +101,14 @@ def _batch_in(raw: Any) -> _Batch:
 
 
 async def _parts_in(backend: Backend, raw: Any, about: _Batch) -> pb.CheckStackRequest:
-    """Returns the volumes, secrets, configs, networks and services in a body. Raises ``_PartRefused``."""
+    """Returns the parts of a stack in a body. Raises ``_PartRefused``."""
     parts = pb.CheckStackRequest()
     for update in about.volumes:
         parts.volumes.add(ref=on_host(update.node_id, update.name), settings=update.settings)
+    for update in about.adoptions:
+        parts.adoptions.add(ref=on_host(update.node_id, update.name), settings=update.settings)
+    for given in _listed(raw, "Paths"):
+        parts.paths.add(record=msgspec.msgpack.encode(convert(given, PathsRecord, "the paths")))
     for given in _listed(raw, "Secrets"):
         with _reading("secret", given):
             parts.secrets.append(encode_spec(secret_spec(given)))

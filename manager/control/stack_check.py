@@ -18,6 +18,7 @@ from pyswarm.common.types import (
     ServiceSpec,
     timestamp,
 )
+from pyswarm.common.types.hosts import PathsRecord
 from pyswarm.common.volumes.names import split_ref
 from pyswarm.manager.access.users import callers_view
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
@@ -98,6 +99,8 @@ class StackCheck:
         networks: list[NetworkSpec] = []
         services: list[ServiceSpec] = []
         volumes: list[pb.UpdateVolumeRequest] = []
+        adoptions: list[pb.UpdateVolumeRequest] = []
+        paths: list[PathsRecord] = []
         slices = Slices(self._clock)
         for batch in (*staged, request):
             await slices.pause()
@@ -106,12 +109,16 @@ class StackCheck:
             networks += [decoded(spec, NetworkSpec) for spec in batch.networks]
             services += [decoded(spec, ServiceSpec) for spec in batch.services]
             volumes += batch.volumes
+            adoptions += batch.adoptions
+            paths += [decoded(asked.record, PathsRecord) for asked in batch.paths]
         refusal = await self.check(
             request.removed,
             networks,
             services,
             files=files if request.lists_files else None,
             keeps_containers=request.keeps_containers,
+            paths=paths,
+            adoptions=adoptions,
         )
         refusal = refusal or await self._refused_volume(volumes)
         return pb.CheckStackReply(**refusal._asdict() if refusal is not None else {})
@@ -124,12 +131,15 @@ class StackCheck:
         *,
         files: Sequence[SecretSpec | ConfigSpec] | None = None,
         keeps_containers: bool = True,
+        paths: Iterable[PathsRecord] = (),
+        adoptions: Iterable[pb.UpdateVolumeRequest] = (),
     ) -> StackRefusal | None:
         """Returns the first part of a deployment that would be refused, or None if the checks find none.
 
         ``removed`` are the names of the services that the deployment removes. ``files`` are the secrets and
         configs that it creates or updates. With None they are unknown, and the content of the stack's secrets is
         not checked. Without ``keeps_containers``, a standalone container's name is no reason for a refusal.
+        ``paths`` are recorded first, and ``adoptions`` are the updates of volumes that follow those of services.
         """
         await self._raft.read_barrier()
         if refusal := _refusal_if_unaware_of_move(callers_view(self._store.view), services):
@@ -137,12 +147,16 @@ class StackCheck:
         failure = await first_failure(_spec_checks(callers_view(self._store.view), networks, services))
         trial = TrialDeployment(self._transaction(), knows_files=files is not None)
         steps: list[tuple[str, str, Callable[[], Stored | None]]] = [
+            *(("path", ", ".join(asked.services), partial(trial.check_paths, asked)) for asked in paths),
             *((kind_of_file(spec), spec.name, partial(trial.put_file, spec)) for spec in files or ()),
             *(("service", name, partial(trial.remove_service, name)) for name in removed),
         ]
         first_spec = len(steps)
         steps += [("network", spec.name, partial(trial.add_network, spec)) for spec in networks]
         steps += [("service", spec.name, partial(trial.put_service, spec)) for spec in services]
+        for update in adoptions:
+            node_id, name = split_ref(update.ref)
+            steps.append(("volume", name, partial(trial.update_volume, node_id, name, update.settings)))
         # A large stack takes seconds, so other tasks of the event loop get their turn meanwhile.
         slices = Slices(self._clock)
 

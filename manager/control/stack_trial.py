@@ -1,5 +1,6 @@
 """Makes the changes of a deployment in a transaction that is never committed, with the checks of real requests."""
 
+from collections import Counter
 from collections.abc import Mapping
 
 from msgspec.structs import replace
@@ -21,6 +22,7 @@ from pyswarm.common.types import (
     Service,
     ServiceSpec,
 )
+from pyswarm.common.types.hosts import PathsRecord
 from pyswarm.manager.access.users import callers_view, check_object, require_caller, require_owner
 from pyswarm.manager.access.users.visibility import stack_of
 from pyswarm.manager.consensus.state import Transaction, View
@@ -36,7 +38,8 @@ from pyswarm.manager.control.services import (
 )
 from pyswarm.manager.control.validate.domains import require_certificate, require_passwords
 from pyswarm.manager.control.validate.sidecars import require_no_sidecar_gains_network
-from pyswarm.manager.control.volumes.update import checked_settings
+from pyswarm.manager.control.volumes.paths import check_options, checked_request
+from pyswarm.manager.control.volumes.update import checked_settings, require_room
 from pyswarm.manager.resources.allocator.ingress import ensure_ingress
 from pyswarm.manager.resources.domains.closed_paths import update_closed_paths
 from pyswarm.manager.resources.fileversions.present import shown, with_newest
@@ -64,12 +67,26 @@ class TrialDeployment:
         self._caller = require_caller(tx.view, ORIGIN.get())
         #: The IDs of the secrets and configs that the trial has created, by kind and name.
         self._new_file_ids: dict[FileKey, str] = {}
+        #: By how many bytes the trial has grown volumes, by the ID of their node.
+        self._grown_bytes: Counter[str] = Counter()
 
     def update_volume(self, node_id: str, name: str, options: Mapping[str, str]) -> None:
         """Changes the settings of a volume. A volume of which the managers have no record is not checked."""
         tx = self._tx
-        if (volume := callers_view(tx.view).volumes.get(volume_id(node_id, name))) is not None:
-            tx.update(replace(volume, settings=checked_settings(tx.view, volume, options, self._caller, tx.now)))
+        if (volume := callers_view(tx.view).volumes.get(volume_id(node_id, name))) is None:
+            return
+        settings = checked_settings(tx.view, volume, options, self._caller, tx.now)
+        more_bytes = require_room(tx.view, volume, settings.size_bytes, self._grown_bytes[node_id])
+        # A conversion frees the space of the former files, which may be as much as it takes. The leader does not
+        # know their size, so only growth is sure to leave less room for the next volume.
+        if volume.settings.size_bytes:
+            self._grown_bytes[node_id] += more_bytes
+        tx.update(replace(volume, settings=settings))
+
+    def check_paths(self, asked: PathsRecord) -> None:
+        """Checks a request to record host paths, as far as that needs no answer from their node."""
+        node, uses = checked_request(self._tx.view, asked)
+        check_options(self._tx.view, node.id, uses)
 
     def put_file(self, spec: SecretSpec | ConfigSpec) -> Secret | Config:
         """Creates or updates a secret or config, and returns its newest version."""

@@ -271,7 +271,7 @@ class CheckNetworksRequest(_message.Message):
     def __init__(self, networks: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class CheckStackRequest(_message.Message):
-    __slots__ = ("removed", "networks", "services", "secrets", "configs", "volumes", "lists_files", "keeps_containers", "upload", "batches")
+    __slots__ = ("removed", "networks", "services", "secrets", "configs", "volumes", "lists_files", "keeps_containers", "upload", "batches", "paths", "adoptions")
     REMOVED_FIELD_NUMBER: _ClassVar[int]
     NETWORKS_FIELD_NUMBER: _ClassVar[int]
     SERVICES_FIELD_NUMBER: _ClassVar[int]
@@ -282,6 +282,8 @@ class CheckStackRequest(_message.Message):
     KEEPS_CONTAINERS_FIELD_NUMBER: _ClassVar[int]
     UPLOAD_FIELD_NUMBER: _ClassVar[int]
     BATCHES_FIELD_NUMBER: _ClassVar[int]
+    PATHS_FIELD_NUMBER: _ClassVar[int]
+    ADOPTIONS_FIELD_NUMBER: _ClassVar[int]
     removed: _containers.RepeatedScalarFieldContainer[str]
     networks: _containers.RepeatedScalarFieldContainer[bytes]
     services: _containers.RepeatedScalarFieldContainer[bytes]
@@ -292,7 +294,9 @@ class CheckStackRequest(_message.Message):
     keeps_containers: bool
     upload: str
     batches: int
-    def __init__(self, removed: _Optional[_Iterable[str]] = ..., networks: _Optional[_Iterable[bytes]] = ..., services: _Optional[_Iterable[bytes]] = ..., secrets: _Optional[_Iterable[bytes]] = ..., configs: _Optional[_Iterable[bytes]] = ..., volumes: _Optional[_Iterable[_Union[UpdateVolumeRequest, _Mapping]]] = ..., lists_files: _Optional[bool] = ..., keeps_containers: _Optional[bool] = ..., upload: _Optional[str] = ..., batches: _Optional[int] = ...) -> None: ...
+    paths: _containers.RepeatedCompositeFieldContainer[RecordPathsRequest]
+    adoptions: _containers.RepeatedCompositeFieldContainer[UpdateVolumeRequest]
+    def __init__(self, removed: _Optional[_Iterable[str]] = ..., networks: _Optional[_Iterable[bytes]] = ..., services: _Optional[_Iterable[bytes]] = ..., secrets: _Optional[_Iterable[bytes]] = ..., configs: _Optional[_Iterable[bytes]] = ..., volumes: _Optional[_Iterable[_Union[UpdateVolumeRequest, _Mapping]]] = ..., lists_files: _Optional[bool] = ..., keeps_containers: _Optional[bool] = ..., upload: _Optional[str] = ..., batches: _Optional[int] = ..., paths: _Optional[_Iterable[_Union[RecordPathsRequest, _Mapping]]] = ..., adoptions: _Optional[_Iterable[_Union[UpdateVolumeRequest, _Mapping]]] = ...) -> None: ...
 
 class StageStackRequest(_message.Message):
     __slots__ = ("upload", "position", "batch")

@@ -51,6 +51,22 @@ MUTANTS: tuple[Mutant, ...] = (
         f"{_REFUSED}::test_a_refused_volume_leaves_the_earlier_volumes_alone",
     ),
     safeguard(
+        "paths-are-not-checked-first",
+        "a refused setting of a host path leaves the deployment's other parts as they are",
+        "StackCheck._check_batches",
+        "paths=paths",
+        "paths=()",
+        f"{_REFUSED}::test_the_settings_of_a_path_are_checked_first_and_against_its_record",
+    ),
+    safeguard(
+        "adoptions-are-not-checked-first",
+        "a refused synchronous standby leaves the deployment's services as they are",
+        "StackCheck._check_batches",
+        "adoptions=adoptions",
+        "adoptions=()",
+        f"{_REFUSED}::test_an_adoption_is_checked_first_although_its_mount_is_not_new",
+    ),
+    safeguard(
         "uploads-fill-the-leader",
         "the staged parts of one user's stacks take a limited amount of the leader's memory",
         "StackUploads.add",

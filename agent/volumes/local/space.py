@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.types.node import VolumeSpace
 from pyswarm.common.volumes.floor import default_floor_bytes
-from pyswarm.common.volumes.settings import MIB
+from pyswarm.common.volumes.reserve import unreported_bytes
 
 #: Above this part of its size, a volume is reported as nearly full.
 WARN_RATIO = 0.8
@@ -60,4 +60,4 @@ def is_news(space: VolumeSpace, reported: VolumeSpace | None) -> bool:
 def _differs(new_bytes: int | None, old_bytes: int | None) -> bool:
     if new_bytes is None or old_bytes is None:
         return new_bytes != old_bytes
-    return abs(new_bytes - old_bytes) > max(abs(old_bytes) // 20, 64 * MIB)
+    return abs(new_bytes - old_bytes) > unreported_bytes(old_bytes)

@@ -52,7 +52,7 @@ from pyswarm.cli.deploy.storage.directories.live_edits import (
     store_first_states,
 )
 from pyswarm.cli.deploy.storage.directories.seeding import seed_volumes
-from pyswarm.cli.deploy.storage.placement.apply import record_paths
+from pyswarm.cli.deploy.storage.placement.apply import paths_part, record_paths
 from pyswarm.cli.deploy.storage.placement.decide import Recording, Seed
 from pyswarm.cli.deploy.storage.placement.gather import complete_volumes
 from pyswarm.cli.deploy.storage.placement.place import place_data
@@ -403,8 +403,7 @@ class Planner:
         checked = self._stack._replace(services=[before_conversions(spec, volumes) for spec in specs])
         # Services follow a new version by themselves, so those that are to stay as they are must get none.
         kept = {file.key for file in self._files} if self._choices.keep_existing else contents.same
-        # The check of a service covers an adoption, which is made after the service's update.
-        updates = [change.part for change in volumes if not change.is_adoption]
+        updates = [*(change.part for change in volumes), *map(paths_part, self._recordings)]
         steps = self._deployment.check(checked, self._files, gone, kept=kept, volumes=updates)
         if not self._choices.take_over:
             for file in steps.present_files:

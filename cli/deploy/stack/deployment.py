@@ -114,7 +114,7 @@ class StackDeployer:
     ) -> DeploymentSteps:
         """Returns the steps that deploy the stack ``wanted`` with its secrets and configs (``files``), and remove
         the services ``gone``. The existing secrets and configs whose kinds and names are in ``kept`` stay as they
-        are. ``volumes`` are the updates of volumes that the caller makes before the steps.
+        are. ``volumes`` are the updates of volumes and the records of host paths that the caller makes itself.
 
         Changes nothing, and raises CliError if the cluster would refuse a part.
         """
@@ -245,6 +245,8 @@ class StackDeployer:
         keeps_containers = self._takeover is None or not self._takeover.stops_containers
         if refused := first_refused(self._client, parts, removed, keeps_containers=keeps_containers):
             kind, name, reason, holder = refused
+            if kind == "path":
+                raise StackRefused(f"failed to record the paths of {name}: {reason}", holder)
             exists = (
                 kind == "volume" or (kind, name) in self._files or (kind == "service" and name in self.services)
             )

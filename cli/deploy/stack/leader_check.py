@@ -20,7 +20,9 @@ _UNCHECKED = "the deployment was too large to be checked in advance: upgrade the
 
 
 class StackPart(NamedTuple):
-    """A volume, secret, config, network or service (``kind``) of a deployment, with its JSON for the check."""
+    """A part of a deployment, with its JSON for the check. ``kind`` is volume, adoption, path, secret, config,
+    network or service.
+    """
 
     kind: str
     name: str

@@ -56,7 +56,8 @@ class VolumeChange(NamedTuple):
     def part(self) -> StackPart:
         """The update as the leader's check of a deployment takes it."""
         name, node_id = self.volume["Name"], self.volume["Pyswarm"]["NodeID"]
-        return StackPart("volume", name, {"Name": name, "NodeID": node_id, "Settings": self.settings})
+        kind = "adoption" if self.is_adoption else "volume"
+        return StackPart(kind, name, {"Name": name, "NodeID": node_id, "Settings": self.settings})
 
     def __str__(self) -> str:
         settings = ", ".join(f"{name} {text}" for name, text in self.settings.items())

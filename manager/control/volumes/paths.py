@@ -74,23 +74,41 @@ class PathHandlers:
         need not exist yet. Returns warnings.
         """
         asked = decoded(request.record, PathsRecord)
-        uses = {name: recordable(label) for name, label in asked.services.items()}
-        paths = sorted({path for own in uses.values() for path in own})
-        names_fit = all(0 < len(name) <= MAX_COMPOSE_SERVICE_NAME_CHARS for name in uses)
-        if max(len(paths), len(uses)) > MAX_PATHS or not names_fit:
-            raise InvalidArgument(
-                f"at most {MAX_PATHS} paths and services, each with a valid name, can be recorded"
-            )
         await self._raft.read_barrier()
-        view = self._store.view
-        _require_rights(view, require_caller(view, ORIGIN.get()), uses)
-        require_upgraded(node := view.nodes.find(asked.node_id), features.HOST_PATHS)
+        node, uses = checked_request(self._store.view, asked)
         await self._store.require_readers(features.HOST_PATHS)
-        infos = await inspect_paths(self._queries, node.id, paths)
+        infos = await inspect_paths(self._queries, node.id, _paths_in(uses))
         warnings = await self._store.update(
             lambda tx: _record(tx, node, uses, infos, adopts=asked.adopts), reason="record paths"
         )
         return pb.WarningsReply(warnings=warnings)
+
+
+def checked_request(view: View, asked: PathsRecord) -> tuple[Node, Uses]:
+    """Returns the node of a request to record paths, and the paths that can be recorded. Raises an error if the
+    request is invalid, the caller may not make it, or the node's release is too old.
+    """
+    uses = {name: recordable(label) for name, label in asked.services.items()}
+    names_fit = all(0 < len(name) <= MAX_COMPOSE_SERVICE_NAME_CHARS for name in uses)
+    if max(len(_paths_in(uses)), len(uses)) > MAX_PATHS or not names_fit:
+        raise InvalidArgument(f"at most {MAX_PATHS} paths and services, each with a valid name, can be recorded")
+    _require_rights(view, require_caller(view, ORIGIN.get()), uses)
+    require_upgraded(node := view.nodes.find(asked.node_id), features.HOST_PATHS)
+    return node, uses
+
+
+def check_options(view: View, node_id: str, uses: Uses) -> None:
+    """Raises InvalidArgument if a path of the node cannot have the settings that a service's label gives it."""
+    records = paths_on(view, node_id)
+    for own in uses.values():
+        for path, use in own.items():
+            if use.options:
+                new = Volume(id="", spec=VolumeSpec(name=path))
+                with_path_options(view, records.get(path, new), use.options)
+
+
+def _paths_in(uses: Uses) -> list[str]:
+    return sorted({path for own in uses.values() for path in own})
 
 
 def _require_rights(view: View, caller: User | None, uses: Uses) -> None:
@@ -114,15 +132,13 @@ def _record(tx: Transaction, node: Node, uses: Uses, infos: Mapping[str, PathInf
     updated. With ``adopts``, records of these paths on other nodes are first moved to this node.
     """
     view, before = tx.view, paths_on(tx.view, node.id)
+    check_options(view, node.id, uses)
     notes = _adopt_copies(tx, node, uses, infos) if adopts else []
     for name, own in uses.items():
         for path, use in own.items():
             _require_no_data_elsewhere(view, name, path, node)
             if use.is_written and not innermost(before, path):
                 _require_usable(view, node, path, infos[path])
-            if use.options:
-                new = Volume(id="", spec=VolumeSpec(name=path))
-                with_path_options(view, before.get(path, new), use.options)
     record_paths(tx, node.id, uses)
     records = paths_on(view, node.id)
     for path in records.keys() - before.keys():

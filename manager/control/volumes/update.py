@@ -15,7 +15,7 @@ from pyswarm.common.types import User, Volume, timestamp
 from pyswarm.common.types.conversion import CONVERSION, VolumeUpdated
 from pyswarm.common.types.volume import VolumeResize, VolumeSettings
 from pyswarm.common.values.sizes import human_bytes
-from pyswarm.common.volumes.reserve import BESIDE_RESERVE
+from pyswarm.common.volumes.reserve import BESIDE_RESERVE, unreported_bytes
 from pyswarm.common.volumes.settings import SETTINGS, with_options
 from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.access.users.allowance import require_allowance
@@ -139,6 +139,24 @@ def checked_settings(
                 f"longer has it: {remedies(view, volume)}"
             )
     return settings
+
+
+def require_room(view: View, volume: Volume, size_bytes: int, taken_bytes: int) -> int:
+    """Returns how many more bytes of its node's disk a volume needs for a size, or 0 if that is unknown. Raises
+    FailedPrecondition if the node's report rules the size out, once other volumes have got ``taken_bytes``.
+    """
+    node = view.nodes.get(volume.node_id)
+    if node is None or node.status.is_away or (space := node.description.volume_space) is None:
+        return 0
+    more_bytes = max(size_bytes - max(volume.settings.size_bytes, space.sizes.get(volume.spec.name, 0)), 0)
+    if more_bytes and taken_bytes + more_bytes > space.free_bytes + unreported_bytes(space.free_bytes):
+        others = f", and other volumes grow by {human_bytes(taken_bytes)}" if taken_bytes else ""
+        raise FailedPrecondition(
+            f"volume {volume.spec.name} needs {human_bytes(more_bytes)} on {node.description.hostname}, which has "
+            f"{human_bytes(space.free_bytes)} free for volumes {BESIDE_RESERVE}{others}: "
+            "choose a smaller size, or free some space"
+        )
+    return more_bytes
 
 
 def _require_room_on_standby(view: View, volume: Volume, size_bytes: int) -> None:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import failed
 from pyswarm.cli.composefile.convert.stack import Stack
+from pyswarm.cli.deploy.stack.leader_check import StackPart
 from pyswarm.cli.deploy.storage.placement.decide import PlacementDecision, Recording
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import emit, warn
@@ -53,11 +54,17 @@ def record_paths(client: Client, recordings: Sequence[Recording]) -> None:
         what = "a volume; its" if len(refs) == 1 else "volumes; their"
         emit(escaped(f"Recording {', '.join(refs)} as {what} files stay where they are"))
     for recording in recordings:
-        body = {"NodeID": recording.host.id, "Services": recording.services, "Adopts": recording.adopts}
+        part = paths_part(recording)
         try:
-            warn(client.post("/pyswarm/volumes/paths", body))
+            warn(client.post("/pyswarm/volumes/paths", part.body))
         except DaemonError as exc:
-            raise failed(f"failed to record the paths of {', '.join(recording.services)}", exc) from exc
+            raise failed(f"failed to record the paths of {part.name}", exc) from exc
+
+
+def paths_part(recording: Recording) -> StackPart:
+    """Returns the request that records paths, as the leader's check of a deployment takes it."""
+    body = {"NodeID": recording.host.id, "Services": recording.services, "Adopts": recording.adopts}
+    return StackPart("path", ", ".join(recording.services), body)
 
 
 def _with_label(spec: ServiceSpec, label: str, value: str) -> ServiceSpec:

@@ -9,10 +9,12 @@ from unittest import mock
 import pytest
 from support.own_certificates import own_certificate
 from support.simulated.world import World, simulated_swarm
+from support.synchronous_user import SIZED, SYNC, synchronous_user
 
 from pyswarm.cli.api.client import Client
 from pyswarm.common.ids import new_id
 from pyswarm.common.types import Task, TaskSpec, TaskState, TaskStatus, User
+from pyswarm.common.types.node import VolumeSpace
 from pyswarm.common.types.service import NetworkAttachmentSpec
 from pyswarm.common.types.task import TaskNetwork
 
@@ -144,3 +146,62 @@ def test_a_refused_volume_leaves_the_earlier_volumes_alone(world: World) -> None
     write({"pyswarm.size": "600M"}, {"pyswarm.size": "600M"})
     with world.as_user(User(name="ann", role="operator", stacks=("app",), volume_allowance_bytes=2**30)):
         assert "failed to update volume app_bb" in refused_without_change(world, *UP)
+
+
+def test_the_settings_of_a_path_are_checked_first_and_against_its_record(world: World) -> None:
+    def write(volume_labels: dict[str, str], path_labels: dict[str, str]) -> None:
+        service = {"image": "db", "volumes": ["aa:/a", "/srv/config:/config"], "labels": path_labels}
+        world.write_project({"db": service}, {"aa": {"labels": volume_labels}})
+
+    write({}, {})
+    ok(world, *UP)
+    world.wait(10)
+    write({"pyswarm.backup-keep": "3"}, {"pyswarm.path./config": "backup-every=6h"})
+    output = refused_without_change(world, *UP)
+    assert "failed to record the paths of app_db: volume /srv/config has no snapshots" in output
+    ok(world, "volume", "update", "--backup-max-pause", "30s", "/srv/config")
+    ok(world, *UP)
+
+
+def test_an_adoption_is_checked_first_although_its_mount_is_not_new(tmp_path: Path) -> None:
+    with synchronous_user(tmp_path) as user:
+        user.up(data=SYNC)
+        user.run("volume update app_data --standby 0")
+        user.world.wait(30)
+        for host in user.world.hosts:
+            if host is not user.primary:
+                user.describe(host, volume_space=VolumeSpace())
+        user.write_project({"command": "two"}, data=SYNC)
+        assert "failed to update volume app_data: no node can" in refused_without_change(user.world, *UP)
+
+
+def test_an_adoption_is_checked_against_the_new_constraints(tmp_path: Path) -> None:
+    with synchronous_user(tmp_path) as user:
+        only_one = {"placement": {"constraints": [f"node.hostname=={user.world.hosts[1].name}"]}}
+        user.up({"deploy": only_one}, data=SIZED)
+        user.up(data=SYNC)
+        assert user.volume().settings.is_synchronous
+
+
+@pytest.mark.parametrize(
+    ("before", "sizes", "fits"),
+    [
+        ({}, ("600M", "2G"), False),
+        (SIZED, ("1700M", "1700M"), False),
+        # The first conversion may free as much as it takes.
+        ({}, ("900M", "900M"), True),
+        # The node does not report that it has a little more room.
+        ({}, ("600M", "1050M"), True),
+    ],
+)
+def test_new_sizes_are_refused_first_if_they_cannot_fit(
+    tmp_path: Path, before: dict[str, str], sizes: tuple[str, str], fits: bool
+) -> None:
+    with synchronous_user(tmp_path, workers=1) as user:
+        user.up(data=before, more=before)
+        user.describe(user.primary, volume_space=VolumeSpace(free_bytes=2**30, file_systems=("btrfs",)))
+        user.write_project(data={"pyswarm.size": sizes[0]}, more={"pyswarm.size": sizes[1]})
+        if fits:
+            ok(user.world, *UP)
+        else:
+            assert "failed to update volume app_more" in refused_without_change(user.world, *UP)
