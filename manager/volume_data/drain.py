@@ -139,12 +139,14 @@ def _data_left(view: View, node_id: str) -> Iterator[str]:
         if volume.node_id == node_id
         and Dataset(volume).is_irreplaceable
         and not Dataset(volume).is_missing_on_host
-        and not is_per_node(volume, view.services.get)
+        and (not volume.claims or any(claim.slot for claim in volume.claims))
     ]
     for volume in largest_first(view, left)[:_MAX_NAMED]:
         name = display_name(view, volume)
         command = quoted_command("pyswarm volume move", volume_ref(view, volume), "NODE")
-        yield f"{name} stays on {hostname}, as no deployed service uses it: move it with {command}"
+        is_free = is_per_node(volume, view.services.get)
+        reason = "its service has --volume-placement free" if is_free else "no deployed service uses it"
+        yield f"{name} stays on {hostname}, as {reason}: move it with {command}"
     if len(left) > _MAX_NAMED:
         listing = quoted_command("pyswarm volume ls", option("--filter", f"node={view.nodes.ref_of(node_id)}"))
         yield f"{len(left) - _MAX_NAMED} more volumes stay on {hostname}: see {listing}"

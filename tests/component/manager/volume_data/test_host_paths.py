@@ -114,6 +114,21 @@ def test_a_drain_names_the_data_of_a_project_that_is_down(user: User, source: st
     assert (user.home(name), target.volumes[name].data) == (target, (1,))
 
 
+def test_a_drain_names_the_volume_of_a_free_service_but_not_of_a_global_one(user: User) -> None:
+    create = "service create -d --no-resolve-image"
+    user.run(f"{create} --name free --volume-placement free --mount src=data,dst=/data db")
+    user.run(f"{create} --name each --mode global --mount src=own,dst=/data db")
+    former = user.home("data")
+    former.volumes["data"].data = (1,)
+    said = user.run(f"node update --availability drain --move-data {former.name}")
+    assert f"data stays on {former.name}, as its service has --volume-placement free" in said
+    assert "own stays" not in said
+    (command,) = re.findall(r"'pyswarm (volume move .*) NODE'", said)
+    target = next(host for host in user.world.hosts if "data" not in host.volumes)
+    user.run(f"{command} {target.name}")
+    assert target.volumes["data"].data == (1,)
+
+
 def test_a_recovery_passes_over_a_host_with_other_data(user: User) -> None:
     user.up()
     lost = user.write(1)
