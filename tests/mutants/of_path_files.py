@@ -18,6 +18,22 @@ MUTANTS: tuple[Mutant, ...] = (
         f"{PATHS}::test_a_restored_swarm_starts_no_task_on_a_path_that_has_moved_away",
     ),
     safeguard(
+        "moved-path-started-by-placed-task",
+        "a task that was placed before the swarm's backup does not start on a path that has moved away",
+        "_date_paths_of_unstarted_tasks",
+        "recorded_at=recorded_at",
+        "recorded_at=None",
+        f"{MOVED}::test_a_task_that_was_placed_before_the_backup_does_not_start_on_the_old_copy",
+    ),
+    safeguard(
+        "moved-path-recorded-anew",
+        "a restored swarm does not record the old copy of a path unless the user adopts it",
+        "_require_usable",
+        " or is_unknown_old_copy(view, node.id, path, info)",
+        "",
+        f"{MOVED}::test_a_swarm_from_before_the_project_uses_the_old_copy_only_once_it_is_adopted",
+    ),
+    safeguard(
         "moved-path-not-marked",
         "the former host of a path learns that its copy is outdated",
         "PresenceWatcher.tick",

@@ -24,12 +24,15 @@ from pyswarm.common.causes import Caused, NodeCause
 from pyswarm.common.compatibility import features
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system.durable import read_struct, remove_durably
-from pyswarm.common.types import ManagerStatus, Node, NodeRole, NodeState
+from pyswarm.common.types import ManagerStatus, Node, NodeRole, NodeState, TaskState
+from pyswarm.common.types.volume import TaskVolume
 from pyswarm.manager.consensus.raft import RaftStorageError
 from pyswarm.manager.consensus.raft.disk import Disk
 from pyswarm.manager.consensus.raft.meta import load_meta
 from pyswarm.manager.consensus.state import Store, Transaction
 from pyswarm.manager.resources.allocator.meshindex import free_mesh_index
+from pyswarm.manager.resources.volume_records.mounts import named_volumes, volume_id
+from pyswarm.manager.resources.volume_records.moved_paths import recorded_before_restore
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.operations.steps import aborted, unfinished
 from pyswarm.manager.volume_data.synchronous.records import mark_restored
@@ -128,6 +131,8 @@ async def carry_out(store: Store, path: Path, node_id: str, manager_addr: str) -
                 tx.update(replace(zone, is_paused=True, error="paused, as the swarm was restored from a backup"))
             if tx.view.cluster is not None and tx.can_store(features.OUTDATED_COPIES):
                 tx.update(replace(tx.view.cluster, restored_at=tx.now))
+            if tx.can_store(features.MOVED_PATHS):
+                _date_paths_of_unstarted_tasks(tx)
         mark_restored(tx)
         cluster = tx.view.cluster
         if cluster is not None:
@@ -159,6 +164,23 @@ def _demoted(node: Node, order: RescueOrder, now: datetime) -> Node:
     else:
         return worker
     return replace(worker, status=node.status.turned(NodeState.DOWN, message, now))
+
+
+def _date_paths_of_unstarted_tasks(tx: Transaction) -> None:
+    """Writes into each task that was placed but not started in the swarm's backup when its host paths were
+    recorded, so that its host rejects the task if a path has moved away since.
+    """
+    for task in [task for task in tx.view.tasks.values() if task.status.state.rank < TaskState.RUNNING.rank]:
+        volumes = {volume.name: volume for volume in task.volumes}
+        for spec in named_volumes(task):
+            record = tx.view.volumes.get(volume_id(task.node_id, spec.name))
+            if record is None or (recorded_at := recorded_before_restore(tx.view, record)) is None:
+                continue
+            # A task does not list a path that its own container was going to create.
+            volume = volumes.get(spec.name, TaskVolume(name=spec.name))
+            volumes[spec.name] = replace(volume, recorded_at=recorded_at)
+        if tuple(volumes.values()) != task.volumes:
+            tx.update(replace(task, volumes=tuple(volumes.values())))
 
 
 def _end_operations(tx: Transaction) -> None:

@@ -13,10 +13,11 @@ from pyswarm.common.causes import NodeCause
 from pyswarm.common.command_lines import command_line, quoted_command
 from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound
+from pyswarm.common.ids import new_id
 from pyswarm.common.services.colocation import follows, follows_by_name
 from pyswarm.common.text import excerpt
-from pyswarm.common.types import Node, Service, Task, Volume, VolumeClaim, VolumeInfo, VolumeQuery
-from pyswarm.common.types.hosts import PathState
+from pyswarm.common.types import Node, Service, Task, Volume, VolumeClaim, VolumeInfo, VolumeQuery, VolumeSpec
+from pyswarm.common.types.hosts import PathInfo, PathState
 from pyswarm.common.types.why import VolumeCopy
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
@@ -25,7 +26,7 @@ from pyswarm.manager.control.asked_nodes import asked_nodes, left_out
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.volumes.first_claims import claim_found, slot_name, slot_numbers
 from pyswarm.manager.control.volumes.found import adopt_anonymous, adopt_found, adopt_renamed
-from pyswarm.manager.control.volumes.paths import adopt_copy
+from pyswarm.manager.control.volumes.paths import adopt_copy, is_unknown_old_copy
 from pyswarm.manager.nodes.queries import Answers, QueryBroker
 from pyswarm.manager.resources.volume_records import VolumeIndex, volume_id
 from pyswarm.manager.resources.volume_records.claims import volumes_named
@@ -111,8 +112,9 @@ class VolumeCopies:
             raise InvalidArgument(f"volume {name} is on {len(holders)} nodes: name one, as in {example}")
         (target,) = holders
         if is_path(name) and not request.slot:
+            report = (await inspect_paths(self._queries, target, [name]))[name]
             found = await self._store.update(
-                lambda tx: _adopt_path(tx, name, target, names[target]), reason="volume adopt"
+                lambda tx: _adopt_path(tx, name, target, names[target], report), reason="volume adopt"
             )
             return pb.WarningsReply(warnings=found)
         labels = {info.name: info.labels for info in answers.replies[target]}
@@ -368,11 +370,11 @@ def _require_unused(view: View, node: Node, name: str) -> None:
         raise FailedPrecondition(f"{ref} holds the data of {', '.join(users)}: choose another copy")
 
 
-def _adopt_path(tx: Transaction, path: str, target: str, names: Collection[str]) -> list[str]:
+def _adopt_path(tx: Transaction, path: str, target: str, names: Collection[str], info: PathInfo) -> list[str]:
     """Makes the swarm use the data that the node ``target`` has at a path, also in place of the same path on
     another node. Returns notes for the user.
 
-    ``names`` are the volumes and paths that the node has.
+    ``names`` are the volumes and paths that the node has, and ``info`` is its report about the path.
     """
     view, here = tx.view, tx.view.volumes.get(volume_id(target, path))
     if here is not None:
@@ -386,7 +388,11 @@ def _adopt_path(tx: Transaction, path: str, target: str, names: Collection[str])
     others = [volume for volume, _ in copies if volume.id] or others
     if len(others) > 1:
         raise InvalidArgument(f"{len(others)} hosts have data in {path}: name the service that is to use this one")
-    if not (others or copies):
+    if not others and is_unknown_old_copy(view, target, path, info):
+        # The host keeps its mark, which a record from after the restore overrules.
+        new = Volume(id=volume_id(target, path), spec=VolumeSpec(name=path), node_id=target, uid=new_id())
+        tx.create(as_inspected(new, info))
+    elif not (others or copies):
         raise NotFound(f"the swarm keeps no {excerpt(path)}: 'pyswarm compose up' records the paths of a project")
     for volume, copy in copies:
         forget_copy(tx, volume.uid, copy)

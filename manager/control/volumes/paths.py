@@ -241,11 +241,22 @@ def _require_usable(view: View, node: Node, path: str, info: PathInfo) -> None:
     ref = on_host(node.description.hostname, path)
     if info.left_out:
         raise InvalidArgument(f"{ref} cannot be kept like a volume, as it {excerpt(info.left_out)}")
-    if info.state is PathState.DATA and _is_outdated(view, node.id, path):
+    is_outdated = _is_outdated(view, node.id, path) or is_unknown_old_copy(view, node.id, path, info)
+    if info.state is PathState.DATA and is_outdated:
         raise FailedPrecondition(
             f"{ref} has data from before a move or a failover: rename it there, or continue with it after "
             f"{quoted_command('pyswarm volume adopt', on_host(view.nodes.ref_of(node.id), path))}"
         )
+
+
+def is_unknown_old_copy(view: View, node_id: str, path: str, info: PathInfo) -> bool:
+    """Returns whether a node reports data that a move or a failover has left at a path before the swarm was
+    restored, while the restored swarm has no record of the path there.
+    """
+    restored_at = view.cluster.restored_at if view.cluster is not None else None
+    if restored_at is None or info.moved_away is None or info.state is not PathState.DATA:
+        return False
+    return info.moved_away.at < restored_at and not innermost(paths_on(view, node_id), path)
 
 
 def _is_outdated(view: View, node_id: str, path: str) -> bool:

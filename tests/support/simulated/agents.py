@@ -232,6 +232,9 @@ class Agents(StoreLoop):
             error = _refusal(host, task)
             state = TaskState.REJECTED if error else TaskState.READY
             container = None if error else _create(host, task)
+        elif not container.is_running and (error := _moved_path(host, task)):
+            _remove(host, task.id)
+            state = TaskState.REJECTED
         else:
             if task.desired_state is TaskState.RUNNING and not container.is_running:
                 container.is_running = True
@@ -282,14 +285,20 @@ def _with_image_volume(task: Task) -> Task:
     return with_declared(task, paths) if paths else task
 
 
+def _moved_path(host: Host, task: Task) -> str:
+    for volume in task.volumes:
+        if (mark := host.moved_away.get(volume.name)) is not None and mark.is_after(volume.recorded_at):
+            return f"{volume.name} has moved to {mark.hostname}"
+    return ""
+
+
 def _refusal(host: Host, task: Task) -> str:
     try:
         _with_image_volume(task)
     except PyswarmError as exc:
         return str(exc)
-    for volume in task.volumes:
-        if (mark := host.moved_away.get(volume.name)) is not None and mark.is_after(volume.recorded_at):
-            return f"{volume.name} has moved to {mark.hostname}"
+    if error := _moved_path(host, task):
+        return error
     lost = (volume.name for volume in task.volumes if volume.has_data and not host.has(volume.name))
     foreign = (v.name for v in task.volumes if v.is_labelled and host.volumes.get(v.name, Directory()).is_foreign)
     unmounted = (

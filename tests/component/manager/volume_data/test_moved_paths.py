@@ -4,14 +4,16 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 from support.simulated.host import Data, Host
 from support.simulated.path_user import DATA, User
 from support.simulated.world import simulated_swarm
 
 from pyswarm.common.compatibility.formats import format_of
-from pyswarm.common.types import Volume, timestamp
+from pyswarm.common.ids import new_id
+from pyswarm.common.types import TaskState, Volume, timestamp
 from pyswarm.common.types.copies import MovedAway
-from pyswarm.manager.consensus.state import entry
+from pyswarm.manager.consensus.state import Transaction, entry
 
 pytestmark = pytest.mark.slow
 
@@ -59,6 +61,27 @@ def test_the_tasks_wait_until_the_user_chooses_a_copy(user: User, keeps_earlier:
     assert "outdated on" not in user.run("status")
 
 
+def test_a_task_that_was_placed_before_the_backup_does_not_start_on_the_old_copy(user: User) -> None:
+    store = user.world.store
+    (task,) = store.view.tasks.values()
+    assigned = replace(task, id=new_id(), status=replace(task.status, state=TaskState.ASSIGNED))
+
+    def exchange(tx: Transaction) -> None:
+        tx.delete(task)
+        tx.create(assigned)
+
+    async def back_up_while_assigned() -> bytes:
+        await store.update(exchange)
+        return user.world.back_up_swarm()
+
+    swarm_backup = user.world.run(back_up_while_assigned())
+    user.world.wait(5)
+    move(user)
+    restore(user, swarm_backup)
+    assert user.started_on == []
+    assert store.view.tasks.find(assigned.id).status.state is TaskState.REJECTED
+
+
 def test_the_old_copy_is_known_after_a_failover(user: User) -> None:
     user.back_up()
     swarm_backup, former = user.world.back_up_swarm(), user.home()
@@ -79,6 +102,24 @@ def test_the_old_copy_is_known_after_its_host_has_joined_again(user: User) -> No
     user.bring_back(former)
     assert user.records[DATA].node_id == former.node_id
     assert user.started_on == []
+
+
+def test_a_swarm_from_before_the_project_uses_the_old_copy_only_once_it_is_adopted(tmp_path: Path) -> None:
+    user = User()
+    with simulated_swarm(tmp_path, 0, user, workers=2) as user.world:
+        swarm_backup = user.world.back_up_swarm()
+        user.up()
+        user.write(1)
+        former, target = move(user)
+        user.lose(target)
+        restore(user, swarm_backup)
+        user.run(f"node rm --force {target.name}")
+        command = f"volume adopt {former.name}:{DATA}"
+        assert f"'pyswarm {command}'" in user.run("compose -p app up -d", is_ok=False)
+        assert user.started_on == []
+        user.run(command)
+        user.up()
+        assert (user.home(), user.started_on, user.users_of(DATA)) == (former, [(1,)], {"app_db"})
 
 
 def test_a_path_that_has_moved_back_is_current(user: User) -> None:
