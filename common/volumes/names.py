@@ -1,5 +1,9 @@
 """How users name a volume, or a path of a host that the swarm keeps like one. Pure."""
 
+#: The volume in which a host keeps its trash if the engine's volumes are on a disk of their own.
+TRASH_VOLUME = "com.pyswarm.trash"
+RESERVED_FOR_TRASH = f"the volume name {TRASH_VOLUME} is reserved for the trash: choose another name"
+
 
 def is_path(name: str) -> bool:
     """Returns whether a volume's name is a path of a host. No named volume begins with a slash."""

@@ -13,11 +13,12 @@ from support.trash_host import LABELS, TrashHost, fill, trash_host
 from pyswarm.agent.volumes.local import trash
 from pyswarm.agent.volumes.local.deletion_plan import Why
 from pyswarm.agent.volumes.local.directories import flush
-from pyswarm.agent.volumes.local.trash_volume import TRASH_VOLUME, remove_empty_trash
+from pyswarm.agent.volumes.local.trash_volume import remove_empty_trash
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.system.programs import run_blocking, run_program
 from pyswarm.common.types import VolumePrune
 from pyswarm.common.types.copies import DEFAULT_TRASH_S, SetAside
+from pyswarm.common.volumes.names import TRASH_VOLUME
 from pyswarm.common.volumes.settings import MIB
 
 pytestmark = [pytest.mark.integration_docker, pytest.mark.slow]

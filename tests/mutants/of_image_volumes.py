@@ -34,7 +34,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "anonymous-database-deleted",
         "an anonymous volume with a database goes into the trash",
         "TaskVolumes.remove_anonymous",
-        "Why.NAMED if is_database else Why.REDUNDANT",
+        "Why.LEFT_BY_TASK if is_database else Why.REDUNDANT",
         "Why.REDUNDANT",
         _ANONYMOUS,
     ),

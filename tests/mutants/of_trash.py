@@ -79,6 +79,14 @@ MUTANTS: tuple[Mutant, ...] = (
         f"{ROOM}::test_entries_expire_by_the_running_time_across_restarts",
     ),
     safeguard(
+        "trash-flooded-by-tasks",
+        "the volumes that went with their tasks give way before those that a user has removed",
+        "Trash._in_order_of_deletion",
+        "not parcel.record.is_left_by_task",
+        "0",
+        f"{ROOM}::test_what_tasks_have_left_gives_way_before_what_a_user_has_removed",
+    ),
+    safeguard(
         "trash-emptied-in-vain",
         "a write that cannot fit costs no entry of the trash",
         "Trash.make_room",

@@ -24,11 +24,11 @@ from pyswarm.agent.volumes.local.shelter import Shelter
 from pyswarm.agent.volumes.local.store import VolumeDamaged, VolumeStore, as_failed_precondition
 from pyswarm.agent.volumes.local.transit import Transit
 from pyswarm.agent.volumes.local.trash import discard
-from pyswarm.agent.volumes.local.trash_volume import TRASH_VOLUME
 from pyswarm.common.errors import FailedPrecondition, NotFound, VolumeInUse
 from pyswarm.common.system import strict_path
 from pyswarm.common.types import VolumeInfo
 from pyswarm.common.types.copies import TrashEntry
+from pyswarm.common.volumes.names import TRASH_VOLUME
 from pyswarm.common.volumes.removal_messages import name_taken_by_other, trash_cannot_keep
 from pyswarm.common.volumes.settings import VOLUME_NAME
 
@@ -97,7 +97,7 @@ class Deletions:
             plan = plan_deletion(why, parts, self._facts(found, why))
         if isinstance(plan, DeletionRefusal):
             raise _error_for(plan, name, found.listed)
-        send = partial(self.transit.send, deletion_id=deletion_id)
+        send = partial(self.transit.send, deletion_id=deletion_id, is_left_by_task=why is Why.LEFT_BY_TASK)
         with as_failed_precondition(f"volume {name} cannot be removed"):
             # The engine's volume comes first, because the engine refuses while a container has it.
             if plan.engine is Disposal.TRASH and found.plain is not None:

@@ -18,10 +18,12 @@ from pyswarm.common.types import VolumeInfo
 class Why(enum.Enum):
     """The reason for a deletion."""
 
-    #: A user has named the volume or prunes it, or it is the anonymous volume of a removed task's database.
+    #: A user has named the volume or prunes it.
     NAMED = "named"
     #: The same, after the user has been told that the trash would keep the volume.
     PROMISED = "promised"
+    #: It is the anonymous volume of a removed task's database.
+    LEFT_BY_TASK = "left by task"
     #: A user wants no trash, or the volume is a cache.
     PURGED = "purged"
     #: A task's scratch volume, a pointer, an incomplete copy, or a copy of intact data.
@@ -30,7 +32,7 @@ class Why(enum.Enum):
     @property
     def wants_trash(self) -> bool:
         """Whether the data goes into the trash if the trash can keep it."""
-        return self in (Why.NAMED, Why.PROMISED)
+        return self in (Why.NAMED, Why.PROMISED, Why.LEFT_BY_TASK)
 
     @staticmethod
     def as_asked(*, purge: bool, must_keep: bool) -> "Why":

@@ -25,7 +25,6 @@ from pyswarm.agent.volumes.local.shelter import Shelter, bind_options
 from pyswarm.agent.volumes.local.snapshots import Snapshots
 from pyswarm.agent.volumes.local.space import is_nearly_full
 from pyswarm.agent.volumes.local.store import SizedVolume, VolumeDamaged, VolumeStore, as_failed_precondition
-from pyswarm.agent.volumes.local.trash_volume import TRASH_VOLUME
 from pyswarm.agent.volumes.local.upkeep import Upkeep
 from pyswarm.agent.volumes.paths.files import Files
 from pyswarm.agent.volumes.paths.host import HostPaths
@@ -39,7 +38,7 @@ from pyswarm.common.text import excerpt
 from pyswarm.common.types import VolumeInfo, VolumePrune, VolumeQuery
 from pyswarm.common.types.copies import TrashEntry, Undeletion
 from pyswarm.common.types.volume import VolumeSettings, VolumeUsage
-from pyswarm.common.volumes.names import is_path, on_host
+from pyswarm.common.volumes.names import TRASH_VOLUME, is_path, on_host
 from pyswarm.common.volumes.settings import MIB
 from pyswarm.proto import queries
 

@@ -174,7 +174,7 @@ class TaskVolumes:
         that fails, as on a full disk or while another container has the volume, the volume stays.
         """
         try:
-            await self._host.remove(name, force=True, why=Why.NAMED if is_database else Why.REDUNDANT)
+            await self._host.remove(name, force=True, why=Why.LEFT_BY_TASK if is_database else Why.REDUNDANT)
         except PyswarmError as exc:
             log.warning("the anonymous volume of a removed task stays", volume=name, reason=str(exc))
 

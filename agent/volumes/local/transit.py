@@ -93,6 +93,7 @@ class Transit:
         *,
         options: dict[str, str] | None = None,
         deletion_id: str = "",
+        is_left_by_task: bool = False,
     ) -> None:
         """Moves data to ``destination`` as a copy that is set aside, or else into the trash. If the data lies in a
         volume of the engine, that volume is removed, and an undeletion gives it the driver ``options`` again. A
@@ -108,6 +109,7 @@ class Transit:
             origin=str(data.directory) if is_engines else "",
             destination=destination,
             is_set_aside=destination is not None,
+            is_left_by_task=is_left_by_task,
         )
         parcel = Parcel(self.home_of(data) / FOLDER / entry.id, record)
         try:

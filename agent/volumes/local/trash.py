@@ -79,6 +79,8 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     destination: Undeletion | None = None
     #: Whether the data is a copy that is being set aside, and so must never reach the trash.
     is_set_aside: bool = False
+    #: Whether the data is an anonymous volume that went with its task, and that no user has removed.
+    is_left_by_task: bool = False
 
 
 class Parcel(NamedTuple):
@@ -325,8 +327,14 @@ class Trash:
         """Returns ``VolumeSpace.trash_margin_bytes`` for the disk that has ``directory``."""
         return -self._lacking_bytes(directory) if self._expendable(directory) else None
 
+    def _in_order_of_deletion(self, directory: Path) -> list[Parcel]:
+        """Returns the entries on the disk of ``directory`` in the order in which they give way."""
+        # A task that keeps restarting leaves hundreds of entries, which must not push out what a user has removed.
+        parcels = _on_disk_of(directory, self._oldest_first())
+        return sorted(parcels, key=lambda parcel: not parcel.record.is_left_by_task)
+
     def _expendable(self, directory: Path) -> list[Parcel]:
-        if not (parcels := _on_disk_of(directory, self._oldest_first())):
+        if not (parcels := self._in_order_of_deletion(directory)):
             return []
         entry_ids = expendable(_sizes_bytes(parcels), _noticeable_bytes(directory))
         return [parcel for parcel in parcels if parcel.record.entry.id in entry_ids]
@@ -339,7 +347,7 @@ class Trash:
             with self._emptying:
                 lacking_bytes = needed_bytes + self._floor_bytes(directory) - _free_bytes(directory)
                 if lacking_bytes <= self.held_bytes(directory):
-                    sizes = _sizes_bytes(_on_disk_of(directory, self._oldest_first()))
+                    sizes = _sizes_bytes(self._in_order_of_deletion(directory))
                     self._delete_early(enough_for(lacking_bytes, sizes, _noticeable_bytes(directory)))
 
     async def give_way(self, directory: Path, needed_bytes: int) -> None:
@@ -357,7 +365,7 @@ class Trash:
         """Returns the IDs of the entries that have to go because the disk of ``directory`` is short of room, each
         with the time that it still stays.
         """
-        parcels = _on_disk_of(directory, self._oldest_first())
+        parcels = self._in_order_of_deletion(directory)
         inodes = {parcel.record.entry.id: parcel.record.inodes for parcel in parcels}
         path = strict_path.nearest_existing(directory)
         for_bytes = enough_for(self._lacking_bytes(path), _sizes_bytes(parcels), _noticeable_bytes(path))

@@ -20,10 +20,10 @@ from pyswarm.common.nodes.ballast import fill_ballast, remove_ballast
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system import strict_path
 from pyswarm.common.system.durable import sync_folder
+from pyswarm.common.volumes.names import TRASH_VOLUME
 
 log = get_logger("volumes")
 
-TRASH_VOLUME = "com.pyswarm.trash"
 #: The driver options of the trash volume. They have no other effect, and work on every file system.
 _NO_QUOTA = {"size": "0"}
 

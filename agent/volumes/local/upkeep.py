@@ -12,7 +12,7 @@ from pyswarm.agent.volumes.local.shelter import Shelter
 from pyswarm.agent.volumes.local.store import VolumeStore
 from pyswarm.agent.volumes.local.transit import Transit
 from pyswarm.agent.volumes.local.trash import read_parcel
-from pyswarm.agent.volumes.local.trash_volume import TRASH_VOLUME, remove_empty_trash
+from pyswarm.agent.volumes.local.trash_volume import remove_empty_trash
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.nodes.ballast import fill_ballast, remove_ballast
 from pyswarm.common.runtime.asyncio_tasks import wait_at_most
@@ -21,6 +21,7 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system import strict_path
 from pyswarm.common.types import VolumeInfo
 from pyswarm.common.types.failures import FailedObject
+from pyswarm.common.volumes.names import TRASH_VOLUME
 
 log = get_logger("volumes")
 

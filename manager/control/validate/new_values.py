@@ -14,6 +14,7 @@ from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import escaped, excerpt
 from pyswarm.common.types import Mount, ServiceSpec, TaskSpec
 from pyswarm.common.types.container import Driver
+from pyswarm.common.volumes.names import RESERVED_FOR_TRASH, TRASH_VOLUME
 from pyswarm.manager.control.validate.placement import too_many_values
 
 _NAME_LIMITS = {
@@ -51,7 +52,8 @@ def check_new_values(spec: ServiceSpec, present: ServiceSpec | None) -> None:
     have as well.
 
     Refused are control characters in names such as the host name, NUL in other strings, too many values in
-    placement constraints, and Go templates in the host name or in volume names that take too many steps to expand.
+    placement constraints, Go templates in the host name or in volume names that take too many steps to expand, and
+    a mount of the trash's volume.
     """
     tolerated: set[_Violation] | None = None
     for violation in _violations(spec):
@@ -78,6 +80,9 @@ def _violations(spec: ServiceSpec) -> Iterator[_Violation]:
             elif "\0" in result:
                 # The text is not quoted, as it may be a password.
                 yield _Violation(f"invalid {where}: it must not have a NUL character", text)
+        for mount in template.container_spec.mounts:
+            if mount.type == "volume" and expand(mount.source, "mount source") == TRASH_VOLUME:
+                yield _Violation(RESERVED_FOR_TRASH, mount.source)
 
 
 def _escaped_excerpt(name: str) -> str:

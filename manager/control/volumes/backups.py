@@ -30,7 +30,7 @@ from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.copies import TrashEntry
 from pyswarm.common.types.operation import Operation, StreamEnd
 from pyswarm.common.types.volume import VolumeSettings
-from pyswarm.common.volumes.names import is_path, on_host
+from pyswarm.common.volumes.names import RESERVED_FOR_TRASH, TRASH_VOLUME, is_path, on_host
 from pyswarm.common.volumes.settings import VOLUME_NAME, parse_pause, with_options
 from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.access.users.allowance import require_allowance
@@ -323,6 +323,8 @@ def _check_restore_request(request: pb.RestoreVolumeRequest, view: View) -> None
     name = request.name
     if is_path(name):
         _check_path(request, require_caller(view, ORIGIN.get()))
+    elif name == TRASH_VOLUME:
+        raise InvalidArgument(RESERVED_FOR_TRASH)
     elif len(name) < 2 or not VOLUME_NAME.fullmatch(name):
         raise InvalidArgument(
             f'invalid volume name "{excerpt(name)}": it must have 2 to 255 of [a-zA-Z0-9][a-zA-Z0-9_.-]'

@@ -215,6 +215,12 @@ async def test_dockers_cluster_volumes_are_refused_by_name(api: Api) -> None:
     assert json.loads(api.rig.engine.seen[-1][2])["Name"] == "v"
 
 
+@pytest.mark.parametrize("field", ["Name", "name"])
+async def test_no_volume_is_created_under_the_name_of_the_trash(api: Api, field: str) -> None:
+    message = "the volume name com.pyswarm.trash is reserved for the trash: choose another name"
+    assert await api("POST", "/volumes/create", {field: "com.pyswarm.trash"}) == (400, {"message": message})
+
+
 async def test_a_container_is_made_on_several_networks_or_not_at_all(api: Api) -> None:
     for name in ("app", "other"):
         await api("POST", "/networks/create", {"Name": name, "Driver": "overlay", "Attachable": True})

@@ -52,9 +52,10 @@ class Host:
     def on_disk(self) -> str:
         return "".join(sorted(path.parent.name for path in self.directory.glob("*/*/data")))
 
-    def delete(self, names: str) -> None:
+    def delete(self, names: str, *, is_left_by_task: bool = False) -> None:
         for name in names:
-            record = Record(entry=TrashEntry(id=name, name=name, disk_bytes=10 * GIB if name.isalpha() else 7))
+            entry = TrashEntry(id=name, name=name, disk_bytes=10 * GIB if name.isalpha() else 7)
+            record = Record(entry=entry, is_left_by_task=is_left_by_task)
             parcel = Parcel(self.directory / "transit" / name, record)
             parcel.data.mkdir(parents=True)
             self.trash.add(parcel)
@@ -121,6 +122,16 @@ async def test_the_oldest_entries_go_well_before_the_floor_is_reached(host: Host
         assert await host.after(days=0.01) == left
     host.others_gib = 86
     assert await host.after(days=0) == ""
+
+
+async def test_what_tasks_have_left_gives_way_before_what_a_user_has_removed(host: Host) -> None:
+    host.delete("a")
+    host.delete("bcd", is_left_by_task=True)
+    host.restart()
+    host.others_gib = 46
+    assert (await host.after(days=1), await host.after(days=0.01)) == ("abcd", "acd")
+    host.trash.make_room(host.directory, 20 * GIB)
+    assert host.on_disk() == "ad"
 
 
 @pytest.mark.parametrize("percent", [86, 97, 100])

@@ -50,6 +50,10 @@ REFUSED = [
     (spec(User="www\r"), f'invalid user "www\\u000d": {CONTROL}'),
     (spec(Groups=["a\0"]), f'invalid group "a\\u0000": {CONTROL}'),
     (spec(DNSConfig={"Options": ["ndots:1\x07"]}), f'invalid DNS option "ndots:1\\u0007": {CONTROL}'),
+    (
+        volume("com.pyswarm.trash"),
+        "the volume name com.pyswarm.trash is reserved for the trash: choose another name",
+    ),
     (on_hosts(5001), "the constraints have 5001 values, at most 5000 are allowed"),
     (volume("v" + '{{""}}' * 700), NAME_TEMPLATES),
     (spec(Hostname="h" + "{{range $.Service.Labels}}" * 7 + "{{end}}" * 7), NAME_TEMPLATES),
