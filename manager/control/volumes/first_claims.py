@@ -5,8 +5,9 @@
 2. The replica goes to the node that has most of its volumes. A replica that has data on a node stays there.
 3. A replica that can take none starts all the same, and a warning names the volume that it does not get.
 4. The services of a stack share a volume that was there before them, or that only the stack's jobs have used.
-5. A stack's new service waits for the only volume of a name that its constraints allow. In a Compose project, a
-   name means one volume, so a service waits for that volume whatever its constraints are. A job never waits.
+5. A stack's new service waits for the only volume of a name that its constraints allow, if that volume is unused
+   and no task has made a volume of that name. In a Compose project, a name means one volume, so a service waits
+   for that volume whatever its constraints are. A job never waits. A warning says what a replica waits for.
 6. If there are several volumes to choose from, a warning says how to choose. A service without replicas takes none
    of them yet.
 
@@ -130,6 +131,8 @@ class _Outcome(NamedTuple):
     obstacles: Mapping[str, str]
     #: The nodes whose volumes could each be the one with the replica's data.
     choices: Sequence[str]
+    #: Why the node of the volume that the replica takes cannot run the replica now. Empty if the node can.
+    delay: str
 
 
 class FirstClaims:
@@ -187,9 +190,12 @@ class FirstClaims:
             elif not node_id:
                 elsewhere = f"its other data is on {self._view.nodes.display_name(home_id)}"
                 obstacles[name] = {other_id: why or elsewhere for other_id, why in obstacles[name].items()}
+            delay = ""
             if node_id:
-                self._take(task, spec, next(candidate for candidate in found if candidate.node_id == node_id))
-            self._outcomes.append(_Outcome(task, name, node_id, obstacles[name], choices))
+                chosen = next(candidate for candidate in found if candidate.node_id == node_id)
+                self._take(task, spec, chosen)
+                delay = "" if chosen.other_user else obstacles[name][node_id]
+            self._outcomes.append(_Outcome(task, name, node_id, obstacles[name], choices, delay))
         if home_id:
             self._capacity.take(group, home_id)
 
@@ -255,8 +261,11 @@ class FirstClaims:
 
     def _choices(self, candidates: Sequence[_Candidate]) -> list[str]:
         """Returns the IDs of the nodes whose volumes are unused, and which the service's constraints allow."""
-        unused = (self._view.nodes.find(candidate.node_id) for candidate in candidates if not candidate.other_user)
-        return [node.id for node in unused if fits(self._constraints, node)]
+        return [candidate.node_id for candidate in self._allowed(candidates) if not candidate.other_user]
+
+    def _allowed(self, candidates: Sequence[_Candidate]) -> list[_Candidate]:
+        """Returns the candidates whose nodes the service's constraints allow."""
+        return [each for each in candidates if fits(self._constraints, self._view.nodes.find(each.node_id))]
 
     def _awaited_node(self, task: Task, name: str, candidates: Sequence[_Candidate]) -> str:
         """Returns the ID of the node for whose volume the task waits by rule 5, or an empty text."""
@@ -269,7 +278,9 @@ class FirstClaims:
             return ""
         if name in self._taken or self._has_data(task) or any(candidate.is_known for candidate in candidates):
             return ""
-        return choices[0] if len(choices) == 1 else ""
+        if any(record.is_labelled for record in volumes_named(self._view, name)):
+            return ""
+        return choices[0] if len(choices) == len(self._allowed(candidates)) == 1 else ""
 
     def _has_data(self, task: Task) -> bool:
         """Returns whether an earlier task of the slot was placed with one of the volumes that ``task`` mounts."""
@@ -327,6 +338,9 @@ class FirstClaims:
 
     def _warning(self, outcome: _Outcome) -> str:
         view, name, replica = self._view, outcome.name, slot_name(self._service, outcome.task.slot)
+        if outcome.delay:
+            hostname = view.nodes.display_name(outcome.node_id)
+            return f"{replica} needs the volume {name} on {hostname}, and may have to wait: {outcome.delay}"
         left_ids = outcome.obstacles.keys() - self._taken.get(name, set())
         if outcome.node_id or not all(outcome.obstacles.values()):
             if left_ids.isdisjoint(outcome.choices):

@@ -20,6 +20,7 @@ SETTLE_S = 30
 EMPTY = "may start with an empty volume"
 HOST_PORT = "-p mode=host,published=80,target=80"
 JOB = {"mode": "replicated-job"}
+IN_USE = ForeignUse(containers=("old",), running=("old",))
 
 
 class User:
@@ -141,7 +142,7 @@ def test_a_replica_that_cannot_run_beside_its_volume_starts_with_a_warning(
 
 
 def test_a_volume_that_a_container_or_another_service_uses_is_not_taken(user: User) -> None:
-    user.has("data", 1, foreign_use=ForeignUse(containers=("old",), running=("old",)))
+    user.has("data", 1, foreign_use=IN_USE)
     user.has("data", 3)
     assert "volume" not in user.create()
     assert user.data() == [(3,)]
@@ -227,7 +228,9 @@ def test_an_adoption_before_the_first_task_refuses_the_volume_of_another_service
 def test_a_stack_waits_for_the_only_volume_unless_its_constraints_rule_that_out(user: User) -> None:
     user.has("shop_data", 3)
     user.run("node update --availability drain h3")
-    assert f"shop_web.1 {EMPTY}" in user.deploy(db={}, web=on("h1"))
+    output = user.deploy(db={}, web=on("h1"))
+    assert f"shop_web.1 {EMPTY}" in output
+    assert "shop_db.1 needs the volume shop_data on h3, and may have to wait: h3 is drained" in output
     assert (user.data("shop_db"), user.data("shop_web")) == ([], [()])
     user.run("node update --availability active h3")
     assert user.data("shop_db") == [(3,)]
@@ -289,3 +292,15 @@ def test_a_job_that_is_deployed_first_keeps_no_service_of_its_stack_from_the_dat
     user.deploy(dump=JOB)
     user.deploy(dump=JOB, db={})
     assert (user.host_of("shop_dump"), user.data("shop_db")) == ("h3", [(3,)])
+
+
+@pytest.mark.parametrize("is_used_by_task", [False, True])
+def test_a_stack_does_not_wait_if_another_volume_of_the_name_is_in_use(user: User, is_used_by_task: bool) -> None:
+    if is_used_by_task:
+        user.create("--constraint node.hostname==h1", "shop_data", "other")
+    else:
+        user.has("shop_data", 1, foreign_use=IN_USE)
+    user.has("shop_data", 3)
+    user.run("node update --availability drain h3")
+    assert "shop_db.1 may" in user.deploy(db={})
+    assert len(user.data("shop_db")) == 1
