@@ -8,8 +8,8 @@
 5. A stack's new service waits for the only volume of a name that its constraints allow, if that volume is unused
    and no task has made a volume of that name. In a Compose project, a name means one volume, so a service waits
    for that volume whatever its constraints are. A job never waits. A warning says what a replica waits for.
-6. If there are several volumes to choose from, a warning says how to choose. A service without replicas takes none
-   of them yet.
+6. If there are several volumes to choose from, a warning says how to choose. A service without replicas takes only
+   a volume for which it would wait, as its constraints may change before it starts.
 
 The volumes that tasks have made need no claim here, as the scheduler finds them (``locations.py``).
 """
@@ -185,8 +185,8 @@ class FirstClaims:
             name, found = spec.name, candidates[spec.name]
             choices = self._choices([candidate for candidate in found if not candidate.is_known])
             node_id = awaited[name] or (home_id if obstacles[name].get(home_id) == "" else "")
-            if len(choices) > 1 and not slot_count(self._service):
-                node_id = ""
+            if not slot_count(self._service):
+                node_id = awaited[name]
             elif not node_id:
                 elsewhere = f"its other data is on {self._view.nodes.display_name(home_id)}"
                 obstacles[name] = {other_id: why or elsewhere for other_id, why in obstacles[name].items()}
@@ -343,7 +343,7 @@ class FirstClaims:
             return f"{replica} needs the volume {name} on {hostname}, and may have to wait: {outcome.delay}"
         left_ids = outcome.obstacles.keys() - self._taken.get(name, set())
         if outcome.node_id or not all(outcome.obstacles.values()):
-            if left_ids.isdisjoint(outcome.choices):
+            if left_ids.isdisjoint(outcome.choices) or (not outcome.node_id and len(outcome.choices) == 1):
                 return ""
             hosts = abridged(
                 sorted(map(view.nodes.display_name, {*outcome.choices, outcome.node_id} - {""})), MAX_SHOWN

@@ -221,6 +221,7 @@ def test_an_adoption_before_the_first_task_can_be_changed_and_takes_the_other_vo
 def test_an_adoption_before_the_first_task_refuses_the_volume_of_another_service(user: User) -> None:
     user.has("data", 3)
     user.create("--replicas 0", name="first")
+    user.run("volume adopt h3/data first")
     user.create("--replicas 0")
     assert "holds the data of first.1" in user.world.pyswarm("volume", "adopt", "h3/data", "db").output
 
@@ -304,3 +305,11 @@ def test_a_stack_does_not_wait_if_another_volume_of_the_name_is_in_use(user: Use
     user.run("node update --availability drain h3")
     assert "shop_db.1 may" in user.deploy(db={})
     assert len(user.data("shop_db")) == 1
+
+
+@pytest.mark.parametrize(("options", "data"), [("", (3,)), ("--constraint-add node.hostname==h1", ())])
+def test_a_plain_service_takes_no_volume_until_it_has_a_replica(user: User, options: str, data: Data) -> None:
+    user.has("data", 3)
+    assert "volume" not in user.create("--replicas 0")
+    user.run(f"service update -d --replicas 1 {options} db")
+    assert user.data() == [data]
