@@ -3,7 +3,8 @@
 1. A replica that has no volume of a name takes an unused volume of that name, on a node that can run the replica.
    A volume is unused if no other replica, service or running container uses it.
 2. The replica goes to the node that has most of its volumes. A replica that has data on a node stays there.
-3. A replica that can take none starts all the same, and a warning names the volume that it does not get.
+3. A replica that can take none starts all the same, and a warning names the volume that it does not get, or
+   that it may have to share with a running container.
 4. The services of a stack share a volume that was there before them, or that only the stack's jobs have used.
 5. A stack's new service waits for the only volume of a name that its constraints allow, if that volume is unused
    and no task has made a volume of that name. In a Compose project, a name means one volume, so a service waits
@@ -118,6 +119,8 @@ class _Candidate(NamedTuple):
     other_user: str = ""
     #: Whether the scheduler sends the replica there without a claim.
     is_known: bool = False
+    #: Whether the other user is a running container that belongs to no service.
+    has_container: bool = False
 
 
 class _Outcome(NamedTuple):
@@ -133,6 +136,8 @@ class _Outcome(NamedTuple):
     choices: Sequence[str]
     #: Why the node of the volume that the replica takes cannot run the replica now. Empty if the node can.
     delay: str
+    #: The nodes on which the replica may start although a running container uses the volume there.
+    shared_ids: Sequence[str]
 
 
 class FirstClaims:
@@ -195,9 +200,21 @@ class FirstClaims:
                 chosen = next(candidate for candidate in found if candidate.node_id == node_id)
                 self._take(task, spec, chosen)
                 delay = "" if chosen.other_user else obstacles[name][node_id]
-            self._outcomes.append(_Outcome(task, name, node_id, obstacles[name], choices, delay))
+            shared_ids = [] if node_id else self._beside_containers(task, found, home_id)
+            self._outcomes.append(_Outcome(task, name, node_id, obstacles[name], choices, delay, shared_ids))
         if home_id:
             self._capacity.take(group, home_id)
+
+    def _beside_containers(self, task: Task, candidates: Sequence[_Candidate], home_id: str) -> list[str]:
+        """Returns the IDs of the nodes to which the scheduler may send the task, and on which a running container
+        uses the candidate. ``home_id`` is the node of the other volumes that the task takes, if any.
+        """
+        home_ids = {home_id} if home_id else self._index.nodes_for(task)
+        return [
+            candidate.node_id
+            for candidate in self._allowed(candidates)
+            if candidate.has_container and (home_ids is None or candidate.node_id in home_ids)
+        ]
 
     def _take(self, task: Task, spec: VolumeSpec, candidate: _Candidate) -> None:
         self._taken.setdefault(spec.name, set()).add(candidate.node_id)
@@ -229,7 +246,8 @@ class FirstClaims:
             if users and self._may_share(users, is_made_by_task=is_made_by_task):
                 shared.append(_Candidate(node_id))
             elif not is_made_by_task:
-                others.append(_Candidate(node_id, self._other_user(info, record, users)))
+                other_user = self._other_user(info, record, users)
+                others.append(_Candidate(node_id, other_user, has_container=bool(other_user) and not users))
             elif not users and location is None and node_id not in awaited_ids:
                 others.append(_Candidate(node_id, is_known=True))
         return shared or others
@@ -326,8 +344,8 @@ class FirstClaims:
     def warnings(self) -> list[str]:
         """Returns a warning for each name of which a volume is left that may have a replica's data."""
         by_name: dict[str, str] = {}
-        # A replica that starts empty matters more than one that could have got another volume.
-        for outcome in sorted(self._outcomes, key=lambda outcome: bool(outcome.node_id)):
+        # A second writer matters most, and then a replica that starts empty.
+        for outcome in sorted(self._outcomes, key=lambda outcome: (not outcome.shared_ids, bool(outcome.node_id))):
             if outcome.name not in by_name and (warning := self._warning(outcome)):
                 by_name[outcome.name] = warning
         warnings = list(by_name.values())[:MAX_SHOWN]
@@ -338,6 +356,10 @@ class FirstClaims:
 
     def _warning(self, outcome: _Outcome) -> str:
         view, name, replica = self._view, outcome.name, slot_name(self._service, outcome.task.slot)
+        if outcome.shared_ids:
+            hosts = abridged(sorted(map(view.nodes.display_name, outcome.shared_ids)), MAX_SHOWN)
+            otherwise = "" if self._runs_only_on(outcome) else ", or start with an empty volume on another host"
+            return f"{replica} may share the volume {name} on {hosts} with a running container{otherwise}"
         if outcome.delay:
             hostname = view.nodes.display_name(outcome.node_id)
             return f"{replica} needs the volume {name} on {hostname}, and may have to wait: {outcome.delay}"

@@ -146,7 +146,7 @@ def test_a_volume_that_a_container_or_another_service_uses_is_not_taken(user: Us
     user.has("data", 3)
     assert "volume" not in user.create()
     assert user.data() == [(3,)]
-    assert "a running container uses that volume" in user.create(name="second")
+    assert "a running container uses that volume" in user.create("--constraint node.hostname==h2", name="second")
     user.has("other", 3)
     user.create(source="other", name="third")
     assert "another service uses that volume" in user.create(source="other", name="fourth")
@@ -313,3 +313,12 @@ def test_a_plain_service_takes_no_volume_until_it_has_a_replica(user: User, opti
     assert "volume" not in user.create("--replicas 0")
     user.run(f"service update -d --replicas 1 {options} db")
     assert user.data() == [data]
+
+
+@pytest.mark.parametrize("options", ["", "--constraint node.hostname==h2"])
+def test_a_warning_says_that_a_replica_may_share_a_volume_with_a_container(user: User, options: str) -> None:
+    user.has("data", 2, foreign_use=IN_USE)
+    output = user.create(options)
+    assert "db.1 may share the volume data on h2 with a running container" in output
+    assert ("or start with an empty volume" in output) == (not options)
+    assert len(user.data()) == 1
