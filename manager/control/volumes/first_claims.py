@@ -248,7 +248,7 @@ class FirstClaims:
             elif not is_made_by_task:
                 other_user = self._other_user(info, record, users)
                 others.append(_Candidate(node_id, other_user, has_container=bool(other_user) and not users))
-            elif not users and location is None and node_id not in awaited_ids:
+            elif node_id in namesakes.spare and location is None and node_id not in awaited_ids:
                 others.append(_Candidate(node_id, is_known=True))
         return shared or others
 

@@ -6,6 +6,8 @@ node, unless the service is global or has ``--volume-placement free``.
 - A record normally outlives its tasks and its services, and its node too if a task may want the data back.
 - When a service is removed, its claims stay, without the service's id. Only those of a service that ``compose
   run`` has created may be dropped. ``locations.py`` says what such claims mean to a later service.
+- When a stack's job leaves a volume that it has used in place of the stack's, a claim without a slot or a
+  service's id stays. As with a removed global service, no task waits for such a volume.
 """
 
 from msgspec.structs import replace
@@ -27,7 +29,13 @@ from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.consensus.state.taskhistory import given_up
 from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
 from pyswarm.manager.resources.volume_records.image_mounts import with_shadowing
-from pyswarm.manager.resources.volume_records.locations import Namesakes, is_binding, is_per_node, needs_data
+from pyswarm.manager.resources.volume_records.locations import (
+    Namesakes,
+    is_binding,
+    is_per_node,
+    needs_data,
+    stack_of_job,
+)
 from pyswarm.manager.resources.volume_records.managed import (
     for_task,
     managed_volumes,
@@ -78,11 +86,26 @@ def _released_on_other_nodes(view: View, name: str, claim: VolumeClaim, own_id: 
     """Returns the records of the volumes called ``name`` that the slot of ``claim`` has claimed, each without that
     claim. The record with the id ``own_id`` is left out.
     """
-    return [
-        replace(volume, claims=tuple(c for c in volume.claims if not is_same_slot(c, claim)))
-        for volume in view.volumes.claimed_by(claim, name)
-        if volume.id != own_id
-    ]
+    service, released = view.services.get(claim.service_id), []
+    for volume in view.volumes.claimed_by(claim, name):
+        if volume.id != own_id:
+            claims = tuple(c for c in volume.claims if not is_same_slot(c, claim))
+            if not claims and service is not None and _is_fallback(view, volume, service):
+                claims = (VolumeClaim(service_name=service.spec.name),)
+            released.append(replace(volume, claims=claims))
+    return released
+
+
+def _is_fallback(view: View, volume: Volume, job: Service) -> bool:
+    """Returns whether a stack's job alone has claimed the volume, while another service has its data in another
+    volume of that name.
+    """
+    spec = job.spec
+    if not stack_of_job(job) or is_path(volume.spec.name) or Dataset(volume).is_from_restore:
+        return False
+    claims = (claim for other in volumes_named(view, volume.spec.name) for claim in other.claims)
+    is_alone = all(claim.service_name == spec.name for claim in volume.claims)
+    return is_alone and any(claim.slot and claim.service_name != spec.name for claim in claims)
 
 
 def is_same_slot(other: VolumeClaim, claim: VolumeClaim) -> bool:
@@ -224,7 +247,10 @@ def release_service(tx: Transaction, service: Service) -> None:
     for stored in list(tx.view.volumes.values()):
         volume = with_shadowing(stored, service)
         if any(claim.service_id == service.id for claim in volume.claims):
-            volume = replace(volume, claims=_claims_after_removal(volume.claims, service))
+            if _is_fallback(tx.view, volume, service):
+                volume = replace(volume, claims=(VolumeClaim(service_name=service.spec.name),))
+            else:
+                volume = replace(volume, claims=_claims_after_removal(volume.claims, service))
         if volume != stored:
             tx.update(volume)
 

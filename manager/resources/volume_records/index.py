@@ -205,7 +205,7 @@ class VolumeIndex:
         for spec in named_volumes(task):
             namesakes, planned = self._named(spec.name), self._planned.get(spec.name, {})
             earlier += namesakes.of_slots[task.service_name].get(task.slot, [])
-            unused += [volume for node_id, volume in namesakes.unused.items() if node_id not in planned]
+            unused += [volume for node_id, volume in namesakes.spare.items() if node_id not in planned]
         return frozenset(
             v.node_id
             for v in earlier or unused

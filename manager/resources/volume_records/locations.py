@@ -70,6 +70,12 @@ def users_of_volume(volume: Volume, find: FindService, find_named: FindService) 
             yield service
 
 
+def stack_of_job(service: Service) -> str:
+    """Returns the name of a job's stack. Empty for a service that is no job, or is in a Compose project."""
+    spec = service.spec
+    return spec.labels.get(STACK_LABEL, "") if spec.mode.is_job and PROJECT_LABEL not in spec.labels else ""
+
+
 def needs_data(task: Task, volume: Volume, find: FindService) -> bool:
     """Returns whether the task must wait, instead of starting with an empty volume, if its node has lost this
     volume. A task that does not follow its data waits only for a volume that has settings or was restored.
@@ -115,6 +121,20 @@ class Namesakes:
         return {v.node_id: v for v in self._volumes if not is_in_use(v, self._find, self._find_named)}
 
     @cached_property
+    def spare(self) -> dict[str, Volume]:
+        """The unused volumes that new slots prefer, by node ID: all but those that a stack's job has left."""
+
+        def is_left_by_job(claim: VolumeClaim) -> bool:
+            service = self._find_named(claim.service_name)
+            return not claim.slot and service is not None and bool(stack_of_job(service))
+
+        return {
+            node_id: volume
+            for node_id, volume in self.unused.items()
+            if not volume.claims or not all(map(is_left_by_job, volume.claims))
+        }
+
+    @cached_property
     def _restored(self) -> list[Volume]:
         """The restored volumes, without those that were lost with their node after services had used them."""
         restored = (volume for volume in self._volumes if Dataset(volume).is_from_restore)
@@ -124,8 +144,7 @@ class Namesakes:
         """Returns the volumes that the services in the job's stack use, apart from its jobs. The list is empty for
         a service that is no job, is in no stack, or is in a Compose project.
         """
-        stack = job.spec.labels.get(STACK_LABEL)
-        if not stack or not job.spec.mode.is_job or PROJECT_LABEL in job.spec.labels:
+        if not (stack := stack_of_job(job)):
             return []
         found = []
         # No task starts on a volume of which a newer copy is known.

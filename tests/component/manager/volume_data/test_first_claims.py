@@ -322,3 +322,24 @@ def test_a_warning_says_that_a_replica_may_share_a_volume_with_a_container(user:
     assert "db.1 may share the volume data on h2 with a running container" in output
     assert ("or start with an empty volume" in output) == (not options)
     assert len(user.data()) == 1
+
+
+@pytest.mark.parametrize("command", ["service update -d --force shop_dump", "service rm shop_dump"])
+def test_no_service_waits_for_the_volume_on_which_a_job_has_fallen_back(user: User, command: str) -> None:
+    user.deploy(db=on("h3"))
+    user.run("node update --availability pause h3")
+    user.deploy(db=on("h3"), dump=JOB)
+    assert user.host_of("shop_dump") != "h3"
+    user.run("node update --availability active h3")
+    user.run(command)
+    user.deploy(db=on("h3"), web=on("h3"))
+    assert len(user.data("shop_web")) == 1
+
+
+def test_no_service_prefers_the_volume_that_a_job_has_left(user: User) -> None:
+    user.deploy(db=on("h3"), dump=JOB | on("h2"))
+    user.run("service update -d --constraint-rm node.hostname==h2 shop_dump")
+    assert user.host_of("shop_dump") == "h3"
+    user.create("--constraint node.hostname==h2", "other", "busy")
+    user.deploy(db=on("h3"), web={})
+    assert user.host_of("shop_web") == "h1"
