@@ -232,6 +232,7 @@ class FirstClaims:
             ]
         location = namesakes.locate(task, spec, {})
         awaited_ids = {volume.node_id for volume in namesakes.awaited_by(self._service, spec)}
+        of_jobs_ids = {volume.node_id for volume in namesakes.of_jobs_for(self._service)}
         shared, others = [], []
         for node_id, info in self._listed.get(spec.name, {}).items():
             if node_id in taken or not self._has_usable_data(node_id, info):
@@ -243,7 +244,9 @@ class FirstClaims:
             is_made_by_task = record is not None and VOLUME_LABEL in info.labels
             if any(user.id == self._service.id for user in users):
                 continue
-            if users and self._may_share(users, is_made_by_task=is_made_by_task):
+            if is_made_by_task and node_id in of_jobs_ids:
+                shared.append(_Candidate(node_id, is_known=True))
+            elif users and self._may_share(users, is_made_by_task=is_made_by_task):
                 shared.append(_Candidate(node_id))
             elif not is_made_by_task:
                 other_user = self._other_user(info, record, users)
@@ -267,7 +270,8 @@ class FirstClaims:
         """Returns whether rule 4 lets the service use a volume together with these ``users``."""
         if not self._stack or any(user.spec.labels.get(STACK_LABEL) != self._stack for user in users):
             return False
-        return not is_made_by_task or all(user.spec.mode.is_job for user in users)
+        are_jobs = all(service.spec.mode.is_job for service in (self._service, *users))
+        return not is_made_by_task or are_jobs
 
     def _other_user(self, info: VolumeInfo, record: Volume | None, users: Sequence[Service]) -> str:
         if users:

@@ -5,12 +5,19 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import TypeVar
 
 from pyswarm.common.command_lines import option, quoted_command
+from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.services.colocation import follows_by_name
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Service, Task, Volume, VolumeSpec
 from pyswarm.common.types.volume import TaskVolume
 from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.resources.volume_records.dataset import Dataset
-from pyswarm.manager.resources.volume_records.locations import Location, Namesakes, follows_data, needs_data
+from pyswarm.manager.resources.volume_records.locations import (
+    Location,
+    Namesakes,
+    follows_data,
+    needs_data,
+    stack_of_job,
+)
 from pyswarm.manager.resources.volume_records.managed import as_requested, managed_volumes
 from pyswarm.manager.resources.volume_records.mounts import named_volumes, volume_id
 
@@ -183,7 +190,7 @@ class VolumeIndex:
         its other volumes. The set is empty for the task of any other service.
         """
         service = self._services.get(task.service_id)
-        if service is None or not service.spec.mode.is_job or not self._follows(task):
+        if service is None or not stack_of_job(service) or not self._follows(task):
             return frozenset()
         shared, others = [], []
         for spec in named_volumes(task):
@@ -193,22 +200,44 @@ class VolumeIndex:
                 shared += [volume for volume in of_stack if volume is own] or of_stack
             elif (location := namesakes.locate(task, spec, self._planned.get(spec.name, {}))) is not None:
                 others.append(location)
+            else:
+                shared += self._planned_by_stack(spec, stack_of_job(service))
         return self._nodes_with_all(task, [Location(shared, is_any=True), *others])
+
+    def _planned_by_stack(self, spec: VolumeSpec, stack: str) -> list[Volume]:
+        """Returns stand-ins for the volumes that the stack's services, apart from jobs, are about to claim."""
+        found = []
+        for node_id, slots in self._planned.get(spec.name, {}).items():
+            users = (user.spec for user in map(self._services_by_name.get, slots) if user is not None)
+            if any(user.labels.get(STACK_LABEL) == stack and not user.mode.is_job for user in users):
+                found.append(Volume(id=volume_id(node_id, spec.name), spec=spec, node_id=node_id))
+        return found
+
+    def is_of_stack_job(self, task: Task) -> bool:
+        """Returns whether the task belongs to a job that prefers the volumes of its stack's services."""
+        service = self._services.get(task.service_id)
+        return service is not None and bool(stack_of_job(service)) and bool(task.spec.container_spec.mounts)
 
     def preferred(self, task: Task) -> frozenset[str]:
         """Returns the ids of the nodes to prefer for a task that follows its data, but may get new volumes. They
-        have a volume that the task's slot had under an earlier service, or else a volume that no service uses.
+        have a volume that the task's slot had under an earlier service, or else a volume that only the jobs of its
+        stack use, or else a volume that no service uses.
         """
         if not task.spec.container_spec.mounts or not self._follows(task):
             return frozenset()
-        earlier, unused = [], []
+        service = self._services.get(task.service_id)
+        earlier, of_jobs, unused = [], [], []
         for spec in named_volumes(task):
             namesakes, planned = self._named(spec.name), self._planned.get(spec.name, {})
             earlier += namesakes.of_slots[task.service_name].get(task.slot, [])
+            if service is not None:
+                # One replica of a service goes there, and the others are spread.
+                volumes = namesakes.of_jobs_for(service)
+                of_jobs += [v for v in volumes if task.service_name not in planned.get(v.node_id, ())]
             unused += [volume for node_id, volume in namesakes.spare.items() if node_id not in planned]
         return frozenset(
             v.node_id
-            for v in earlier or unused
+            for v in earlier or of_jobs or unused
             if v.id not in self._lacking_ids or not self._must_wait_for(task, v)
         )
 

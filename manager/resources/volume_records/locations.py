@@ -5,7 +5,8 @@
 3. Elsewhere, a name means a separate volume on each node. A slot without a claim gets the volume that it had under
    an earlier service of the same name, or else a restored volume, or else a volume that no service uses.
 4. Outside projects, a job waits only for a volume that it has used itself, and never for the volume of its stack's
-   services. The scheduler tries the node of that volume first.
+   services. The scheduler tries the node of that volume first. Likewise, a stack's service prefers a volume that
+   only the stack's jobs use, and never waits for that volume.
 5. Global services and services with ``--volume-placement free`` do not follow their data.
 
 ``start_gate.py`` checks each placement with rules of its own.
@@ -151,6 +152,22 @@ class Namesakes:
         for volume in (volume for volume in self._volumes if not volume.replication.newer_node_id):
             users = (user.spec for user in users_of_volume(volume, self._find, self._find_named))
             if any(user.labels.get(STACK_LABEL) == stack and not user.mode.is_job for user in users):
+                found.append(volume)
+        return found
+
+    def of_jobs_for(self, service: Service) -> list[Volume]:
+        """Returns the volumes that only the jobs in the service's stack use. The list is empty for a job, and once
+        another service of the stack uses a volume of this name.
+        """
+        stack = service.spec.labels.get(STACK_LABEL)
+        if not stack or service.spec.mode.is_job:
+            return []
+        found = []
+        for volume in self._volumes:
+            users = list(users_of_volume(volume, self._find, self._find_named))
+            if any(user.spec.labels.get(STACK_LABEL) == stack and not user.spec.mode.is_job for user in users):
+                return []
+            if users and not volume.replication.newer_node_id and all(stack_of_job(u) == stack for u in users):
                 found.append(volume)
         return found
 

@@ -231,8 +231,10 @@ def plan_placements(
     for (is_free, _), lists in kinds.items():
         for tasks in lists:
             with isolate(owner_of(tasks[0])):
-                # Tasks with data go first, so that no task that could run anywhere takes their room.
-                batches.append(((_batch_order(tasks[0], snapshot), is_free), tasks))
+                # Tasks with data go first, so that no task that could run anywhere takes their room. A
+                # stack's jobs follow its services, whose volumes they prefer.
+                is_job = snapshot.volumes.is_of_stack_job(tasks[0])
+                batches.append(((_batch_order(tasks[0], snapshot), is_free, is_job), tasks))
     for _, tasks in sorted(batches, key=lambda batch: batch[0]):
         with isolate(owner_of(tasks[0])):
             yield from _place_alike(tasks, snapshot, now_s)

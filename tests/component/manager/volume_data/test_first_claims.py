@@ -343,3 +343,23 @@ def test_no_service_prefers_the_volume_that_a_job_has_left(user: User) -> None:
     user.create("--constraint node.hostname==h2", "other", "busy")
     user.deploy(db=on("h3"), web={})
     assert user.host_of("shop_web") == "h1"
+
+
+@pytest.mark.parametrize("job", ["backup", "migrate"])
+@pytest.mark.parametrize("db", [{}, on("h3")])
+def test_a_job_and_a_service_of_one_first_deployment_get_one_volume(
+    user: User, job: str, db: dict[str, Any]
+) -> None:
+    user.deploy(**dict(sorted({"db": db, job: JOB}.items())))
+    assert user.host_of(f"shop_{job}") == user.host_of("shop_db")
+
+
+@pytest.mark.parametrize("availability", ["active", "drain"])
+def test_a_service_prefers_the_volume_of_a_job_of_its_stack_and_does_not_wait(
+    user: User, availability: str
+) -> None:
+    user.deploy(seed=JOB | on("h3"))
+    user.run(f"node update --availability {availability} h3")
+    output = user.deploy(seed=JOB | on("h3"), db={})
+    assert len(user.data("shop_db")) == 1
+    assert (user.host_of("shop_db") == "h3") == (f"shop_db.1 {EMPTY}" not in output) == (availability == "active")
