@@ -53,4 +53,12 @@ MUTANTS: tuple[Mutant, ...] = (
         "if True or",
         f"{_TESTS}::test_a_job_runs_on_the_host_of_the_volume_that_its_stack_has_made",
     ),
+    safeguard(
+        "fallback-volume-awaited",
+        "no service waits for a volume that a job has used in place of its stack's",
+        "_is_fallback",
+        "return is_alone and",
+        "return False and",
+        f"{_TESTS}::test_no_service_waits_for_the_volume_on_which_a_job_has_fallen_back",
+    ),
 )
