@@ -87,6 +87,8 @@ async def test_only_an_anonymous_volume_with_a_database_goes_into_the_trash(
         volumes = ImageVolumes(host.engine, SystemClock(), task, {})
         await volumes.remove_container(TaskVolumes(host.engine, host.volumes))
         assert {volume.name for volume in await host.engine.volumes()} - before == {named}
+        parcels = [host.volumes.trash.parcel(entry.id) for entry in await host.volumes.deleted()]
+        assert [parcel and parcel.record.is_left_by_task for parcel in parcels] == [True] * len(rows)
         deleted = await host.deleted()
         for name in deleted:
             await host.undelete(name)
