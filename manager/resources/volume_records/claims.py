@@ -159,6 +159,8 @@ def keep(tx: Transaction, task: Task, node_id: str) -> None:
         else:
             # Agents hide the option size from the engine for each volume that they are told of.
             agent_must_know = bool(task_volume.epoch) and "size" not in spec.options
+            # A restored swarm may not know that the path has got data, which has moved away since.
+            agent_must_know |= task_volume.recorded_at is not None
         if spec.name in managed or volume.settings.size_bytes or agent_must_know:
             for_agent.append(task_volume)
     if for_agent:

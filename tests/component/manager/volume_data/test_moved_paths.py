@@ -1,6 +1,7 @@
 """On a simulated swarm: after a restore of the swarm, no task runs on the old copy of a path that has moved."""
 
 from collections.abc import Iterator
+from datetime import datetime
 from pathlib import Path
 
 import pytest
@@ -14,6 +15,7 @@ from pyswarm.common.ids import new_id
 from pyswarm.common.types import TaskState, Volume, timestamp
 from pyswarm.common.types.copies import MovedAway
 from pyswarm.manager.consensus.state import Transaction, entry
+from pyswarm.manager.resources.volume_records.claims import keep
 
 pytestmark = pytest.mark.slow
 
@@ -80,6 +82,19 @@ def test_a_task_that_was_placed_before_the_backup_does_not_start_on_the_old_copy
     restore(user, swarm_backup)
     assert user.started_on == []
     assert store.view.tasks.find(assigned.id).status.state is TaskState.REJECTED
+
+
+def test_a_task_is_told_of_a_path_that_had_no_data_in_the_backup(user: User) -> None:
+    restore(user, user.world.back_up_swarm())
+    store, record = user.world.store, user.records[DATA]
+    (task,) = store.view.tasks.values()
+
+    def place(tx: Transaction) -> list[datetime | None]:
+        tx.update(replace(record, has_data=False))
+        keep(tx, task, task.node_id)
+        return [volume.recorded_at for volume in tx.view.tasks.find(task.id).volumes]
+
+    assert user.world.run(store.update(place)) == [record.created_at]
 
 
 def test_the_old_copy_is_known_after_a_failover(user: User) -> None:
