@@ -80,6 +80,8 @@ async def test_only_an_anonymous_volume_with_a_database_goes_into_the_trash(
     container = replace(task.spec.container_spec, mounts=mounts, env=env, command=command, args=())
     task = replace(task, service_labels=labels, spec=replace(task.spec, container_spec=container))
     async with trash_host(dockerd, tmp_path) as host:
+        # Earlier tests on the shared engine may have left entries in its trash.
+        await host.volumes.purge([entry.id for entry in await host.volumes.deleted()])
         before = {volume.name for volume in await host.engine.volumes()}
         await host.engine.create(task, [], egress=False)
         await host.engine.start(task.container_name)

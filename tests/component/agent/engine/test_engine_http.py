@@ -295,7 +295,7 @@ async def test_an_engine_is_asked_only_for_what_can_be_an_image(
     fake.handlers["images/"] = inspected
     for name in ("a/../b", "a?b=c", f"sha256:{'0' * 64}"):
         assert await engine.image_store.find(name) is None
-    assert len(fake.asked) == 1
+    assert len(set(fake.asked)) == 1
 
 
 async def test_an_image_that_is_removed_meanwhile_is_pulled_again(

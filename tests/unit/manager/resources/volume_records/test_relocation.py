@@ -9,7 +9,7 @@ from support.store import local_store
 from support.virtual_clock import VirtualClock
 
 from pyswarm.common.types import Node, Volume, VolumeClaim, VolumeSpec
-from pyswarm.common.types.copies import Predecessor, Provenance, SetAside
+from pyswarm.common.types.copies import MovedAway, Predecessor, Provenance, SetAside
 from pyswarm.common.types.large_data import PendingLargeData
 from pyswarm.common.types.replication import Replication
 from pyswarm.common.types.volume import (
@@ -35,6 +35,8 @@ OF_THE_NODE = {
     "mount_point": "/srv",
     "inner_disks": ("/srv/photos",),
     "absent_inner_disk": "/srv/photos",
+    "moved_away": MovedAway(hostname="h2"),
+    "first_recorded_at": datetime(2025, 1, 1, tzinfo=UTC),
 }
 #: They travel with the data, but do not hold for other data that is adopted.
 OF_THE_FILES = {
