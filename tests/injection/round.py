@@ -36,6 +36,8 @@ HOSTS = 3
 _QUIET_S = 15.0
 #: The loops that start at their first use, so that a manager lacks them after a restart.
 _LOOPS_ON_DEMAND = frozenset({"engine-sockets.accept"})
+#: The loops of single tasks. The faults may leave a host without tasks.
+_LOOPS_OF_TASKS = frozenset({"agent.task", "agent.exit-watch"})
 _MOST_WARNINGS = 30
 #: A round of this length meets each kind of fault, except for those whose calls are rare.
 _ALL_KINDS_WITHIN_S = 120.0
@@ -166,13 +168,13 @@ def _lasting_loops(swarm: InjectedSwarm) -> Loops:
 
 def dead_loops(before: Loops, after: Loops) -> list[str]:
     """Returns the loops that no longer run. A loop that ran on all hosts must run on all hosts again. Any other
-    loop, such as the leader's, must run on some host.
+    loop, such as the leader's or a task's, must run on some host.
     """
     dead = []
     for process in {name for _, name in before}:
         had = {host: loops for (host, name), loops in before.items() if name == process}
         has = {host: after.get((host, process), frozenset()) for host in had}
-        everywhere = frozenset.intersection(*had.values())
+        everywhere = frozenset.intersection(*had.values()) - _LOOPS_OF_TASKS
         dead += [f"{loop} on {host}" for host in had for loop in everywhere - has[host]]
         dead += frozenset.union(*had.values()) - everywhere - frozenset.union(*has.values())
     return dead

@@ -70,6 +70,7 @@ def test_a_loop_may_move_with_the_leader_but_not_end() -> None:
     assert dead_loops(before, loops("status", "status scheduler")) == []
     assert dead_loops(before, loops("status scheduler", "")) == ["status on h2"]
     assert dead_loops(before, loops("status", "status")) == ["scheduler"]
+    assert dead_loops(loops("agent.task", "agent.task"), loops("", "agent.task")) == []
 
 
 def test_only_a_start_and_the_raft_log_may_end_a_child() -> None:
