@@ -94,7 +94,7 @@ DIFFERENCES: dict[str, Difference] = {
     "unhealthy": Difference(
         "A service has a `healthcheck`. `up --move-in` also prints this notice if only the image has a health "
         "check",
-        "gets connections only while it is healthy, and is replaced when it turns unhealthy",
+        "gets outside traffic only while it is healthy, and is replaced when it turns unhealthy",
         affects=has_health_check,
     ),
     "awaited-job": Difference(
@@ -108,14 +108,8 @@ DIFFERENCES: dict[str, Difference] = {
     "started-dependency": Difference(
         "A service depends on SERVICE with the default condition, `service_started`, and SERVICE has a "
         "`healthcheck`",
-        "waits up to {seconds} s for {service} to be healthy, as only then can it connect to {service}",
+        "waits up to {seconds} s for {service} to be healthy",
         "condition: service_healthy waits for as long as that takes",
-    ),
-    "started-dependency-name": Difference(
-        "A service depends on SERVICE with `service_started`, and SERVICE has a `healthcheck` and "
-        "`endpoint_mode: dnsrr`",
-        "cannot resolve the name {service} until {service} is healthy",
-        "with endpoint_mode: vip, the name resolves from the start",
     ),
     "started-sidecar-owner": Difference(
         "A service has `network_mode: service:OWNER` without `condition: service_healthy`, and the service OWNER "

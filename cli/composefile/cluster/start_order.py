@@ -25,8 +25,6 @@ def declare_waits(name: str, dependencies: Config, owner: str, services: Config,
                 notices.declare("started-sidecar-owner", name, owner=owner, seconds=seconds)
             continue
         notices.declare("started-dependency", name, service=other, seconds=seconds)
-        if services[other].get("deploy", {}).get("endpoint_mode", "").lower() == "dnsrr":
-            notices.declare("started-dependency-name", name, service=other)
 
 
 def _wait_s(service: Config) -> float:

@@ -18,7 +18,7 @@ WITHOUT_VIP = {**CHECKED, "deploy": {"endpoint_mode": "dnsrr"}}
         (CHECKED, "service_started", "", ["started-dependency"]),
         (CHECKED, "service_started", "db", ["started-sidecar-owner"]),
         ({**CHECKED, "cap_add": ["NET_ADMIN"]}, "service_started", "db", ["checked-sidecar-owner"]),
-        (WITHOUT_VIP, "service_started", "", ["started-dependency", "started-dependency-name"]),
+        (WITHOUT_VIP, "service_started", "", ["started-dependency"]),
     ],
 )
 def test_only_a_wait_for_more_than_the_file_asks_is_declared(
