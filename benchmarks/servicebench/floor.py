@@ -4,7 +4,7 @@ API.
 
 import http.client
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor  # noqa: TID251 - the process ends after one command
 from typing import Any
 
 from lab import api

@@ -13,7 +13,7 @@ import struct
 import sys
 import time
 from collections.abc import Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor  # noqa: TID251 - the process ends after one command
 from contextlib import ExitStack, suppress
 
 #: The first bytes of a UDP probe. Neither VXLAN nor WireGuard takes a packet that begins like this for one of its

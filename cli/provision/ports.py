@@ -6,7 +6,7 @@ import secrets
 import shlex
 import threading
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor  # noqa: TID251 - the process ends after one command
 from contextlib import contextmanager
 from importlib import resources
 from typing import TYPE_CHECKING, TypeVar

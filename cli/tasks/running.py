@@ -105,7 +105,7 @@ def ask_each(
             return exc
 
     # Imported here, as other commands start faster without it.
-    from concurrent.futures import ThreadPoolExecutor
+    from concurrent.futures import ThreadPoolExecutor  # noqa: TID251 - the process ends after one command
 
     with ThreadPoolExecutor(min(len(tasks), client.host.transport.max_parallel) or 1) as pool:
         for task, answer in zip(tasks, pool.map(ask_one, tasks), strict=True):

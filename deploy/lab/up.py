@@ -4,7 +4,7 @@ import shutil
 import sys
 import time
 from collections.abc import Container, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor  # noqa: TID251 - the process ends after one command
 from pathlib import Path
 
 from . import daemon, disk, engine, image, mounts, network, programs, state

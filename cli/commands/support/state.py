@@ -1,7 +1,7 @@
 """Collects the swarm's state from a daemon for ``pyswarm support``, and tolerates requests that fail."""
 
 from collections.abc import Callable, Iterable, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor  # noqa: TID251 - the process ends after one command
 from contextlib import closing
 from typing import Any, NamedTuple, TypeVar
 

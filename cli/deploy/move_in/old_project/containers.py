@@ -1,7 +1,7 @@
 """Stops the containers of Docker Compose, makes them run again, or removes them. Each step may be repeated."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor  # noqa: TID251 - the process ends after one command
 from contextlib import closing, contextmanager, suppress
 from graphlib import CycleError, TopologicalSorter
 from http import HTTPStatus
