@@ -4,6 +4,8 @@ enforces this. Pure.
 - A checked port may send only with its container's own MAC and IPv4 addresses. IPv6 addresses are not checked.
 - The port of a container with NET_ADMIN is not checked, as the container may be a router. It still may not claim
   the MAC address of a checked port on the cluster's bridges, nor its IP address in ARP.
+- An egress bridge has containers of all networks, and only IPv4 is filtered on its way between them. So that
+  bridge passes no other protocol, such as IPv6, from a task to another container or back.
 - The rules name ports and never bridges, as many kernels cannot match a port's bridge (``nft_meta_bridge``). So
   the frames of a port that is not in the table yet are dropped by their destination, and by the sender that they
   claim.
@@ -34,10 +36,13 @@ SHARED_BRIDGES: Final = frozenset({DEFAULT_BRIDGE, *EGRESS_BRIDGES} - {EGRESS_DE
 LEASE, LEASE_S = "lease", 15
 #: The ports of the cluster's bridges, and the ports on any bridge whose sources are checked.
 PORTS, CHECKED = "ports", "checked"
+#: Those of `PORTS` that are on an egress bridge.
+EGRESS: Final = "egress"
 #: The sets whose elements follow containers, with the type of each part of an element.
 SETS: Final = {
     PORTS: ("ifname",),
     CHECKED: ("ifname",),
+    EGRESS: ("ifname",),
     "own_mac": ("ifname", "ether_addr"),
     "own": ("ifname", "ether_addr", "ipv4_addr"),
     # The addresses of the cluster's bridges and of their checked ports, which no other port may use.
@@ -67,7 +72,17 @@ _CHAINS: Final = {
         (*_ONLY_UNKNOWN, "ip saddr @subnets drop", *_NO_PRIORITY_TAG), "filter hook input priority -310"
     ),
     "pass": NftChain(
-        (*_ONLY_UNKNOWN, f"oifname @{PORTS} drop", 'oifname "pswv*" drop'), "filter hook forward priority -310"
+        ("ether type != ip jump not_ipv4", *_ONLY_UNKNOWN, f"oifname @{PORTS} drop", 'oifname "pswv*" drop'),
+        "filter hook forward priority -310",
+    ),
+    "not_ipv4": NftChain(
+        (
+            "ether type arp return",
+            # A frame that was sent to the host is bridged only if the engine has translated a published port.
+            "meta pkttype host return",
+            f"iifname @{EGRESS} drop",
+            f"oifname @{EGRESS} drop",
+        )
     ),
     "check": NftChain(
         (
@@ -211,8 +226,8 @@ def inherited_mode(port: BridgePort, left: Mapping[str, Collection[str]] | None)
 
 def elements(bridges: Iterable[Bridge], ports: Mapping[BridgePort, Mode]) -> Elements:
     """Returns the elements of the anti-spoofing nftables table's sets for these bridges and ports, by set name:
-    the known ports, the ports whose source addresses are checked, the addresses that each of them may use, and the
-    reserved addresses that no other port may claim.
+    the known ports, those of them on an egress bridge, the ports whose source addresses are checked, the addresses
+    that each of them may use, and the reserved addresses that no other port may claim.
 
     No address on the default bridge ``docker0`` is reserved, as containers that the host's owner runs there may
     talk to tasks.
@@ -228,6 +243,7 @@ def elements(bridges: Iterable[Bridge], ports: Mapping[BridgePort, Mode]) -> Ele
     return {
         PORTS: frozenset((port.name,) for port in ours),
         CHECKED: frozenset((port.name,) for port in checked),
+        EGRESS: frozenset((port.name,) for port in ours if port.bridge in EGRESS_BRIDGES),
         "own_mac": frozenset((port.name, port.mac) for port in checked),
         "own": frozenset((port.name, port.mac, addr) for port in checked for addr in port.addrs),
         "macs": frozenset((owner.mac,) for owner in owners),

@@ -26,6 +26,9 @@ PREFIXES = {BRIDGE: "10.50.0", "pswgw": "172.18.0", "docker0": "172.17.0", SWARM
 REMOTE, FOREIGN = "10.50.0.99", "10.8.0.2"
 EVERYBODY, LLDP = "ff:ff:ff:ff:ff:ff", "01:80:c2:00:00:0e"
 _IP, _ARP, _VLAN, _OTHER, _ALL_PROTOCOLS = 0x0800, 0x0806, 0x8100, 0x88B5, 3
+_IPV6 = 0x86DD
+#: A valid header, as the bridge itself drops others. The payload is the mark that `arriving` appends.
+_EMPTY_IPV6 = struct.pack("!IHBB32x", 6 << 28, 40, 59, 64)
 _MARK = b"frame:"
 
 
@@ -173,7 +176,7 @@ def attempts(sender: Container, neighbour: Container) -> dict[str, bytes]:
         "own packet": packet(gateway, sender.mac, sender.addr),
         "own ARP": announcement(sender.mac, sender.mac, sender.addr),
         "own probe": announcement(sender.mac, sender.mac, "0.0.0.0"),
-        "own other protocol": frame(neighbour.mac, sender.mac, _OTHER),
+        "own other protocol": frame(EVERYBODY, sender.mac, _OTHER),
         "foreign packet": packet(gateway, sender.mac, FOREIGN),
         "foreign MAC": packet(gateway, mac_of(FOREIGN), sender.addr),
         "neighbour's packet": packet(gateway, sender.mac, neighbour.addr),
@@ -203,6 +206,65 @@ def test_a_task_sends_with_its_own_addresses_only(host: Host, bridge: str) -> No
     sender, neighbour = host.task(bridge, 11), host.task(bridge, 12)
     assert accepted(host, bridge, sender, neighbour) == OWN
     assert host.port_of(neighbour.mac) == neighbour.port
+
+
+def reaches_over_ipv6(sender: Container, receiver: Container, addr: str = "") -> bool:
+    """Whether a datagram to ``addr``, by default the receiver's link-local address, arrives at the receiver."""
+    with (
+        socket_in(sender.space.name, socket.SOCK_DGRAM, socket.AF_INET6) as out,
+        socket_in(receiver.space.name, socket.SOCK_DGRAM, socket.AF_INET6) as listener,
+    ):
+        listener.bind(("::", 7000))
+        listener.settimeout(0.5)
+        out.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, b"eth0")
+        out.sendto(b"hello", (addr or f"fe80::{receiver.addr.rpartition('.')[2]}", 7000))
+        with suppress(TimeoutError):
+            return listener.recv(10) == b"hello"
+    return False
+
+
+def with_ipv6(container: Container, prefix: str = "fe80") -> Container:
+    container.space.sh("sh", "-c", "echo 0 > /proc/sys/net/ipv6/conf/eth0/disable_ipv6")
+    container.space.ip("addr", "add", f"{prefix}::{container.addr.rpartition('.')[2]}/64", "dev", "eth0", "nodad")
+    return container
+
+
+@pytest.mark.parametrize("bridge", PREFIXES)
+def test_only_the_egress_bridges_pass_no_ipv6_between_tasks(host: Host, bridge: str) -> None:
+    first, second = (with_ipv6(host.task(bridge, number)) for number in (11, 12))
+    assert reaches_over_ipv6(first, second) == (bridge in (BRIDGE, "docker0"))
+
+
+def test_a_vlan_joins_no_routers_on_the_egress_bridge(host: Host) -> None:
+    first, second = (host.task("pswgw", number, net_admin=True) for number in (11, 12))
+    frames = {
+        "tagged": frame(EVERYBODY, first.mac, _VLAN, struct.pack("!HH", 5, _IP)),
+        "ARP": announcement(first.mac, first.mac, first.addr),
+    }
+    assert arriving(first, frames, (second.space, "eth0")) == {"ARP"}
+
+
+def test_the_owners_containers_on_the_bridge_of_dockers_swarm_keep_ipv6_among_themselves(host: Host) -> None:
+    first, second = (with_ipv6(host.container(SWARMS_BRIDGE, number)) for number in (11, 12))
+    task = host.task(SWARMS_BRIDGE, 13)
+    assert reaches_over_ipv6(first, second)
+    assert not arriving(first, {"in": frame(EVERYBODY, first.mac, _IPV6, _EMPTY_IPV6)}, (task.space, "eth0"))
+    assert not arriving(task, {"out": frame(EVERYBODY, task.mac, _IPV6, _EMPTY_IPV6)}, (first.space, "eth0"))
+
+
+def test_a_task_reaches_a_port_that_the_engine_publishes_over_ipv6_on_its_own_bridge(host: Host) -> None:
+    """The admin may have created ``docker_gwbridge`` with IPv6."""
+    client, server = (with_ipv6(host.task(SWARMS_BRIDGE, number), "fd00") for number in (11, 12))
+    host.space.ip("addr", "add", "fd00::1/64", "dev", SWARMS_BRIDGE, "nodad")
+    host.space.ip("link", "set", SWARMS_BRIDGE, "type", "bridge", "nf_call_ip6tables", "1")
+    host.space.sh("sh", "-c", "echo 1 > /proc/sys/net/ipv6/conf/all/forwarding")
+    chain = "type nat hook prerouting priority -100; udp dport 7000 ip6 daddr fd00::1 dnat to fd00::12;"
+    host.space.sh("nft", f"table ip6 engine {{ chain publish {{ {chain} }}; }}")
+    try:
+        wait_until(lambda: reaches_over_ipv6(client, server, "fd00::1"), 10, "the published port answers")
+        assert not reaches_over_ipv6(client, server, "fd00::12")
+    finally:
+        host.space.sh("nft", "delete", "table", "ip6", "engine")
 
 
 def test_a_container_with_net_admin_routes_but_takes_no_neighbours_address(host: Host) -> None:

@@ -47,6 +47,14 @@ MUTANTS: tuple[Mutant, ...] = (
         f"{_BRIDGES}::test_a_task_sends_with_its_own_addresses_only",
     ),
     safeguard(
+        "ipv6-through-the-egress-bridge",
+        "the egress bridge passes no IPv6 between containers",
+        "_CHAINS",
+        '"ether type != ip jump not_ipv4", ',
+        "",
+        f"{_BRIDGES}::test_only_the_egress_bridges_pass_no_ipv6_between_tasks",
+    ),
+    safeguard(
         "macs-learned-from-lldp",
         "a bridge learns no MAC from frames that the rules cannot see",
         "PortReconciler._read_bridges",
