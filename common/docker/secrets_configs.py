@@ -7,11 +7,16 @@ import msgspec
 
 from pyswarm.common.docker.file_limits import MAX_NAME_BYTES, MAX_PATH_BYTES, SECRETS_FOLDER
 from pyswarm.common.text import has_control_characters
-from pyswarm.common.types import Config, ContainerSpec, FileTarget, Secret
+from pyswarm.common.types import Config, ConfigSpec, ContainerSpec, FileTarget, Secret, SecretSpec
 
 FileKind = Literal["secret", "config"]
 #: Kind and id of a secret or config.
 FileKey = tuple[FileKind, str]
+
+
+def kind_of_file(spec: SecretSpec | ConfigSpec) -> FileKind:
+    """Returns whether the spec is that of a secret or of a config."""
+    return "secret" if isinstance(spec, SecretSpec) else "config"
 
 
 def key_of(obj: Secret | Config) -> FileKey:

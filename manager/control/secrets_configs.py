@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from pyswarm.common.compatibility import features
 from pyswarm.common.docker.labels import DOMAIN_SECRET_LABELS, STACK_LABEL
 from pyswarm.common.docker.secret_versions import file_of, split_name, version_id, versioned
-from pyswarm.common.docker.secrets_configs import FileKind, file_keys, key_of
+from pyswarm.common.docker.secrets_configs import FileKind, file_keys, key_of, kind_of_file
 from pyswarm.common.domains.labels import labels_of, names_of
 from pyswarm.common.errors import AlreadyExists, InUse, InvalidArgument, NotFound, UpdateOutOfSequence
 from pyswarm.common.ids import new_id
@@ -228,7 +228,7 @@ class FileControl:
 
     async def create(self, spec: SecretSpec | ConfigSpec) -> Secret | Config:
         """Stores a new secret or config; its name must be free."""
-        kind: FileKind = "secret" if isinstance(spec, SecretSpec) else "config"
+        kind = kind_of_file(spec)
         file_id = new_id()
         new = await self._store.update(lambda tx: add_file(tx, spec, file_id), reason=f"{kind} create")
         return file_object(self._store.view, kind, file_id) or new

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.labels import MOVED_IN_LABEL, PROJECT_LABEL
+from pyswarm.common.docker.secrets_configs import kind_of_file
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
@@ -30,7 +31,7 @@ from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.control.services import (
     outlasting_removed_containers,
 )
-from pyswarm.manager.control.stack_trial import TrialDeployment, kind_of_file
+from pyswarm.manager.control.stack_trial import TrialDeployment
 from pyswarm.manager.control.stack_uploads import StackUploads
 from pyswarm.manager.control.validate import specs
 from pyswarm.manager.control.validate.thread import first_failure

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.compatibility import features
 from pyswarm.common.docker.labels import STACK_LABEL
-from pyswarm.common.docker.secrets_configs import FileKey, FileKind
+from pyswarm.common.docker.secrets_configs import FileKey, kind_of_file
 from pyswarm.common.domains.labels import read_spec
 from pyswarm.common.ids import new_id
 from pyswarm.common.security.origin import ORIGIN
@@ -49,10 +49,6 @@ from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.settings import check_mounts
 from pyswarm.manager.resources.zones.secrets import require_no_zone_secret
 from pyswarm.manager.volume_data.synchronous.refusals import check_service
-
-
-def kind_of_file(spec: SecretSpec | ConfigSpec) -> FileKind:
-    return "secret" if isinstance(spec, SecretSpec) else "config"
 
 
 class TrialDeployment:

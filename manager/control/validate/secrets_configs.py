@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.docker.file_limits import MAX_OWNER, max_bytes, wrong_size
 from pyswarm.common.docker.object_names import check_file_name
-from pyswarm.common.docker.secrets_configs import FileKind, FileUse, file_uses
+from pyswarm.common.docker.secrets_configs import FileUse, file_uses, kind_of_file
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import ConfigSpec, ContainerSpec, Driver, SecretSpec
@@ -23,7 +23,7 @@ def check_file_spec(spec: SecretSpec | ConfigSpec) -> None:
     """Raises InvalidArgument if a secret or config has an invalid name, labels, template driver or size. No error
     text contains any of the payload.
     """
-    kind: FileKind = "secret" if isinstance(spec, SecretSpec) else "config"
+    kind = kind_of_file(spec)
     if not spec.name:
         raise InvalidArgument("name must be provided")
     check_file_name(spec.name)
