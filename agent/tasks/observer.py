@@ -119,10 +119,13 @@ class ContainerObserver:
         if observed.unhealthy:
             return observed
         if observed.state is TaskState.STARTING:
-            return transitions.awaiting_health(observed, container) if self._task.may_start_slowly else observed
+            explains_wait = self._task.may_start_slowly and not container.paused
+            return transitions.awaiting_health(observed, container) if explains_wait else observed
         readiness = self._watches.ports
         ports = readiness.awaited(container)
         if ports and (missing := await readiness.missing(container.pid, ports)):
+            if container.paused:
+                return transitions.with_pause(self._status, self._driver.now(), paused=True)
             port, is_overdue = await describe_closed(container.pid, missing), readiness.has_timed_out
             return transitions.awaiting_port(self._status, port, container, is_overdue=is_overdue)
         await self._watches.listening.examine(container.pid)

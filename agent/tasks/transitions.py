@@ -208,15 +208,18 @@ def _note_of(status: TaskStatus) -> str:
     return NOTE + note if note else ""
 
 
-def _with_pause(status: TaskStatus, now: datetime, *, paused: bool) -> TaskStatus:
-    """Returns the status of a running task with its message and error updated to say whether its container is
-    paused. The status of a task in any other state is unchanged.
+def with_pause(status: TaskStatus, now: datetime, *, paused: bool) -> TaskStatus:
+    """Returns the status of a starting or running task with its message and error updated to say whether its
+    container is paused. The status of a task in any other state is unchanged.
     """
-    if status.state is not TaskState.RUNNING or status.is_paused == paused:
+    if (
+        status.state not in (TaskState.STARTING, TaskState.RUNNING)
+        or (TaskCause.PAUSED in status.causes) == paused
+    ):
         return status
     status = msgspec.structs.replace(status, timestamp=now)
     if not paused:
-        return status.with_message(_MESSAGES[TaskState.RUNNING] + _note_of(status)).with_error("")
+        return status.with_message(_MESSAGES[status.state] + _note_of(status)).with_error("")
     # Docker's client lists a task's error, but not its message.
     return status.with_message(f"paused{_note_of(status)}", TaskCause.PAUSED).with_error("the container is paused")
 
@@ -295,7 +298,7 @@ def failed(
     state = TaskState.FAILED if status.state.rank >= TaskState.STARTING.rank else TaskState.REJECTED
     message, cause = caused(detail)
     status = (
-        status.with_message(message, *filter(None, [cause])) if message else _with_pause(status, now, paused=False)
+        status.with_message(message, *filter(None, [cause])) if message else with_pause(status, now, paused=False)
     )
     return msgspec.structs.replace(status.with_error(error, *causes), timestamp=now, state=state, port_status=())
 
@@ -336,7 +339,7 @@ def observed(status: TaskStatus, container: ContainerInfo | None, name: str, now
         elif status.state is TaskState.STARTING:
             # The PID tells clients that they can run commands in the container.
             status = msgspec.structs.replace(status, container_status=_container_status(container))
-        status = _with_pause(status, now, paused=container.paused)
+        status = with_pause(status, now, paused=container.paused)
         if container.health == UNHEALTHY and status.state is TaskState.RUNNING and not status.unhealthy:
             return msgspec.structs.replace(status, timestamp=now, unhealthy=True)
         return status
@@ -360,7 +363,7 @@ def exited(status: TaskStatus, now: datetime) -> TaskStatus:
     if status.unhealthy or status.state is not TaskState.RUNNING:
         return status
     error = "its process has ended, and the engine has not said why yet"
-    status = _with_pause(status, now, paused=False).with_error(error, TaskCause.EXIT_UNREPORTED)
+    status = with_pause(status, now, paused=False).with_error(error, TaskCause.EXIT_UNREPORTED)
     return msgspec.structs.replace(status, timestamp=now, unhealthy=True)
 
 

@@ -69,6 +69,7 @@ import of_sizes
 import of_standbys
 import of_start_gate
 import of_start_waits
+import of_starting_peers
 import of_status
 import of_store
 import of_stray_keys
@@ -100,6 +101,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_routed.MUTANTS,
     *of_proxy_path.MUTANTS,
     *of_ports.MUTANTS,
+    *of_starting_peers.MUTANTS,
     *of_wireguard.MUTANTS,
     *of_zones.MUTANTS,
     *of_certificates.MUTANTS,

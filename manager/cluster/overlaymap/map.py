@@ -23,7 +23,6 @@ from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from typing import Any, TypeVar
 
 from pyswarm.common.docker.labels import STACK_LABEL
-from pyswarm.common.services.starting_peers import is_open_to_peers
 from pyswarm.common.types import Cluster, Domain, Network, Node, Service, Task, TaskState, Volume
 from pyswarm.common.types.failures import FailedObject
 from pyswarm.manager.access.users.isolation import isolated_stacks
@@ -39,6 +38,7 @@ from pyswarm.manager.cluster.overlaymap.entries import (
     service_entry,
 )
 from pyswarm.manager.cluster.overlaymap.shared_addresses import is_outranked, sharers_of
+from pyswarm.manager.cluster.overlaymap.starting_peers import is_open_to_peers
 from pyswarm.manager.consensus.state import Event, Store, View
 from pyswarm.manager.consensus.state.isolation import owner_of
 from pyswarm.manager.consensus.state.tables import Table
@@ -352,7 +352,7 @@ class OverlayMap:
             known = (state.endpoints.get((attached.network_id, task.id)) for attached in task.networks)
             is_spared |= not any(endpoint is not None and endpoint.ready for endpoint in known)
         stored = view.services.get(task.service_id)
-        is_open = stored is not None and not is_spared and is_open_to_peers(task, stored)
+        is_open = stored is not None and not is_spared and is_open_to_peers(task, stored, node)
         return endpoints_of(task, node, state.networks, service, self._isolated, is_spared, is_open)
 
     def _served_elsewhere(self, service_id: str) -> set[Hashable]:

@@ -9,6 +9,7 @@ from support.agents import a_task, until
 from support.fake_engine import FakeEngine
 from support.worker_bench import NODE, S, WorkerBench, bench
 
+from pyswarm.common.causes import TaskCause
 from pyswarm.common.services.start_times import SLOW_START_S
 
 TASK = replace(a_task(NODE), may_start_slowly=True)
@@ -49,3 +50,14 @@ async def test_a_task_that_is_never_healthy_fails_in_the_end(node: WorkerBench) 
     await node.worker.audit()
     await node.reaches(TASK, S.FAILED)
     assert 'unhealthy container: the health check printed "busy"' in node.worker.statuses[TASK.id].err
+
+
+async def test_the_pause_of_a_starting_task_is_reported_until_it_ends(
+    node: WorkerBench, engine: FakeEngine
+) -> None:
+    engine.pause(TASK.container_name)
+    await until(lambda: TaskCause.PAUSED in node.worker.statuses[TASK.id].causes, "the pause is reported")
+    assert node.worker.statuses[TASK.id].state is S.STARTING
+    engine.pause(TASK.container_name, paused=False)
+    await until(lambda: TaskCause.AWAITS_HEALTH in node.worker.statuses[TASK.id].causes, "the task waits again")
+    assert TaskCause.PAUSED not in node.worker.statuses[TASK.id].causes
