@@ -152,6 +152,7 @@ _DOMAIN = {
     "ls": LazyCommand("commands.domain", "ls", "List domains and their certificates", "list"),
     "release": LazyCommand("commands.domain", "release", "Open protected paths that have lost their service"),
     "renew": LazyCommand("commands.domain", "renew", "Renew the certificate of one or more domains now"),
+    "revoke": LazyCommand("commands.domain", "revoke", "Replace and revoke the certificates of domains"),
     "zone": LazyCommand("commands.zone", "zone", "Manage the DNS zones of domains"),
 }
 _IMAGE = {

@@ -8,10 +8,13 @@ from typing import Any
 import click
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.polling import poll_until
 from pyswarm.cli.parsing.base import command, may_be_stale, pass_client
+from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import Row, each, emit, list_rows, warn
 from pyswarm.cli.shared.units import ago, human_duration, parse_time
 
+_POLL_INTERVAL_S = 0.5
 _COLUMNS = {
     "Name": "NAME",
     "Service": "SERVICE",
@@ -72,6 +75,29 @@ def renew(client: Client, names: tuple[str, ...]) -> None:
     """Get a new certificate now, or retry after a failure. 'domain ls' shows the result. CAs limit how often a
     name can be renewed."""
     each(names, lambda name: warn(client.post("/pyswarm/domains/renew", name=name)))
+
+
+@command("revoke", "pyswarm domain revoke shop.example.org")
+@click.argument("names", metavar="NAME [NAME...]", nargs=-1, required=True)
+@pass_client
+def revoke(client: Client, names: tuple[str, ...]) -> None:
+    """Replace a certificate whose key was stolen, and revoke it at its ACME CA.
+
+    The swarm orders a new certificate, waits until the hosts serve it, and then revokes the name's earlier
+    certificates. If a step fails, the command fails, and the swarm keeps trying.
+    """
+
+    def revoke_one(name: str) -> None:
+        client.post("/pyswarm/domains/revoke", name=name)
+        state = poll_until(
+            lambda: client.get("/pyswarm/domains/revoke", name=name),
+            lambda state: not state["Pending"] or state["Obstacle"],
+            _POLL_INTERVAL_S,
+        )
+        if state["Pending"]:
+            raise CliError(f"{name}: {state['Obstacle']}. The swarm keeps trying.")
+
+    each(names, revoke_one)
 
 
 @command("release", "pyswarm domain release shop.example.org/admin")

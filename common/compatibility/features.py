@@ -188,3 +188,5 @@ CAUSES: Final = 9
 MOVED_PATHS: Final = 9
 #: Tasks report each port on which they listen, and their successors have to open these ports.
 INHERITED_PORTS: Final = 9
+#: The swarm keeps the replaced certificates of domains, and revokes them at their ACME CA on request.
+REVOCATIONS: Final = 9

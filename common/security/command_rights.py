@@ -22,6 +22,7 @@ ROLES = {
                 "backup recover",
                 "backup store add",
                 "backup store rm",
+                "domain revoke",
                 "domain zone add",
                 "domain zone rm",
             ),

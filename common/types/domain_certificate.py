@@ -61,9 +61,9 @@ class AcmeOrder(Object, frozen=True):
 
 
 class AcmeStep(enum.Enum):
-    """A step in getting a certificate from an ACME CA."""
+    """A step in getting a certificate from an ACME CA, or in revoking one."""
 
-    #: The leader tries the challenge itself, before it asks the CA.
+    #: The leader tests the hosts' proxies, before it asks the CA.
     PROXY = "proxy"
     DIRECTORY = "directory"
     ACCOUNT = "account"
@@ -71,10 +71,12 @@ class AcmeStep(enum.Enum):
     VALIDATION = "validation"
     FINALIZATION = "finalization"
     DOWNLOAD = "download"
+    #: Only in the failure of a ``RevocableCertificate``.
+    REVOCATION = "revocation"
 
 
 class AcmeFailure(Object, frozen=True):
-    """Why the last attempt to get a certificate failed, and when the next one is made."""
+    """Why the last attempt to get or to revoke a certificate failed, and when the next one is made."""
 
     step: AcmeStep = AcmeStep.ORDER
     #: The CA's type of error (RFC 8555, 6.7), such as ``dns`` or ``rateLimited``, or the leader's own; or empty.
@@ -94,6 +96,15 @@ class AcmeFailure(Object, frozen=True):
     refusals: int = 0
     #: A digest of the ACME settings of the attempt. With other settings the failure is forgotten.
     settings_digest: str = ""
+
+
+class RevocableCertificate(Object, frozen=True):
+    """A certificate from an ACME CA that was replaced or is to be revoked. Its key signs the revocation."""
+
+    certificate: CertifiedKey = CertifiedKey()
+    #: Whether a user has asked to revoke the certificate.
+    is_requested: bool = False
+    failure: AcmeFailure | None = None
 
 
 class SecretError(Object, frozen=True):
@@ -126,6 +137,8 @@ class DomainCertificate(Object, frozen=True):
     own: CertifiedKey | None = None
     #: Why a version of that secret cannot be used.
     own_error: SecretError | None = None
+    #: Each entry stays until its certificate is revoked or has expired.
+    revocable: Annotated[tuple[RevocableCertificate, ...], Since(9)] = ()
 
     @property
     def served(self) -> CertifiedKey | None:

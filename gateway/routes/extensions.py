@@ -92,6 +92,20 @@ async def renew_domain(request: web.Request) -> web.Response:
     return json_response({"Warnings": list(reply.warnings)})
 
 
+async def revoke_domain(request: web.Request) -> web.Response:
+    """Requests the revocation of a domain's certificates at their ACME CA, and does not wait for it."""
+    control = await request.app[BACKEND].control()
+    await control.call(calls.REVOKE_DOMAIN, pb.RevocationRequest(name=request.query.get("name", "")))
+    return web.Response(status=204)
+
+
+async def domain_revocation(request: web.Request) -> web.Response:
+    """Returns how many certificates of a domain are yet to be revoked, and what holds that up."""
+    control = await request.app[BACKEND].control()
+    reply = await control.call(calls.GET_REVOCATION, pb.RevocationRequest(name=request.query.get("name", "")))
+    return json_response({"Pending": reply.pending, "Obstacle": reply.obstacle})
+
+
 async def release_domain(request: web.Request) -> web.Response:
     """Releases a closed URL path of a domain. A path is closed if it was protected, for example by a login, and
     its service no longer serves it. The HTTPS proxy answers 403 there while the path is closed.
@@ -112,5 +126,7 @@ ROUTES = (
     Route("GET", "/pyswarm/domains", list_domains, "viewer"),
     Route("GET", "/pyswarm/domains/ca", domains_ca, "viewer"),
     Route("POST", "/pyswarm/domains/renew", renew_domain, "operator"),
+    Route("POST", "/pyswarm/domains/revoke", revoke_domain),
+    Route("GET", "/pyswarm/domains/revoke", domain_revocation),
     Route("POST", "/pyswarm/domains/release", release_domain, "operator"),
 )

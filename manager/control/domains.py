@@ -1,11 +1,15 @@
-"""Shows the state of domains and the swarm's CA for domains, renews certificates, and releases closed paths.
+"""Shows the state of domains and the swarm's CA for domains, renews and revokes certificates, and releases
+closed paths.
 
 A closed path is a URL path that was protected, for example by a login, and has lost its service. The swarm's proxy
 answers 403 there.
 """
 
+from functools import partial
+
 from msgspec.structs import replace
 
+from pyswarm.common.compatibility import features
 from pyswarm.common.domains.labels import names_of, parse_domain, parse_name
 from pyswarm.common.errors import FailedPrecondition, NotFound, PyswarmError
 from pyswarm.common.runtime.clock import Clock
@@ -22,14 +26,16 @@ from pyswarm.manager.control.reads import wait_until_readable
 from pyswarm.manager.control.replies import list_reply
 from pyswarm.manager.monitoring.status.domain_observer import DomainObserver
 from pyswarm.manager.nodes.queries import QueryBroker
-from pyswarm.manager.resources.domains import local_ca
+from pyswarm.manager.resources.domains import local_ca, revocation
 from pyswarm.manager.resources.domains.availability import Availability, still_valid
 from pyswarm.manager.resources.domains.closed_paths import closed_paths, release_path
 from pyswarm.manager.resources.domains.issuers import acme_server
 from pyswarm.manager.resources.domains.keys import ensure_keys
-from pyswarm.manager.resources.domains.plan import with_issued
+from pyswarm.manager.resources.domains.orders import store_issued
+from pyswarm.manager.resources.domains.plan import wanted_certificates
 from pyswarm.manager.resources.domains.status import DomainStatuses
 from pyswarm.manager.resources.domains.tasks import reachable_ports, routed_domains, serving_tasks, why_port
+from pyswarm.manager.resources.domains.why import successor_hint, why_not_revoked
 from pyswarm.proto.control import calls
 from pyswarm.proto.queries import CONTAINER_LISTENERS
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -126,7 +132,7 @@ class DomainControl:
 
         Raises FailedPrecondition if the name's certificate comes from a secret.
         """
-        name = parse_name(request.name.removeprefix("https://").partition("/")[0])
+        name = _name_in(request.name)
 
         def build(tx: Transaction) -> list[str]:
             services = [s for s in callers_view(tx.view).services.values() if name in names_of(s.endpoint.domains)]
@@ -150,6 +156,33 @@ class DomainControl:
             warnings=await self._store.update(build, reason=f"renew the certificate of {name}")
         )
 
+    @handles(calls.REVOKE_DOMAIN)
+    async def revoke(self, request: pb.RevocationRequest, _context: HandlerContext) -> pb.Empty:
+        """Requests the revocation of all certificates that a domain name has had from ACME CAs, and a successor
+        for the certificate in use. The leader's ``CertificateLoop`` does both.
+
+        Raises FailedPrecondition if the name has no such certificate, or cannot get a successor.
+        """
+        name = _name_in(request.name)
+        await self._store.require_readers(features.REVOCATIONS)
+        await self._store.update(partial(_request_revocation, name), reason=f"revoke the certificates of {name}")
+        return pb.Empty()
+
+    @handles(calls.GET_REVOCATION)
+    async def revocation_state(self, request: pb.RevocationRequest, _context: HandlerContext) -> pb.Revocation:
+        """Returns how many certificates of a domain name are yet to be revoked, and what holds that up."""
+        name = _name_in(request.name)
+        await self._raft.read_barrier()
+        view = self._store.view
+        record = view.domain_certificates.get(name)
+        if record is None or view.cluster is None:
+            return pb.Revocation()
+        server, now = acme_server(view.cluster.spec.pyswarm.https, name), timestamp(self._clock.now())
+        reply = pb.Revocation(pending=len(revocation.requested(record)))
+        if problem := why_not_revoked(record, server, list(view.nodes.values()), now):
+            reply.obstacle = "; ".join(filter(None, (problem.text, problem.detail, problem.hint)))
+        return reply
+
     @handles(calls.RELEASE_DOMAIN)
     async def release(self, request: pb.ReleaseDomainRequest, _context: HandlerContext) -> pb.Empty:
         """Makes the swarm forget a protected URL path that has lost its service, and has answered 403 since then.
@@ -162,11 +195,33 @@ class DomainControl:
         return pb.Empty()
 
 
+def _name_in(text: str) -> str:
+    """Returns the domain name in what a user has typed, which may be a URL."""
+    return parse_name(text.removeprefix("https://").partition("/")[0])
+
+
+def _request_revocation(name: str, tx: Transaction) -> None:
+    stored = tx.view.domain_certificates.get(name)
+    if stored is None:
+        raise NotFound(f"domain {name} not found")
+    record = revocation.with_request(stored, tx.now)
+    if not revocation.requested(record):
+        if stored.own is not None:
+            advice = "replace its own certificate with 'pyswarm secret update', and revoke that at its issuer"
+        else:
+            advice = "the swarm's own CA cannot revoke, but 'pyswarm domain renew' gives a domain a new key"
+        raise FailedPrecondition(f"{name} has no certificate from an ACME CA to revoke: {advice}")
+    wanted = wanted_certificates(tx.view).get(name)
+    if revocation.awaits_successor(record) and wanted is not None and wanted.server is None:
+        raise FailedPrecondition(f"the certificate of {name} needs a successor first: {successor_hint(record)}")
+    tx.update(record)
+
+
 def _sign_again(tx: Transaction, record: DomainCertificate) -> list[str]:
     """Gives the domain name of ``record`` a new certificate of the swarm's own CA. Returns a warning if that
     replaces a certificate from an ACME server, and else an empty list.
     """
-    tx.update(with_issued(record, local_ca.sign(ensure_keys(tx), record.name, tx.now), tx.now))
+    store_issued(tx, record, local_ca.sign(ensure_keys(tx), record.name, tx.now))
     if record.issued is None or not record.issued.directory:
         return []
     return [

@@ -259,6 +259,8 @@ READ_RECOVERY_KEY = Call("ReadRecoveryKey", pb.Empty, pb.RecoveryKey, IDEMPOTENT
 LIST_DOMAINS = Call("ListDomains", pb.ListDomainsRequest, pb.ListReply, READ, None, large_reply=True)
 GET_DOMAIN_CA = Call("GetDomainCA", pb.Empty, pb.DomainCA, IDEMPOTENT, None, always_fail_over=True)
 RENEW_DOMAIN = Call("RenewDomain", pb.RenewDomainRequest, pb.WarningsReply, WRITE, "operator")
+REVOKE_DOMAIN = Call("RevokeDomain", pb.RevocationRequest, pb.Empty, WRITE, "admin")
+GET_REVOCATION = Call("GetRevocation", pb.RevocationRequest, pb.Revocation, READ, None)
 RELEASE_DOMAIN = Call("ReleaseDomain", pb.ReleaseDomainRequest, pb.Empty, WRITE, "operator")
 LIST_ZONES = Call("ListZones", pb.ListDomainsRequest, pb.ListReply, READ, None, large_reply=True)
 ADD_ZONE = Call("AddZone", pb.AddZoneRequest, pb.Empty, IDEMPOTENT, "admin", _STORE_TIMEOUT_S)

@@ -136,6 +136,20 @@ class RenewDomainRequest(_message.Message):
     name: str
     def __init__(self, name: _Optional[str] = ...) -> None: ...
 
+class RevocationRequest(_message.Message):
+    __slots__ = ("name",)
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    def __init__(self, name: _Optional[str] = ...) -> None: ...
+
+class Revocation(_message.Message):
+    __slots__ = ("pending", "obstacle")
+    PENDING_FIELD_NUMBER: _ClassVar[int]
+    OBSTACLE_FIELD_NUMBER: _ClassVar[int]
+    pending: int
+    obstacle: str
+    def __init__(self, pending: _Optional[int] = ..., obstacle: _Optional[str] = ...) -> None: ...
+
 class AddZoneRequest(_message.Message):
     __slots__ = ("ref", "provider", "secret", "server")
     REF_FIELD_NUMBER: _ClassVar[int]

@@ -7,6 +7,8 @@ _GRANTED = f"{_CLAIMS}::test_a_limited_operator_gets_only_granted_names_that_no_
 _GIVEN = f"{_CLAIMS}::test_a_limited_operator_keeps_but_cannot_widen_what_an_admin_gave"
 _BUNDLES, _PLANS = "unit/common/test_own_certificate.py", "unit/manager/resources/domains/test_certificate_plan.py"
 _LOOP = "component/manager/resources/domains/test_certificate_loop.py"
+_REVOKING = "component/manager/resources/domains/test_revocation.py"
+_REVOCATION_PLANS = "unit/manager/resources/domains/test_revocation_plan.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
@@ -84,7 +86,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "refusal-is-retried-at-once",
         "retries stay within the CA's limit of failed validations",
-        "with_failure",
+        "next_failure",
         "    if error.is_refusal:\n",
         "    if False:\n",
         f"{_PLANS}::test_no_hour_has_more_than_five_refusals",
@@ -120,6 +122,38 @@ MUTANTS: tuple[Mutant, ...] = (
         '{"response_class": staticmethod(response_class)}',
         "{}",
         "component/manager/resources/domains/test_acme.py::test_a_response_that_trickles_times_out",
+    ),
+    safeguard(
+        "revoked-without-a-successor",
+        "the certificate in use is revoked only once it has a successor",
+        "due_times",
+        "if entry.certificate == record.issued:",
+        "if False:",
+        f"{_REVOCATION_PLANS}::test_the_certificate_in_use_is_revoked_only_after_its_successor_has_come",
+    ),
+    safeguard(
+        "revoked-while-served",
+        "a certificate that a host still serves is not revoked",
+        "wait_until_replaced",
+        "if shown == leaf)",
+        "if False)",
+        f"{_REVOKING}::test_a_certificate_that_a_host_still_serves_is_not_revoked",
+    ),
+    safeguard(
+        "stolen-order-is-served",
+        "the key of an order that was under way at a request to revoke is never served",
+        "_store_ordered",
+        "if record.order is None and revocation.requested(record):",
+        "if False:",
+        f"{_REVOKING}::test_the_key_of_an_order_that_is_under_way_is_never_served",
+    ),
+    safeguard(
+        "renewal-needs-the-newest-format",
+        "certificates are renewed while a manager has an earlier release",
+        "store_issued",
+        "if tx.can_store(features.REVOCATIONS):",
+        "if True:",
+        f"{_REVOKING}::test_beside_a_manager_of_an_earlier_release_renewals_work_and_revoking_is_refused",
     ),
     safeguard(
         "https-keys-to-clients",

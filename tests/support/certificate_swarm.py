@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from datetime import datetime
+from pathlib import Path
 from typing import TypeVar
 
 import aiohttp
@@ -15,7 +16,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.types import Cluster, ClusterSpec, Domain, Endpoint, HttpsSettings, Node, NodeDescription
 from pyswarm.common.types.cluster import ClusterExtras
-from pyswarm.common.types.domain_certificate import DomainCertificate
+from pyswarm.common.types.domain_certificate import CertifiedKey, DomainCertificate
 from pyswarm.manager.resources.domains.loop import CertificateLoop
 from pyswarm.manager.resources.domains.served import acme_thumbprint
 from support.etcd_lab import free_port
@@ -39,6 +40,9 @@ class CertificateSwarm:
         self.clock = VirtualClock(start_s=time.time())
         self.store, self.proposer = local_store(self.clock)
         self.http_port = http_port
+        self.https_port = free_port(LOOPBACK)
+        #: A certificate that ``showing_certificates`` shows in place of the stored one.
+        self.stuck_on: CertifiedKey | None = None
         #: Whether the host's proxy answers challenges, while ``answering_challenges`` runs.
         self.proxy_knows_names = True
         self._leader: asyncio.Task[None] | None = None
@@ -46,8 +50,12 @@ class CertificateSwarm:
     async def change_leader(self) -> None:
         """Replaces the certificate loop with a new one, which knows only what is stored, as after an election."""
         await self.stop()
-        self._leader = asyncio.create_task(CertificateLoop(self.store, self.clock, self.http_port).run())
+        self.start()
         await self.clock.settle()
+
+    def start(self) -> None:
+        loop = CertificateLoop(self.store, self.clock, self.http_port, self.https_port)
+        self._leader = asyncio.create_task(loop.run())
 
     async def stop(self) -> None:
         if self._leader is not None:
@@ -117,6 +125,29 @@ async def answering_challenges(swarm: CertificateSwarm) -> AsyncIterator[None]:
         return web.Response(text=f"{request.path.rpartition('/')[2]}.{acme_thumbprint(swarm.store.view)}")
 
     async with _serving(answer, swarm.http_port):
+        yield
+
+
+@asynccontextmanager
+async def showing_certificates(swarm: CertificateSwarm, directory: Path) -> AsyncIterator[None]:
+    """Runs a TLS server that shows each name's stored certificate during the block, as the proxy does."""
+
+    def choose(connection: ssl.SSLObject, name: str, _context: ssl.SSLContext) -> int | None:
+        served = swarm.stuck_on or swarm.record(name).served
+        if served is None:
+            return ssl.ALERT_DESCRIPTION_UNRECOGNIZED_NAME
+        (directory / "served.pem").write_bytes(served.chain + served.key)
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(directory / "served.pem")
+        connection.context = context
+        return None
+
+    async def answer(_request: web.Request) -> web.Response:
+        return web.Response()
+
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.sni_callback = choose
+    async with _serving(answer, swarm.https_port, tls):
         yield
 
 

@@ -6,6 +6,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from cryptography import x509
+
 from support.env import require_binary, wait_until
 from support.etcd_lab import free_port
 from support.pki import Pki
@@ -72,6 +74,12 @@ class Pebble:
     def issued(self) -> int:
         """How many certificates it has issued."""
         return self._log.read_text().count("Issued certificate serial")
+
+    def revocation_reason(self, chain: bytes) -> int | None:
+        """Returns the reason of RFC 5280 for which a certificate was revoked, or None if it is valid."""
+        serial = x509.load_pem_x509_certificate(chain).serial_number
+        status = json.loads(self._curl(f"https://{self._management}/cert-status-by-serial/{serial:x}") or "")
+        return None if status["Status"] == "Valid" else int(status["Reason"])
 
     def resolve(self, name: str, *addresses: str) -> None:
         """Gives a name these A records, in place of those that it had."""

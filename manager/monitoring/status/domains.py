@@ -16,7 +16,7 @@ from pyswarm.manager.resources.domains.issuers import acme_server
 from pyswarm.manager.resources.domains.passwords import why_passwords
 from pyswarm.manager.resources.domains.status import why_proxies
 from pyswarm.manager.resources.domains.tasks import is_stopped, routed_domains
-from pyswarm.manager.resources.domains.why import why_certificate
+from pyswarm.manager.resources.domains.why import why_certificate, why_not_revoked
 
 
 def request_problems(view: View, availability: Mapping[str, Availability]) -> Iterator[Problem]:
@@ -110,9 +110,9 @@ def _problem(
 
 
 def certificate_problems(view: View, now: datetime) -> Iterator[Problem]:
-    """Yields at most one problem for each domain name, about its certificate: for example, the certificate could
+    """Yields at most one problem for each domain name about its certificate: for example, the certificate could
     not be obtained or renewed, is unusable or has expired, or a user-supplied certificate expires soon. A
-    certificate that is merely still being issued is no problem.
+    certificate that is merely still being issued is no problem. A revocation that is held up is a further problem.
     """
     if view.cluster is None:
         return
@@ -123,7 +123,10 @@ def certificate_problems(view: View, now: datetime) -> Iterator[Problem]:
     nodes = tuple(view.nodes.values())
     for name, services in users.items():
         record = view.domain_certificates.get(name)
-        found = why_certificate(record, acme_server(view.cluster.spec.pyswarm.https, name), nodes, now)
+        server = acme_server(view.cluster.spec.pyswarm.https, name)
+        if record is not None and (obstacle := why_not_revoked(record, server, nodes, now)):
+            yield _revocation_problem(name, obstacle)
+        found = why_certificate(record, server, nodes, now)
         if record is None or found is None or found.state is DomainState.PENDING:
             continue
         is_failed = found.state is DomainState.FAILED
@@ -142,3 +145,16 @@ def certificate_problems(view: View, now: datetime) -> Iterator[Problem]:
             commands=() if failure is None else (command_line("pyswarm domain renew", name),),
             affected=tuple(sorted(services)) if is_failed else (),
         )
+
+
+def _revocation_problem(name: str, why: DomainProblem) -> Problem:
+    return Problem(
+        id=f"domain/{name}/revocation",
+        severity=Severity.WARNING,
+        kind="domain",
+        name=name,
+        title=f"The revocation for domain {name} is not complete",
+        cause=sentence(why.text),
+        detail=why.detail,
+        remedy=f"{instruction(why.hint or 'remove the cause')} The swarm keeps trying.",
+    )

@@ -1,4 +1,4 @@
-"""Makes the requests of an ACME order (RFC 8555) with the ``acme`` library. Every request blocks.
+"""Makes the requests of an ACME order or revocation (RFC 8555) with the ``acme`` library. Every request blocks.
 
 The library's own polling is not used: it would go on in its thread after this manager has stopped leading.
 """
@@ -49,6 +49,8 @@ MAX_RESPONSE_BYTES = 1024**2
 _MAX_URL_CHARS = 2048
 #: Errors with a status of 4xx after which the same request may well succeed.
 _PASSING_PROBLEMS = ("badNonce", "orderNotReady")
+#: The reason ``keyCompromise`` of RFC 5280, 5.3.1.
+_KEY_COMPROMISE = 1
 
 
 class _NewOrder(messages.NewOrder):
@@ -76,17 +78,19 @@ class _LimitedAdapter(HTTPAdapter):
 
 
 class AcmeClient:
-    """A session with an ACME CA, in which the certificate of one domain name is ordered. Call ``connect`` first.
-    The methods block, and raise AcmeError.
+    """A session with an ACME CA, in which the certificate of one domain name is ordered or revoked. Call
+    ``connect`` first. The methods block, and raise AcmeError.
+
+    ``signing_key`` is the account's key for an order, and the certificate's own key for a revocation.
     """
 
     _client: client.ClientV2
 
-    def __init__(self, server: AcmeServer, account_key: bytes, name: str) -> None:
+    def __init__(self, server: AcmeServer, signing_key: bytes, name: str) -> None:
         accept_private_cas()
         self._server = server
         self._name = name
-        self._key = JWKEC(key=load_key(account_key))
+        self._key = JWKEC(key=load_key(signing_key))
         self._net = client.ClientNetwork(
             self._key, alg=ES256, user_agent=f"pyswarm/{VERSION}", timeout=REQUEST_TIMEOUT_S
         )
@@ -222,6 +226,17 @@ class AcmeClient:
         """
         with self._step(AcmeStep.DIRECTORY):
             return self._client.renewal_time(chain)[0]
+
+    def revoke(self, chain: bytes) -> None:
+        """Has the CA revoke a chain's leaf certificate, because its key is compromised. A certificate that is
+        revoked already is no error. Do not call ``log_in`` before.
+        """
+        try:
+            with self._step(AcmeStep.REVOCATION):
+                self._client.revoke(x509.load_pem_x509_certificate(chain), _KEY_COMPROMISE)
+        except AcmeError as error:
+            if error.problem != "alreadyRevoked":
+                raise
 
     def _authorize(self, url: str, *, by_dns: bool) -> None:
         """Tells the CA to validate the DNS-01 or HTTP-01 challenge of an authorization, unless that was done.

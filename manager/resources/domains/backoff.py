@@ -1,9 +1,9 @@
-"""Decides when a failed attempt to get a certificate from an ACME CA is retried. Pure.
+"""Decides when a failed attempt to get or to revoke a certificate at an ACME CA is retried. Pure.
 
 1. After a refusal by the CA, the delay begins at a minute and triples, up to 6 hours. Let's Encrypt allows five
    failed validations of a name in an hour, and pauses a name that fails for months on end.
-2. If no host's proxy has answered the leader's own test of the HTTP-01 challenge, so that the CA was not asked,
-   the delay begins at 5 s and doubles, up to a minute.
+2. If the leader's own test of the hosts' proxies has failed, so that the CA was not asked, the delay
+   begins at 5 s and doubles, up to a minute.
 3. After any other failure, the delay begins at 5 s and doubles, up to 30 minutes.
 4. A longer ``Retry-After`` of the CA is obeyed, up to a week.
 5. Jitter adds up to a fifth of the delay, so that names that have failed together spread out.
@@ -51,7 +51,7 @@ _WITHOUT_PROXY = _Backoff(5, 2, 60)
 
 
 class AcmeError(PyswarmError):
-    """The failure of an attempt to get a certificate.
+    """The failure of an attempt to get or to revoke a certificate.
 
     ``is_refusal`` means that the CA has said no or has sent an unusable certificate, which may count against its
     rate limits and is unlikely to change soon. ``ends_order`` means that the next attempt needs a new order.
@@ -85,7 +85,16 @@ def with_failure(
     the ACME CA ``server``, and with the time of the retry. The pending ACME order is dropped if the error has
     ended it.
     """
-    last = record.failure or AcmeFailure()
+    failure = replace(next_failure(record.failure, record.name, error, now), settings_digest=server.digest)
+    order = None if error.ends_order else record.order
+    return replace(record, failure=failure, order=order, is_renewal_requested=False)
+
+
+def next_failure(last: AcmeFailure | None, name: str, error: AcmeError, now: datetime) -> AcmeFailure:
+    """Returns what is stored about a failed attempt for the domain ``name``, with the time of the retry. ``last``
+    is the failure of the attempt before, if that has failed too.
+    """
+    last = last or AcmeFailure()
     got_past_proxy = last.step is AcmeStep.PROXY and error.step is not AcmeStep.PROXY
     attempts = 1 if got_past_proxy else last.attempts + 1
     refusals = last.refusals + error.is_refusal
@@ -93,8 +102,8 @@ def with_failure(
         delay_s = _AFTER_REFUSAL.delay_s(refusals)
     else:
         delay_s = (_WITHOUT_PROXY if error.step is AcmeStep.PROXY else _AFTER_OUTAGE).delay_s(attempts)
-    jitter_s = delay_s * _JITTER_SHARE * zlib.crc32(record.name.encode()) / 2**32
-    failure = AcmeFailure(
+    jitter_s = delay_s * _JITTER_SHARE * zlib.crc32(name.encode()) / 2**32
+    return AcmeFailure(
         step=error.step,
         problem=error.problem,
         detail=error.detail,
@@ -104,7 +113,4 @@ def with_failure(
         blocked_until=now + timedelta(seconds=error.retry_after_s) if error.retry_after_s > 0 else EPOCH,
         attempts=attempts,
         refusals=refusals,
-        settings_digest=server.digest,
     )
-    order = None if error.ends_order else record.order
-    return replace(record, failure=failure, order=order, is_renewal_requested=False)

@@ -33,3 +33,10 @@ def acme_server(settings: HttpsSettings, name: str) -> AcmeServer | None:
     if not settings.acme_directory:
         return AcmeServer(LETS_ENCRYPT, settings.acme_email)
     return AcmeServer(settings.acme_directory, settings.acme_email, settings.acme_ca)
+
+
+def former_server(settings: HttpsSettings, directory: str) -> AcmeServer:
+    """Returns the ACME CA that has issued a certificate from ``directory``, whether or not the swarm still orders
+    from that CA. The configured roots apply only to the configured directory.
+    """
+    return AcmeServer(directory, "", settings.acme_ca if directory == settings.acme_directory else "")

@@ -38,16 +38,17 @@ _NAMES_PER_TRANSACTION = 20
 _LONGEST_SLEEP_S = 3600.0
 _MINUTES_AFTER_BUG = 10
 _ORDERS = "leader.certificate-orders"
-_ACME_ACTIONS = (CertificateAction.ORDER, CertificateAction.ASK_RENEWAL_INFO)
+_ACME_ACTIONS = (CertificateAction.ORDER, CertificateAction.ASK_RENEWAL_INFO, CertificateAction.REVOKE)
 
 
 class _Job(NamedTuple):
-    server: AcmeServer
+    #: None for a revocation, which goes on whatever the name's services and the ACME settings become.
+    server: AcmeServer | None
     task: asyncio.Task[None]
 
 
 class CertificateLoop(StoreLoop):
-    """The leader's loop that issues, renews and deletes the certificates of services' domains.
+    """The leader's loop that issues, renews, revokes and deletes the certificates of services' domains.
 
     Requests to an ACME CA run as background jobs. All other work is done at once, so that a CA that hangs holds up
     no certificate from a secret or from the swarm's own CA.
@@ -55,9 +56,11 @@ class CertificateLoop(StoreLoop):
 
     name = "certificates"
 
-    def __init__(self, store: Store, clock: Clock, http_port: int = PROXY_PORTS[0]) -> None:
+    def __init__(
+        self, store: Store, clock: Clock, http_port: int = PROXY_PORTS[0], https_port: int = PROXY_PORTS[1]
+    ) -> None:
         super().__init__(store, clock)
-        self._orders = CertificateOrders(store, clock, http_port)
+        self._orders = CertificateOrders(store, clock, http_port, https_port)
         self._owner = TaskGroupOwner(self.name)
         self._jobs: dict[str, _Job] = {}
         #: The wanted certificates by name. None after a change of the store that may affect them, until they are
@@ -117,7 +120,8 @@ class CertificateLoop(StoreLoop):
                     else:
                         for_acme.append((at, record, action))
         for _, record, action in sorted(for_acme, key=lambda job: (job[2] is not CertificateAction.ORDER, job[0])):
-            self._start_job(record, action, wanted[record.name].server)
+            server = None if action is CertificateAction.REVOKE else wanted[record.name].server
+            self._start_job(record, action, server)
         for start in range(0, len(to_change), _NAMES_PER_TRANSACTION):
             batch = to_change[start : start + _NAMES_PER_TRANSACTION]
             await self.retries.update_each(_as_failed, batch, partial(_change, wanted), reason="certificates")
@@ -129,19 +133,21 @@ class CertificateLoop(StoreLoop):
 
     def _cancel_outdated_jobs(self, wanted: dict[str, WantedCertificate]) -> None:
         for name, job in self._jobs.items():
-            if name not in wanted or wanted[name].server != job.server:
+            if job.server is not None and (name not in wanted or wanted[name].server != job.server):
                 job.task.cancel()
 
     def _start_job(self, record: DomainCertificate, action: CertificateAction, server: AcmeServer | None) -> None:
-        if server is not None and record.name not in self._jobs and len(self._jobs) < MAX_ACME_JOBS:
+        if record.name not in self._jobs and len(self._jobs) < MAX_ACME_JOBS:
             task = self._owner.spawn(self._work(record, action, server), record.name)
             self._jobs[record.name] = _Job(server, task)
             task.add_done_callback(partial(self._job_ended, record.name))
 
-    async def _work(self, record: DomainCertificate, action: CertificateAction, server: AcmeServer) -> None:
+    async def _work(self, record: DomainCertificate, action: CertificateAction, server: AcmeServer | None) -> None:
         failed = _as_failed(record.name)
         try:
-            if action is CertificateAction.ORDER:
+            if server is None:
+                await self._orders.revoke(record)
+            elif action is CertificateAction.ORDER:
                 await self._orders.order(record, server)
             else:
                 await self._orders.ask_renewal_info(record, server)

@@ -1,4 +1,6 @@
-"""Gets certificates from an ACME CA, and stores each step, so that the next leader can go on from there."""
+"""Gets and revokes certificates at an ACME CA, and stores each step, so that the next leader can go on from
+there.
+"""
 
 import asyncio
 from collections.abc import Callable
@@ -9,20 +11,22 @@ from typing import TYPE_CHECKING, TypeVar
 
 from msgspec.structs import replace
 
+from pyswarm.common.compatibility import features
 from pyswarm.common.errors import NotLeader, OutcomeUnknown, Unavailable
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.threads import run_in_own_thread
-from pyswarm.common.types import timestamp
+from pyswarm.common.types import HttpsSettings, timestamp
 from pyswarm.common.types.domain_certificate import AcmeOrder, AcmeStep, CertifiedKey, DomainCertificate
 from pyswarm.manager.consensus.state import Store, Transaction
-from pyswarm.manager.resources.domains import plan
+from pyswarm.manager.resources.domains import plan, revocation
 from pyswarm.manager.resources.domains.backoff import UNFINISHED_ORDER, AcmeError, with_failure
 from pyswarm.manager.resources.domains.dns_challenge import uses_dns, wait_for_txt
-from pyswarm.manager.resources.domains.issuers import AcmeServer
+from pyswarm.manager.resources.domains.issuers import AcmeServer, former_server
 from pyswarm.manager.resources.domains.keys import ensure_keys
 from pyswarm.manager.resources.domains.pem import key_pem, new_key
 from pyswarm.manager.resources.domains.self_check import wait_for_proxies
+from pyswarm.manager.resources.domains.successor_check import wait_until_replaced
 
 if TYPE_CHECKING:
     from pyswarm.manager.resources.domains.acme_client import AcmeClient
@@ -37,14 +41,15 @@ _STORE_RETRY_S = 1.0
 
 
 class CertificateOrders:
-    """Orders certificates from an ACME CA, and stores each step and its result. ``http_port`` is the port on which
-    the proxies answer HTTP-01 challenges.
+    """Orders and revokes certificates at an ACME CA, and stores each step and its result. The proxies answer
+    HTTP-01 challenges on ``http_port``, and show their certificates on ``https_port``.
     """
 
-    def __init__(self, store: Store, clock: Clock, http_port: int) -> None:
+    def __init__(self, store: Store, clock: Clock, http_port: int, https_port: int) -> None:
         self._store = store
         self._clock = clock
         self._http_port = http_port
+        self._https_port = https_port
         # Requests with a new key at the same moment could each create an account.
         self._logging_in = asyncio.Lock()
 
@@ -66,7 +71,7 @@ class CertificateOrders:
             log.warning("cannot get a certificate", domain=name, step=error.step.value, reason=error.detail)
             await self._change(name, partial(with_failure, error=error, server=server, now=self._now()))
             return
-        await self._change(name, partial(plan.with_issued, issued=issued, now=self._now()))
+        await self._update(partial(_store_ordered, name, issued))
         log.info("got a certificate", domain=name, issuer=issued.issuer, expires=issued.not_after.isoformat())
 
     async def ask_renewal_info(self, record: DomainCertificate, server: AcmeServer) -> None:
@@ -85,16 +90,35 @@ class CertificateOrders:
             log.debug("cannot ask when to renew", domain=record.name, reason=error.detail)
         await self._change(record.name, partial(plan.with_renewal_info, suggested=suggested, now=self._now()))
 
+    async def revoke(self, record: DomainCertificate) -> None:
+        """Makes one attempt to revoke each of the name's certificates that is due, and stores the results."""
+        name, now = record.name, self._now()
+        for certificate, due_at in revocation.due_times(record, now).items():
+            if due_at > now:
+                continue
+            try:
+                await self._revoke(name, certificate)
+            except AcmeError as error:
+                log.warning("cannot revoke a certificate", domain=name, reason=error.detail)
+                change = partial(revocation.with_failed_attempt, certificate=certificate, error=error)
+                await self._change(name, partial(change, now=self._now()))
+            else:
+                await self._change(name, partial(revocation.without, certificate=certificate))
+                log.info("revoked a certificate", domain=name, expires=certificate.not_after.isoformat())
+
+    async def _revoke(self, name: str, certificate: CertifiedKey) -> None:
+        await wait_until_replaced(self._store.view, name, certificate, self._https_port, self._clock)
+        cluster = self._store.view.cluster
+        settings = cluster.spec.pyswarm.https if cluster is not None else HttpsSettings()
+        server = former_server(settings, certificate.directory)
+        # The certificate's own key signs, because a thief of the account's key could have closed the account.
+        with closing(await _call(partial(_new_client, server, certificate.key, name))) as client:
+            await _call(client.connect)
+            await _call(partial(client.revoke, certificate.chain))
+
     async def _client(self, server: AcmeServer, name: str) -> "AcmeClient":
         keys = await self._update(ensure_keys)
-
-        def make() -> "AcmeClient":
-            # Imported here, as the library takes time and memory, and many swarms use no ACME.
-            from pyswarm.manager.resources.domains.acme_client import AcmeClient
-
-            return AcmeClient(server, keys.acme_account_key, name)
-
-        return await _call(make)
+        return await _call(partial(_new_client, server, keys.acme_account_key, name))
 
     async def _begin(self, client: "AcmeClient", server: AcmeServer, record: DomainCertificate) -> AcmeOrder:
         url = await _call(partial(client.new_order, record.issued))
@@ -109,7 +133,8 @@ class CertificateOrders:
         """
         if value := await _call(partial(client.txt_value, order)):
             order = replace(order, txt_value=value)
-            await self._change(name, lambda stored: replace(stored, order=order))
+            # An order that was given up meanwhile must not come back.
+            await self._change(name, lambda stored: replace(stored, order=order) if stored.order else stored)
             await wait_for_txt(self._store.view, name, value, self._clock)
         return order
 
@@ -149,6 +174,33 @@ class CertificateOrders:
 
     def _now(self) -> datetime:
         return timestamp(self._clock.now())
+
+
+def store_issued(tx: Transaction, record: DomainCertificate, issued: CertifiedKey) -> None:
+    """Makes ``issued`` the name's current certificate, and keeps the replaced certificate for a revocation."""
+    if tx.can_store(features.REVOCATIONS):
+        record = revocation.with_current_kept(record)
+    tx.update(plan.with_issued(record, issued, tx.now))
+
+
+def _store_ordered(name: str, issued: CertifiedKey, tx: Transaction) -> None:
+    """Stores the result of an order. If a request to revoke has given the order up meanwhile, the new certificate
+    is revoked too, instead of being served.
+    """
+    record = tx.view.domain_certificates.get(name)
+    if record is None or record.issued == issued:
+        return  # The latter is the retry of a transaction whose outcome was unknown.
+    if record.order is None and revocation.requested(record):
+        tx.update(revocation.with_abandoned(record, issued))
+    else:
+        store_issued(tx, record, issued)
+
+
+def _new_client(server: AcmeServer, signing_key: bytes, name: str) -> "AcmeClient":
+    # Imported here, as the library takes time and memory, and many swarms use no ACME.
+    from pyswarm.manager.resources.domains.acme_client import AcmeClient
+
+    return AcmeClient(server, signing_key, name)
 
 
 async def _call(request: Callable[[], T]) -> T:

@@ -13,6 +13,7 @@
 7. An order is given up after a day, or when the CA changes.
 8. The stored record of a name that no service has stays until its ACME certificate, its order and its backoff
    after a refusal have ended. So removing a service and creating it again causes no additional order.
+9. A certificate that is to be revoked is replaced at once. ``revocation.py`` has the rules of revoking.
 """
 
 import enum
@@ -25,6 +26,7 @@ from pyswarm.common.domains.labels import names_of
 from pyswarm.common.types import EPOCH
 from pyswarm.common.types.domain_certificate import CertifiedKey, DomainCertificate
 from pyswarm.manager.consensus.state.view import View
+from pyswarm.manager.resources.domains import revocation
 from pyswarm.manager.resources.domains.issuers import AcmeServer, acme_server
 
 #: By default, a certificate is renewed after this share of the time that it had left on arrival.
@@ -59,6 +61,7 @@ class CertificateAction(enum.Enum):
     SIGN = enum.auto()
     ORDER = enum.auto()
     ASK_RENEWAL_INFO = enum.auto()
+    REVOKE = enum.auto()
 
 
 def wanted_certificates(view: View) -> dict[str, WantedCertificate]:
@@ -88,6 +91,8 @@ def pruned(record: DomainCertificate, wanted: WantedCertificate | None, now: dat
     used. ``wanted`` says where the certificate should come from. It is None for a name that no service has, whose
     record is marked as unused.
     """
+    # This comes first, so that a name which returns to use does not get a certificate that is to be revoked.
+    record = revocation.pruned(record, now)
     if wanted is None:
         return replace(record, is_used=False, own=None, own_error=None, is_renewal_requested=False)
     server, order, failure = wanted.server, record.order, record.failure
@@ -110,6 +115,16 @@ def schedule(
     is None if no service has the name. The obsolete parts of the stored ``record`` must have been removed by
     ``pruned``.
     """
+    due = _issuing_schedule(record, wanted, now)
+    if revocations := revocation.due_times(record, now):
+        due[CertificateAction.REVOKE] = min(revocations.values())
+    return due
+
+
+def _issuing_schedule(
+    record: DomainCertificate, wanted: WantedCertificate | None, now: datetime
+) -> dict[CertificateAction, datetime]:
+    """Returns the result of ``schedule`` without the revocations."""
     if wanted is None:
         return {CertificateAction.DELETE: _kept_until(record)}
     if wanted.secret_id:
@@ -120,7 +135,7 @@ def schedule(
             return {}
     due = {CertificateAction.SIGN: _signing_time(record, now)}
     if wanted.server is not None and record.issued is not None:
-        is_current = record.issued.directory == wanted.server.directory
+        is_current = record.issued.directory == wanted.server.directory and not revocation.awaits_successor(record)
         if record.failure is not None:
             failure = record.failure
             due[CertificateAction.ORDER] = (
@@ -152,11 +167,11 @@ def _signing_time(record: DomainCertificate, now: datetime) -> datetime:
 
 def _kept_until(record: DomainCertificate) -> datetime:
     """Returns until when the certificate record of a domain name that no service has is kept: until its ACME
-    certificate has expired, its ACME order has lapsed, and an hour has passed since the end of any backoff that a
-    refusal or a ``Retry-After`` of the CA has caused. Removing a service and creating it again must neither order
-    a certificate nor end a backoff.
+    certificates have expired, its ACME order has lapsed, and an hour has passed since the end of any backoff that
+    a refusal or a ``Retry-After`` of the CA has caused. Removing a service and creating it again must neither
+    order a certificate nor end a backoff.
     """
-    times = [EPOCH]
+    times = [EPOCH, *(entry.certificate.not_after for entry in record.revocable)]
     if record.issued is not None and record.issued.directory:
         times.append(record.issued.not_after)
     if record.order is not None:

@@ -6,7 +6,6 @@ import asyncio
 
 import aiohttp
 
-from pyswarm.common.domains.labels import may_run_proxy
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Node
@@ -14,6 +13,7 @@ from pyswarm.common.types.domain_certificate import AcmeStep
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.domains.backoff import AcmeError
 from pyswarm.manager.resources.domains.served import acme_thumbprint
+from pyswarm.manager.resources.domains.status import proxy_hosts
 
 WAIT_S = 15.0
 _INTERVAL_S = 0.25
@@ -31,7 +31,7 @@ async def wait_for_proxies(view: View, name: str, port: int, clock: Clock) -> No
     the leader cannot reach, as behind a firewall or NAT, counts as answering and is left to the CA. Raises
     AcmeError if no proxy answers.
     """
-    hosts = [node for node in view.nodes.values() if may_run_proxy(node) and not node.status.is_away]
+    hosts = proxy_hosts(list(view.nodes.values()))
     if not hosts:
         raise AcmeError(AcmeStep.PROXY, "no host runs the proxy")
     expected = f"{_TOKEN}.{acme_thumbprint(view)}".encode()

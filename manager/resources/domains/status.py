@@ -20,7 +20,7 @@ from pyswarm.manager.resources.domains.issuers import acme_server
 from pyswarm.manager.resources.domains.passwords import why_passwords
 from pyswarm.manager.resources.domains.protection import has_name_among, names_with_protected_path
 from pyswarm.manager.resources.domains.tasks import is_stopped, serving_tasks
-from pyswarm.manager.resources.domains.why import why_certificate
+from pyswarm.manager.resources.domains.why import why_certificate, why_not_revoked
 
 _SEVERITY = {state: rank for rank, state in enumerate(DomainState)}
 #: How many different errors of proxies are repeated for each domain.
@@ -85,8 +85,11 @@ class DomainStatuses:
         problem of the certificate, the most severe first.
         """
         record = self._view.domain_certificates.get(domain.name)
-        own = why_certificate(record, acme_server(self._settings, domain.name), self._nodes, self._now)
-        problems = sorted([own, *found] if own else found, key=lambda problem: -_SEVERITY[problem.state])
+        server = acme_server(self._settings, domain.name)
+        own = [why_certificate(record, server, self._nodes, self._now)]
+        if record is not None:
+            own.append(why_not_revoked(record, server, self._nodes, self._now))
+        problems = sorted([*filter(None, own), *found], key=lambda problem: -_SEVERITY[problem.state])
         served = record.served if record is not None else None
         return DomainStatus(
             name=domain.name,
@@ -123,7 +126,8 @@ class DomainStatuses:
             )
 
 
-def _proxy_hosts(nodes: Sequence[Node]) -> list[Node]:
+def proxy_hosts(nodes: Sequence[Node]) -> list[Node]:
+    """Returns the nodes that may run the HTTPS proxy and are not away."""
     return [node for node in nodes if may_run_proxy(node) and not node.status.is_away]
 
 
@@ -132,7 +136,7 @@ def why_proxies(nodes: Sequence[Node]) -> Iterator[DomainProblem]:
     one, or the most frequent reasons why proxies fail. A problem's state is ``UNAVAILABLE`` if no host has a
     working proxy, and otherwise ``WARNING``.
     """
-    hosts = _proxy_hosts(nodes)
+    hosts = proxy_hosts(nodes)
     if not hosts:
         hint = f"remove the label {PROXY_LABEL} from a node that is up"
         yield DomainProblem(DomainState.UNAVAILABLE, "no host runs the proxy", hint=hint)
@@ -155,7 +159,7 @@ def _why_releases(service: Service, nodes: Sequence[Node], protected_names: Set[
         lack = "cannot protect another service's path of the same name"
     else:
         return
-    hosts = _proxy_hosts(nodes)
+    hosts = proxy_hosts(nodes)
     if old := sorted(n.display_name for n in hosts if read_by(n.description) < features.DOMAIN_OPTIONS):
         state = DomainState.WARNING if len(old) < len(hosts) else DomainState.UNAVAILABLE
         text = f"it is not served by {abridged(old)}, whose release {lack}"

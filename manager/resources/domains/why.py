@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from datetime import datetime, timedelta
 
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.domains.labels import PROXY_LABEL, may_run_proxy
 from pyswarm.common.network.host_addresses import is_public
 from pyswarm.common.nodes.public_addrs import known_addrs
@@ -10,6 +11,7 @@ from pyswarm.common.text import abridged
 from pyswarm.common.types import Node
 from pyswarm.common.types.domain_certificate import AcmeFailure, AcmeStep, CertifiedKey, DomainCertificate
 from pyswarm.common.types.domain_status import DomainProblem, DomainState
+from pyswarm.manager.resources.domains import revocation
 from pyswarm.manager.resources.domains.backoff import (
     NO_DIRECTORY,
     NO_ZONE,
@@ -55,6 +57,42 @@ def why_certificate(
     if server is not None:
         return _why_acme(record, server, nodes, now)
     return None if _is_valid(served, now) else DomainProblem(DomainState.FAILED, "the certificate has expired")
+
+
+def why_not_revoked(
+    record: DomainCertificate, server: AcmeServer | None, nodes: Sequence[Node], now: datetime
+) -> DomainProblem | None:
+    """Returns what holds up the revocation that a user has requested for a name. Returns None if no revocation is
+    requested, or if it is making progress. ``server`` is the ACME CA that should sign the successor.
+    """
+    if revocation.awaits_successor(record) and record.served == record.issued:
+        text = "the certificate is not revoked, as it has no successor"
+        if server is None or record.own_error is not None:
+            return DomainProblem(DomainState.WARNING, text, hint=successor_hint(record))
+        ordering = _why_acme(record, server, nodes, now)
+        if ordering is not None and ordering.state is not DomainState.PENDING:
+            detail = f"{ordering.text} ({ordering.detail})"
+            return DomainProblem(DomainState.WARNING, text, detail, ordering.hint, ordering.due)
+    for entry in revocation.requested(record):
+        if (failure := entry.failure) is None:
+            continue
+        if failure.step is AcmeStep.PROXY:
+            hint = "run 'pyswarm doctor' on the hosts that serve it"
+        elif failure.problem == UNTRUSTED_SERVER:
+            hint = "give the managers' systems the root certificate of that CA's server"
+        else:
+            hint = f"check that the managers reach {entry.certificate.directory}, or wait if the CA has refused"
+        text = "an earlier certificate is not revoked"
+        return DomainProblem(DomainState.WARNING, text, failure.detail, hint, failure.retry_at)
+    return None
+
+
+def successor_hint(record: DomainCertificate) -> str:
+    """Returns how a name gets a new certificate while the swarm orders none for it."""
+    if record.own_error is not None:
+        return _REPLACE_OWN
+    renew = quoted_command("pyswarm domain renew", record.name)
+    return f"resume orders with 'pyswarm swarm update --acme-email', or have the swarm's own CA sign with {renew}"
 
 
 def _is_valid(certificate: CertifiedKey | None, now: datetime) -> bool:

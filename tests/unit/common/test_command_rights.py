@@ -30,6 +30,7 @@ CALLS = {
     "config update": calls.UPDATE_CONFIG,
     "domain release": calls.RELEASE_DOMAIN,
     "domain renew": calls.RENEW_DOMAIN,
+    "domain revoke": calls.REVOKE_DOMAIN,
     "domain zone add": calls.ADD_ZONE,
     "domain zone rm": calls.REMOVE_ZONE,
     "image prune": calls.PRUNE_IMAGES,

@@ -28,7 +28,7 @@ secret create app_new file; secret inspect app_key; secret inspect --pretty app_
 secret update -d app_key file; secret rm app_new
 context create own --docker host={host}; context inspect; context ls; context show; context use default
 context rm -f own
-domain ca; domain ls; domain release app.test/admin; domain renew app.test
+domain ca; domain ls; domain release app.test/admin; domain renew app.test; domain revoke app.test
 domain zone add app.test --provider rfc2136 --server {closed} --secret app_key; domain zone ls
 domain zone rm app.test
 image ls; image prune -f; image push busybox

@@ -1,0 +1,285 @@
+"""``domain revoke`` with a real ACME CA, pebble: what is revoked, and only once no host serves it any more."""
+
+import asyncio
+from collections.abc import AsyncIterator, Iterator
+from pathlib import Path
+
+import pytest
+from aiohttp import web
+from msgspec.structs import replace
+from support.acme_faults import Forward, problem
+from support.certificate_swarm import (
+    LOOPBACK,
+    CertificateSwarm,
+    FaultyPath,
+    answering_challenges,
+    certificate_swarm,
+    faulty_path,
+    showing_certificates,
+)
+from support.etcd_lab import free_port
+from support.gateway_fakes import run
+from support.managers import eventually
+from support.pebble import Pebble, pebble
+from support.state_objects import service
+from support.user_api import UserApi, serving_users
+
+from pyswarm.common.compatibility.formats import format_of
+from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.types import Domain, Endpoint, HttpsSettings, timestamp
+from pyswarm.common.types.domain_certificate import CertifiedKey
+from pyswarm.manager.cluster.membership.formats import Formats
+from pyswarm.manager.consensus.raft import Member
+from pyswarm.manager.consensus.state import Transaction
+from pyswarm.manager.monitoring.status.domains import certificate_problems
+from pyswarm.manager.resources.domains import revocation
+from pyswarm.manager.resources.domains.status import DomainStatuses
+
+NAME = "shop.example.org"
+KEY_COMPROMISE = 1
+
+
+@pytest.fixture(scope="module")
+def http_port() -> int:
+    return free_port(LOOPBACK)
+
+
+@pytest.fixture(scope="module")
+def ca(tmp_path_factory: pytest.TempPathFactory, http_port: int) -> Iterator[Pebble]:
+    with pebble(tmp_path_factory.mktemp("pebble"), http_port=http_port) as server:
+        server.resolve(NAME, LOOPBACK)
+        yield server
+
+
+@pytest.fixture
+async def path(ca: Pebble) -> AsyncIterator[FaultyPath]:
+    async with faulty_path(ca) as made:
+        yield made
+
+
+@pytest.fixture
+async def swarm(path: FaultyPath, http_port: int, tmp_path: Path) -> AsyncIterator[CertificateSwarm]:
+    """A swarm in virtual time, whose service ``shop`` has its first certificate from pebble."""
+    async with (
+        certificate_swarm(http_port) as made,
+        answering_challenges(made),
+        showing_certificates(made, tmp_path),
+    ):
+        await made.configure(path.settings)
+        await made.create("shop", NAME)
+        await next_certificate(made)
+        yield made
+
+
+@pytest.fixture
+async def api(tmp_path: Path) -> AsyncIterator[UserApi]:
+    async with serving_users(tmp_path) as running:
+        yield running
+
+
+@pytest.fixture
+async def live(api: UserApi, path: FaultyPath, http_port: int, tmp_path: Path) -> AsyncIterator[CertificateSwarm]:
+    """The same in real time, with the store of the manager that ``api`` talks to."""
+    made, store = CertificateSwarm(http_port), api.cluster.store
+    made.store, made.clock = store, SystemClock()
+
+    def prepare(tx: Transaction) -> None:
+        for node in list(tx.view.nodes.values()):
+            tx.update(replace(node, underlay_addr=LOOPBACK))
+        set_https(tx, path.settings)
+        tx.create(replace(service("shop", "shop"), endpoint=Endpoint(domains=(Domain(NAME), Domain("shop.test")))))
+
+    await store.update(prepare)
+    async with answering_challenges(made), showing_certificates(made, tmp_path):
+        made.start()
+        try:
+            await eventually(
+                lambda: NAME in store.view.domain_certificates and made.record(NAME).issued.directory, "ACME"
+            )
+            yield made
+        finally:
+            await made.stop()
+
+
+def set_https(tx: Transaction, settings: HttpsSettings) -> None:
+    spec = tx.view.cluster.spec
+    tx.update(replace(tx.view.cluster, spec=replace(spec, pyswarm=replace(spec.pyswarm, https=settings))))
+
+
+async def next_certificate(swarm: CertificateSwarm, after: CertifiedKey | None = None) -> CertifiedKey:
+    def probe() -> CertifiedKey | None:
+        found = swarm.record(NAME).issued
+        return found if found and found.directory and found != after else None
+
+    return await swarm.until(probe, "the name has a new certificate")
+
+
+async def request(swarm: CertificateSwarm) -> CertifiedKey:
+    """Stores a request to revoke, and returns the certificate that the name had."""
+    old = swarm.record(NAME).issued
+    await swarm.store.update(lambda tx: tx.update(revocation.with_request(swarm.record(NAME), tx.now)))
+    return old
+
+
+async def finished(swarm: CertificateSwarm) -> None:
+    await swarm.until(lambda: not revocation.requested(swarm.record(NAME)), "all is revoked")
+
+
+async def failed(swarm: CertificateSwarm) -> None:
+    await swarm.until(lambda: swarm.record(NAME).revocable[0].failure, "the revocation fails")
+
+
+async def test_the_command_revokes_all_earlier_certificates_and_not_their_successor(
+    api: UserApi, live: CertificateSwarm, ca: Pebble
+) -> None:
+    first = live.record(NAME).issued
+    await api.pyswarm("domain", "renew", NAME)
+    await eventually(lambda: live.record(NAME).issued != first, "the certificate is renewed")
+    second = live.record(NAME).issued
+    assert ca.revocation_reason(first.chain) is None, "a renewal revokes nothing"
+
+    assert await api.pyswarm("domain", "revoke", NAME) == (0, f"{NAME}\n", "")
+    record = live.record(NAME)
+    reasons = [ca.revocation_reason(certificate.chain) for certificate in (first, second, record.served)]
+    assert reasons == [KEY_COMPROMISE, KEY_COMPROMISE, None]
+    assert record.revocable == ()
+    assert len({first.key, second.key, record.served.key}) == 3
+
+
+async def test_the_command_fails_if_there_is_no_successor_or_the_ca_does_not_revoke(
+    api: UserApi, live: CertificateSwarm, path: FaultyPath, ca: Pebble
+) -> None:
+    old = live.record(NAME).issued
+    path.faults["order-plz"] = problem(403, "rejectedIdentifier", "not this name")
+    code, out, err = await api.pyswarm("domain", "revoke", NAME)
+    assert (code, out) == (1, "")
+    assert "is not revoked, as it has no successor; renewal failed: the CA refused: rejectedIdentifier" in err
+    assert (live.record(NAME).served, path.requests["revoke-cert"]) == (old, 0)
+
+    path.faults = {"revoke-cert": problem(403, "unauthorized", "not today")}
+    code, _, err = await api.pyswarm("domain", "revoke", NAME)
+    assert code == 1
+    assert "an earlier certificate is not revoked; not today" in err
+    assert err.endswith("The swarm keeps trying.\n")
+
+    path.faults.clear()
+    assert (await api.pyswarm("domain", "revoke", NAME))[0] == 0
+    assert ca.revocation_reason(old.chain) == KEY_COMPROMISE
+
+
+async def test_the_command_says_what_it_cannot_revoke_and_its_advice_works(
+    api: UserApi, live: CertificateSwarm, path: FaultyPath, ca: Pebble
+) -> None:
+    old = live.record(NAME).issued
+    await live.store.update(lambda tx: set_https(tx, replace(path.settings, acme_email="")))
+    code, _, err = await api.pyswarm("domain", "revoke", "none.test", "shop.test", NAME)
+    unknown, private, unordered = err.splitlines()
+    assert code == 1
+    assert unknown.endswith("domain none.test not found")
+    assert "shop.test has no certificate from an ACME CA to revoke" in private
+    assert "needs a successor first" in unordered
+    assert unordered.endswith(f"'pyswarm domain renew {NAME}'")
+    assert live.record(NAME).revocable == ()
+
+    await api.pyswarm("domain", "renew", NAME)
+    assert (await api.pyswarm("domain", "revoke", NAME))[0] == 0
+    assert ca.revocation_reason(old.chain) == KEY_COMPROMISE
+
+
+async def test_only_an_admin_may_revoke(api: UserApi, live: CertificateSwarm) -> None:
+    async def revoke_as(role: str) -> int:
+        folder = await api.new_user(role, role)
+        env = {"DOCKER_HOST": f"tcp://{LOOPBACK}:{api.port}", "DOCKER_CERT_PATH": str(folder)}
+        return (await run("pyswarm", "domain", "revoke", NAME, DOCKER_TLS_VERIFY="1", **env))[0]
+
+    before = live.record(NAME)
+    assert await revoke_as("operator") == 1
+    assert live.record(NAME) == before
+    assert await revoke_as("admin") == 0
+
+
+async def test_beside_a_manager_of_an_earlier_release_renewals_work_and_revoking_is_refused(
+    api: UserApi, live: CertificateSwarm
+) -> None:
+    class Group:
+        node_id, is_leader, members = "h1", True, (Member("h1", ""), Member("h2", ""))
+
+        async def read_barrier(self) -> None:
+            """Returns at once, as the test has no other leader."""
+
+    formats = Formats(live.store, Group(), SystemClock(), lambda _id: 8, lambda node_id: node_id)
+    live.store.bind(api.cluster.raft.propose, formats.admit, formats.common_format)
+    old = live.record(NAME).issued
+    code, _, err = await api.pyswarm("domain", "revoke", NAME)
+    assert (code, err.endswith("on every manager: upgrade h2\n")) == (1, True), err
+    await api.pyswarm("domain", "renew", NAME)
+    await eventually(lambda: live.record(NAME).issued != old, "the certificate is renewed")
+    assert format_of(live.record(NAME)) <= 8
+
+
+async def test_a_certificate_that_a_host_still_serves_is_not_revoked(
+    swarm: CertificateSwarm, path: FaultyPath, ca: Pebble
+) -> None:
+    swarm.stuck_on = swarm.record(NAME).issued
+    old = await request(swarm)
+    await failed(swarm)
+    assert (path.requests["revoke-cert"], ca.revocation_reason(old.chain)) == (0, None)
+    view, now = swarm.store.view, timestamp(swarm.clock.now())
+    (reported,) = certificate_problems(view, now)
+    assert (reported.id, reported.detail) == (f"domain/{NAME}/revocation", "it is still served by h1")
+    (status,) = DomainStatuses(view, now).of(view.services.find("shop"))
+    assert "an earlier certificate is not revoked" in [found.text for found in status.problems]
+
+    swarm.stuck_on = None
+    await swarm.skip_to(swarm.record(NAME).revocable[0].failure.retry_at)
+    await finished(swarm)
+    assert ca.revocation_reason(old.chain) == KEY_COMPROMISE
+    assert list(certificate_problems(swarm.store.view, now)) == []
+
+
+async def test_a_new_leader_completes_a_revocation_whose_answer_was_lost(
+    swarm: CertificateSwarm, path: FaultyPath, ca: Pebble
+) -> None:
+    async def lose_answer(request: web.Request, forward: Forward) -> web.Response:
+        await forward()
+        return await problem(503, "serverInternal")(request, forward)
+
+    path.faults["revoke-cert"] = lose_answer
+    old = await request(swarm)
+    await failed(swarm)
+    assert ca.revocation_reason(old.chain) == KEY_COMPROMISE
+    path.faults.clear()
+    await swarm.change_leader()
+    await swarm.skip_to(swarm.record(NAME).revocable[0].failure.retry_at)
+    await finished(swarm)
+    assert path.requests["revoke-cert"] == 2
+
+
+async def test_the_key_of_an_order_that_is_under_way_is_never_served(
+    swarm: CertificateSwarm, path: FaultyPath
+) -> None:
+    may_go_on = asyncio.Event()
+
+    async def hold(_request: web.Request, forward: Forward) -> web.Response:
+        await may_go_on.wait()
+        return await forward()
+
+    path.faults["my-order"] = hold
+    await swarm.request_renewal(NAME)
+    order = await swarm.until(lambda: swarm.record(NAME).order, "the order is stored")
+    old = await request(swarm)
+    may_go_on.set()
+    assert (await next_certificate(swarm, after=old)).key != order.key
+    await finished(swarm)
+    assert path.requests["revoke-cert"] == 2
+
+
+async def test_the_certificate_of_a_removed_service_is_revoked_and_not_used_again(
+    swarm: CertificateSwarm, ca: Pebble
+) -> None:
+    await swarm.remove("shop")
+    old = await request(swarm)
+    await swarm.until(lambda: NAME not in swarm.store.view.domain_certificates, "the record is deleted")
+    assert ca.revocation_reason(old.chain) == KEY_COMPROMISE
+    await swarm.create("shop", NAME)
+    assert (await next_certificate(swarm)).key != old.key
