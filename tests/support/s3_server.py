@@ -29,6 +29,8 @@ class S3Server:
             self._addr = host, reserved.getsockname()[1]
         self.endpoint = f"{host}:{self._addr[1]}"
         self.url = f"s3+http://{self.endpoint}/{BUCKET}"
+        #: The only secret key that the server accepts, from its next start on.
+        self.secret_key = SECRET_KEY
         self.bucket_dir = directory / BUCKET
         self.bucket_dir.mkdir(parents=True)
 
@@ -38,7 +40,7 @@ class S3Server:
 
     def start(self, *options: str) -> None:
         command = [str(program("rclone")), "serve", "s3", str(self._directory), "--addr", self.endpoint]
-        command += ["--auth-key", f"{ACCESS_KEY},{SECRET_KEY}", "--config", os.devnull, *options]
+        command += ["--auth-key", f"{ACCESS_KEY},{self.secret_key}", "--config", os.devnull, *options]
         self._process = subprocess.Popen(command, stderr=subprocess.DEVNULL, env={})
         wait_until(self._listens, 20, "rclone listens")
 
