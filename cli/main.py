@@ -157,6 +157,7 @@ _DOMAIN = {
 }
 _IMAGE = {
     "ls": LazyCommand("commands.image", "ls", "List images of all nodes", "list"),
+    "outdated": LazyCommand("commands.image", "outdated", "List services whose tag has a newer image"),
     "prune": LazyCommand("commands.image", "prune", "Remove unused images on all nodes"),
     "push": LazyCommand("commands.image", "push", "Send an image to all nodes"),
 }

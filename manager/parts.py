@@ -35,6 +35,7 @@ from pyswarm.manager.resources.zones.loop import ZoneLoop
 from pyswarm.manager.tasks.deployments.loop import DeploymentLoop
 from pyswarm.manager.tasks.dispatcher import Dispatcher
 from pyswarm.manager.tasks.dispatcher.withdrawals import Withdrawals
+from pyswarm.manager.tasks.image_checks.loop import ImageCheckLoop
 from pyswarm.manager.tasks.images import ImageLoop, ImageSupply, LayerCache
 from pyswarm.manager.tasks.orchestrator import Orchestrator, TaskReaper, VersionFollower
 from pyswarm.manager.tasks.scheduler import Scheduler
@@ -153,6 +154,7 @@ class Parts:
             ("volume-presence", PresenceWatcher(store, clock, self.queries)),
             ("rejoin", RejoinWatcher(store, clock, self.queries)),
             ("images", self.image_loop),
+            ("image-checks", ImageCheckLoop(store, clock, self.queries)),
             ("operations", self.operations),
             ("move-out", MoveOutLoop(store, clock, self.jobs, self.queries)),
             ("standby", StandbyLoop(store, clock, self.jobs, self.queries, self._collectors)),

@@ -33,6 +33,7 @@ from pyswarm.common.types.domain_status import ListeningPort
 from pyswarm.common.types.execs import ContainerSignal
 from pyswarm.common.types.hosts import PathInfo, PathState
 from pyswarm.common.types.image import ImageInventory, WantedImage
+from pyswarm.common.types.image_checks import TagLookup
 from pyswarm.common.types.netcheck import NodeReport
 from pyswarm.common.types.operation import JobOrder, NodeJobStatus
 from pyswarm.common.types.paths import ProbedPaths
@@ -111,6 +112,8 @@ IMAGE_VOLUMES: Query[ImageQuery, list[str] | None] = Query(
 )
 #: The reply has the CPU architectures for which the image's registry has it.
 IMAGE_ARCHITECTURES = Query("image.architectures", WantedImage, list[str])
+#: Has the node's engine ask the image's registry for the digest of its tag. Needs ``features.IMAGE_CHECKS``.
+LOOK_UP_TAG = Query("image.digest", WantedImage, TagLookup)
 GIVE_IMAGE = Query("image.give", ImageOrder, _EMPTY)
 PUSH_IMAGE = Query("image.push", ImageQuery, ImageArrival)
 LIST_IMAGES = Query("image.list", ImageFilter, list[ImageInfo])

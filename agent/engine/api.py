@@ -11,6 +11,7 @@ import msgspec
 from pyswarm.agent.engine.imagestore import ImageStore, LocalImage, Otherwise
 from pyswarm.common.services.start_times import DEFAULT_CHECK_RETRIES
 from pyswarm.common.types import NodeDescription, PortConfig, RegistryAuth, Task, VolumeInfo
+from pyswarm.common.types.image_checks import TagLookup
 from pyswarm.overlay.api import LocalNetwork
 
 NODE_LABEL = "com.docker.swarm.node.id"
@@ -193,6 +194,12 @@ class Engine(Protocol):
     async def architectures_in_registry(self, image: str, auth: RegistryAuth) -> list[str]:
         """Returns the CPU architectures for which the image's registry has it, which are none if the registry
         lacks the image or denies access. Raises EngineError if the registry gives no such answer.
+        """
+        ...
+
+    async def look_up_tag(self, tag: str, auth: RegistryAuth) -> TagLookup:
+        """Returns the digest that a tag has in its registry, or why the registry has not named it. Downloads no
+        layer. Raises EngineUnavailable if the engine or the registry does not answer.
         """
         ...
 

@@ -68,9 +68,11 @@ from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.image import with_tag
 from pyswarm.common.docker.labels import OURS_LABEL, VOLUME_LABEL
 from pyswarm.common.docker.ownership import task_of_container
+from pyswarm.common.docker.registry_refusals import RegistryRefusal, refusal_in
 from pyswarm.common.nodes.engine_support import unsupported_message, with_lacking
 from pyswarm.common.system.data_dirs import engine_dirs
 from pyswarm.common.types import NodeDescription, RegistryAuth, Task, VolumeInfo
+from pyswarm.common.types.image_checks import LOOKUP_TIMEOUT_S, TagLookup
 from pyswarm.overlay.api import EngineView, LocalNetwork
 
 #: How many containers are started, or created, at a time. More would only compete for the host's cores, and each
@@ -171,11 +173,8 @@ class DockerEngine:
         """Returns the CPU architectures for which the image's registry has it, which are none if the registry
         lacks the image or denies access. Raises EngineError if the registry gives no such answer.
         """
-        headers = {"X-Registry-Auth": auth.value} if auth.value else {}
-        path = f"distribution/{with_tag(image)}/json"
         try:
-            async with self._client.call("distribution"):
-                found = await self._client.docker._query_json(path, headers=headers)
+            found = await self._ask_registry(image, auth)
         except EngineRefusal as exc:
             if exc.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND):
                 return []
@@ -183,6 +182,24 @@ class DockerEngine:
         return [
             platform["architecture"] for platform in found.get("Platforms") or () if platform.get("architecture")
         ]
+
+    async def look_up_tag(self, tag: str, auth: RegistryAuth) -> TagLookup:
+        """Returns the digest that a tag has in its registry, or why the registry has not named it. Downloads no
+        layer. Raises EngineUnavailable if the engine or the registry does not answer.
+        """
+        try:
+            found = await self._ask_registry(tag, auth, LOOKUP_TIMEOUT_S)
+        except EngineRefusal as exc:
+            is_limited = refusal_in(str(exc)) is RegistryRefusal.RATE_LIMIT
+            return TagLookup(
+                error=str(exc), is_rate_limited=is_limited or exc.status == HTTPStatus.TOO_MANY_REQUESTS
+            )
+        return TagLookup(digest=found["Descriptor"]["digest"])
+
+    async def _ask_registry(self, image: str, auth: RegistryAuth, timeout_s: float | None = None) -> Any:
+        headers = {"X-Registry-Auth": auth.value} if auth.value else {}
+        async with self._client.call("distribution", timeout_s=timeout_s):
+            return await self._client.docker._query_json(f"distribution/{with_tag(image)}/json", headers=headers)
 
     async def pull_image(self, image: str, auth: RegistryAuth) -> None:
         """Pulls the image, even if this host has an image of that name."""

@@ -19,6 +19,7 @@ def register_image_queries(handlers: QueryHandlers, engine: Engine, images: Swar
     handlers.register(
         queries.IMAGE_ARCHITECTURES, lambda image: engine.architectures_in_registry(image.name, image.auth)
     )
+    handlers.register(queries.LOOK_UP_TAG, lambda image: engine.look_up_tag(image.name, image.auth))
     handlers.register(queries.LIST_IMAGES, partial(_list, engine))
     handlers.register(queries.GIVE_IMAGE, images.give)
     handlers.register(queries.PUSH_IMAGE, images.arrival)

@@ -11,10 +11,22 @@ from typing import Any
 import click
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.rights import rights_of
 from pyswarm.cli.parsing.base import command, is_confirmed, may_be_stale, pass_client
 from pyswarm.cli.shared.display import Display
-from pyswarm.cli.shared.output import Row, emit, fail_with, list_rows, natural, parse_filters, truncated_id, warn
-from pyswarm.cli.shared.units import human_duration, human_size
+from pyswarm.cli.shared.output import (
+    Row,
+    emit,
+    fail_with,
+    list_rows,
+    natural,
+    note,
+    parse_filters,
+    truncated_id,
+    warn,
+)
+from pyswarm.cli.shared.units import ago, human_duration, human_size
+from pyswarm.cli.specs.image_checks import OUTDATED_PATH, check_images, unchecked_lines
 from pyswarm.cli.tasks.progress.images import arrival_state, push_progress
 
 _COLUMNS = {
@@ -23,6 +35,10 @@ _COLUMNS = {
 }  # fmt: skip
 _DEFAULT = ("Repository", "Tag", "ID", "CreatedSince", "Size", "Nodes")
 _WITH_DIGESTS = ("Repository", "Tag", "Digest", "ID", "CreatedSince", "Size", "Nodes")
+_OUTDATED_COLUMNS = {
+    "Project": "PROJECT", "Service": "SERVICE", "Image": "IMAGE", "Digest": "DIGEST",
+    "NewerDigest": "NEWER DIGEST", "Since": "KNOWN SINCE", "SinceAt": "KNOWN SINCE",
+}  # fmt: skip
 _NONE = "<none>"
 #: The most nodes that a table names for an image, unless ``--no-trunc`` is given.
 _MOST_NODES = 4
@@ -118,6 +134,33 @@ def _names(image: Any) -> Iterator[tuple[str, str, str]]:
         yield repository, _NONE, digests[repository]
     if not tags and not untagged:
         yield _NONE, _NONE, _NONE
+
+
+@command("outdated", "pyswarm image outdated\npyswarm image outdated --format '{{.Service}} {{.NewerDigest}}'")
+@click.option("--format", "form", help="'json', 'table TEMPLATE' or a Go template")
+@pass_client
+def outdated(client: Client, form: str | None) -> None:
+    """List the services whose tag now has another digest in its registry.
+
+    Each tag is asked for once, and no layer is downloaded. The exit code is 1 if a tag could not be checked.
+    """
+    if rights_of(client).role == "viewer":
+        note("These are the results of the last checks, as a viewer may not ask registries.")
+        answer = client.get(OUTDATED_PATH)
+    else:
+        answer = check_images(client)
+    now = datetime.now(UTC)
+    rows: list[Row] = [
+        {
+            **{key: image[key] for key in ("Project", "Service", "Digest", "NewerDigest")},
+            "Image": image["Tag"],
+            "Since": ago(image["Since"], now),
+            "SinceAt": image["Since"],
+        }
+        for image in answer["Images"]
+    ]
+    list_rows(rows, _OUTDATED_COLUMNS, form, ("Project", "Service", "Image", "Since"))
+    fail_with([f"Error: {line}" for line in unchecked_lines(answer)])
 
 
 @command(

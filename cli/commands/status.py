@@ -178,6 +178,10 @@ def _notice_lines(found: Any, rights: Rights) -> list[str]:
     if names := found.get("RebootRequired"):
         lines += _wrapped("NOTICE", f"Updates on {abridged(names)} need a reboot")
         lines += _command_lines(command_line("pyswarm node reboot", *names), rights)
+    for notice in found.get("NewerImages", ()):
+        lines += _wrapped("NOTICE", notice["Title"])
+        lines += _wrapped("  Since:", ago(notice["Since"], parse_time(found["Time"])))
+        lines += _command_lines(notice["Command"], rights)
     if found.get("CanRebalance") and not found["Problems"]:
         rebalance = command_line("pyswarm swarm rebalance")
         who = "" if rights.may_run(rebalance) else "an admin has to "

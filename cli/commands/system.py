@@ -17,6 +17,7 @@ from pyswarm.cli.shared.units import go_duration, human_bytes
 from pyswarm.cli.specs.backups import interval_text, swarm_interval_s
 from pyswarm.cli.specs.drills import drill_lines
 from pyswarm.cli.specs.https import https_lines
+from pyswarm.cli.specs.image_checks import image_check_lines
 from pyswarm.cli.specs.volume_trash import trash_lines
 from pyswarm.common.docker.engine_settings import engine_settings
 from pyswarm.common.text import escaped
@@ -131,7 +132,8 @@ def _print_swarm(swarm: SwarmInfo) -> None:
         for title, value in _optional_settings(spec).items():
             if value:
                 emit(escaped(f" {title}: {value}"))
-        for line in (*trash_lines(spec), *drill_lines(spec), *https_lines(spec), *policy_lines(spec)):
+        schedules = (*drill_lines(spec), *image_check_lines(spec))
+        for line in (*trash_lines(spec), *schedules, *https_lines(spec), *policy_lines(spec)):
             emit(line)
     emit(f" Node Address: {swarm['NodeAddr']}")
     managers = sorted(m["Addr"] for m in swarm.get("RemoteManagers") or [])

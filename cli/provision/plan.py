@@ -24,6 +24,7 @@ from pyswarm.cli.provision.facts import ServerFacts
 from pyswarm.cli.shared.json_objects import JsonObject
 from pyswarm.cli.specs.backups import CREATED_WITH_S, apply_backup_interval, interval_text, swarm_interval_s
 from pyswarm.cli.specs.https import apply_https, https_of
+from pyswarm.cli.specs.image_checks import DAILY_S
 from pyswarm.common.docker.labels import PUBLIC_ADDR_LABEL, SSH_LABEL
 from pyswarm.common.network.host_addresses import is_private, is_public
 
@@ -50,7 +51,10 @@ def init_request(options: ProvisionOptions, addr: str) -> JsonObject:
     """Returns the body of ``POST /swarm/init``, with the defaults of ``swarm create`` for options that were not
     given.
     """
-    spec: SwarmSpec = {"Labels": {CREATED_LABEL: "true"}, "Pyswarm": {"Encrypted": options.encrypted is not False}}
+    spec: SwarmSpec = {
+        "Labels": {CREATED_LABEL: "true"},
+        "Pyswarm": {"Encrypted": options.encrypted is not False, "ImageCheckEvery": DAILY_S},
+    }
     apply_https(spec, options.https)
     every_s = options.volume_backup_every_s
     apply_backup_interval(spec, CREATED_WITH_S if every_s is None else every_s)

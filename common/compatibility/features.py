@@ -190,3 +190,5 @@ MOVED_PATHS: Final = 9
 INHERITED_PORTS: Final = 9
 #: The swarm keeps the replaced certificates of domains, and revokes them at their ACME CA on request.
 REVOCATIONS: Final = 9
+#: The swarm remembers the digests of tags, and managers' nodes look them up.
+IMAGE_CHECKS: Final = 9

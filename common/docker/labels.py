@@ -4,6 +4,8 @@ from collections.abc import Mapping
 
 #: On the objects of a stack, such as its services and networks, with the stack's name.
 STACK_LABEL = "com.docker.stack.namespace"
+#: On a service of a stack or project: its image as the file names it.
+IMAGE_LABEL = "com.docker.stack.image"
 #: The label with a path's stacks, as a JSON list. Paths do not get ``STACK_LABEL``, by which clients find the
 #: volumes that ``down -v`` removes.
 STACKS_LABEL = "com.pyswarm.stacks"
@@ -64,6 +66,8 @@ DRILL_CHECK_LABEL = "pyswarm.drill.check"
 DRILL_EVERY_LABEL = "pyswarm.drill.every"
 #: On a service or its containers: with the value ``true``, drills restore its data, but start no copy of it.
 DRILL_SKIP_LABEL = "pyswarm.drill.skip"
+#: On a service or its containers: with the value ``false``, its tag is not checked for a newer image.
+IMAGE_CHECK_LABEL = "pyswarm.image.check"
 #: On a task's container. It tells pyswarm's containers from those of Docker Swarm, which have the following labels
 #: too.
 OURS_LABEL = "com.pyswarm.task"

@@ -21,6 +21,7 @@ from pyswarm.common.docker.labels import (
     DRILL_CHECK_LABEL,
     DRILL_EVERY_LABEL,
     DRILL_SKIP_LABEL,
+    IMAGE_CHECK_LABEL,
     IMAGE_VOLUMES_LABEL,
     PORTS_ALLOW_LABEL,
     PROTECTION_LABELS,
@@ -44,6 +45,7 @@ _OF_CONTAINERS = (
     DRILL_CHECK_LABEL,
     DRILL_EVERY_LABEL,
     DRILL_SKIP_LABEL,
+    IMAGE_CHECK_LABEL,
 )
 #: The labels that have an effect, by the kind of object. Labels that pyswarm sets itself, and the
 #: ``pyswarm.path.*`` labels of Compose files, are not listed.

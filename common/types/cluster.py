@@ -60,6 +60,8 @@ class ClusterExtras(Object, frozen=True):
     volume_trash_s: Annotated[int, Since(7)] = DEFAULT_TRASH_S
     #: The interval of restore drills, for the projects without a label of their own; 0 for none.
     drill_every_s: Annotated[int, Since(7)] = 0
+    #: The interval at which the leader checks the services' tags for newer images; 0 for no checks.
+    image_check_every_s: Annotated[int, Since(9)] = 0
 
 
 class RaftSettings(Object, frozen=True):

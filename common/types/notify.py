@@ -60,7 +60,10 @@ class Notification(Object, frozen=True, kw_only=True, omit_defaults=False):
     application.
     """
 
-    event: Literal["problem", "resolved", "failover", "test"]
+    event: Annotated[
+        Literal["problem", "resolved", "failover", "test", "notice"],
+        Since(9, when=lambda event: event == "notice"),
+    ]
     #: The same for a problem and its resolution.
     id: str
     severity: Severity
@@ -114,6 +117,14 @@ class RebootSilence(Object, frozen=True):
     silent_until: datetime
 
 
+class ImageSummary(Object, frozen=True):
+    """The record of the last summary of newer images."""
+
+    at: datetime
+    #: A key for each fact that the targets have been told, and that still held at that time.
+    announced: tuple[str, ...] = ()
+
+
 class Notifications(Object, frozen=True):
     """All that a swarm stores about notifications."""
 
@@ -125,6 +136,7 @@ class Notifications(Object, frozen=True):
     #: One silence for each node that is being rebooted, as two users may reboot two nodes at once.
     reboot_silences: Annotated[tuple[RebootSilence, ...], Since(6)] = ()
     pending: Annotated[tuple[PendingAlert, ...], Since(7)] = ()
+    image_summary: Annotated[ImageSummary | None, Since(9)] = None
 
     @property
     def receivers(self) -> tuple[NotifyTarget, ...]:

@@ -5,6 +5,7 @@ from enum import StrEnum
 from typing import Literal
 
 from pyswarm.common.types.base import Object
+from pyswarm.common.types.image_checks import ImageNotice
 from pyswarm.common.types.operation import OperationProgress
 
 
@@ -162,3 +163,4 @@ class SwarmStatus(Object, frozen=True):
     operations: tuple[RunningOperation, ...] = ()
     #: The subjects of the problems that are about one service or volume, by the problem's ID.
     subjects: dict[str, ProblemSubject] = {}
+    newer_images: tuple[ImageNotice, ...] = ()

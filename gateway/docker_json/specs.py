@@ -271,6 +271,7 @@ class _SwarmExtras(Object, frozen=True):
     ipv6_ports: bool | None = None
     volume_trash_s: int | None = None
     drill_every_s: int | None = None
+    image_check_every_s: int | None = None
 
 
 class SwarmSpec(Object, frozen=True):
@@ -300,7 +301,8 @@ def cluster_spec(raw: Any, present: ClusterSpec | None = None) -> ClusterSpec:
     # An empty ``Pyswarm`` resets the policy.
     every_s, trash_s = extras.volume_backup_every_s, extras.volume_trash_s
     others = (extras.encrypted, extras.https, every_s, extras.ipv6_ports, trash_s, extras.drill_every_s)
-    sets_others = any(value is not None for value in (*others, extras.large_backups, extras.large_data_bytes))
+    check_s, large = extras.image_check_every_s, (extras.large_backups, extras.large_data_bytes)
+    sets_others = any(value is not None for value in (*others, *large, check_s))
     sets_policy = has_key(member(raw, EXTRAS), "Policy") or (has_key(raw, EXTRAS) and not sets_others)
     return replace(
         spec,
@@ -314,6 +316,7 @@ def cluster_spec(raw: Any, present: ClusterSpec | None = None) -> ClusterSpec:
             ipv6_ports=present.pyswarm.ipv6_ports if extras.ipv6_ports is None else extras.ipv6_ports,
             volume_trash_s=present.pyswarm.volume_trash_s if trash_s is None else trash_s,
             drill_every_s=present.pyswarm.drill_every_s if extras.drill_every_s is None else extras.drill_every_s,
+            image_check_every_s=present.pyswarm.image_check_every_s if check_s is None else check_s,
         ),
     )
 
@@ -362,6 +365,7 @@ def to_cluster_spec(given: SwarmSpec) -> ClusterSpec:
             ipv6_ports=bool(given.pyswarm.ipv6_ports),
             volume_trash_s=default.pyswarm.volume_trash_s if trash_s is None else trash_s,
             drill_every_s=given.pyswarm.drill_every_s or 0,
+            image_check_every_s=given.pyswarm.image_check_every_s or 0,
         ),
         encrypted=bool(given.pyswarm.encrypted),
         log_driver=_driver_or_none(given.task_defaults.log_driver),
@@ -410,6 +414,7 @@ def given_settings(given: SwarmSpec) -> tuple[str, ...]:
         "--ipv6-ports": given.pyswarm.ipv6_ports is not None,
         "--volume-trash": given.pyswarm.volume_trash_s is not None,
         "--drill-every": bool(given.pyswarm.drill_every_s),
+        "--image-check-every": bool(given.pyswarm.image_check_every_s),
         "--acme-email": bool(https.acme_email),
         "--acme-directory": bool(https.acme_directory),
         "--trusted-proxy": bool(https.trusted_proxies),

@@ -303,6 +303,7 @@ def swarm_spec(spec: ClusterSpec) -> Json:
     ipv6 = {"IPv6Ports": True} if spec.pyswarm.ipv6_ports else {}
     trash = {"VolumeTrash": trash_s} if (trash_s := spec.pyswarm.volume_trash_s) != DEFAULT_TRASH_S else {}
     drills = {"DrillEvery": spec.pyswarm.drill_every_s} if spec.pyswarm.drill_every_s else {}
+    checks = {"ImageCheckEvery": check_s} if (check_s := spec.pyswarm.image_check_every_s) else {}
     return {
         "Name": spec.name,
         "Labels": spec.labels,
@@ -322,6 +323,7 @@ def swarm_spec(spec: ClusterSpec) -> Json:
             **ipv6,
             **trash,
             **drills,
+            **checks,
         },
     }
 

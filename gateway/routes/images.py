@@ -12,6 +12,7 @@ from aiohttp import web
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.types import ImageArrival, ImageFilter, ImageInfo, ImagesPruned
 from pyswarm.common.types.base import Object
+from pyswarm.common.types.image_checks import OutdatedImages
 from pyswarm.gateway.backend import BACKEND, Backend, Route, error_response, flag, json_response
 from pyswarm.gateway.docker_json import filters
 from pyswarm.gateway.docker_json.fields import convert, decode_json
@@ -148,6 +149,16 @@ def _arrival(arrival: ImageArrival) -> dict[str, Any]:
     }
 
 
+async def outdated(request: web.Request) -> web.Response:
+    """Lists the services whose tags have newer images, or only those of the query's ``project``. A POST asks the
+    registries first. If its answer has ``Resume``, it has to be repeated with that value as ``resume``.
+    """
+    control = await request.app[BACKEND].control()
+    asked = pb.NewerImagesRequest(name=request.query.get("project", ""), resume=request.query.get("resume", ""))
+    reply = await control.call(calls.CHECK_IMAGES if request.method == "POST" else calls.LIST_NEWER_IMAGES, asked)
+    return json_response(msgspec.to_builtins(msgspec.msgpack.decode(reply.object, type=OutdatedImages)))
+
+
 async def prune_here(request: web.Request) -> web.StreamResponse:
     """Prunes this host's images, but spares the images that services need. The engine cannot be told to spare
     images, so the request is forwarded to it only if services need none.
@@ -188,6 +199,8 @@ ROUTES = (
     Route("DELETE", "/images/{image:.+}", remove_here),
     Route("GET", "/pyswarm/images", listing),
     Route("POST", "/pyswarm/images/copies", copies),
+    Route("GET", "/pyswarm/images/outdated", outdated, "viewer"),
+    Route("POST", "/pyswarm/images/outdated", outdated, "operator"),
     Route("POST", "/pyswarm/images/prune", prune),
     Route("POST", "/pyswarm/images/push", push),
 )

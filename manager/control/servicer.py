@@ -41,6 +41,7 @@ from pyswarm.manager.control.images import ImageControl
 from pyswarm.manager.control.network_check import NetworkCheckControl
 from pyswarm.manager.control.network_paths import NetworkPaths
 from pyswarm.manager.control.networks import NetworkControl
+from pyswarm.manager.control.newer_images import NewerImageControl
 from pyswarm.manager.control.node_failover import NodeFailoverControl
 from pyswarm.manager.control.nodes import NodeHandlers, RaftMembers
 from pyswarm.manager.control.notify import NotifyControl
@@ -165,6 +166,7 @@ class ControlServicer:
             NetworkCheckControl(store, raft, queries),
             NetworkControl(store, raft, clock),
             NetworkPaths(store, raft, queries, clock),
+            NewerImageControl(store, raft, clock, queries),
             PathHandlers(store, raft, queries),
             NodeFailoverControl(store, raft, clock, queries, status.losses, stores_read),
             NotifyControl(store, raft, clock, identity.node_id),

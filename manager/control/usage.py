@@ -20,6 +20,7 @@ from pyswarm.manager.monitoring.status.host_losses import HostLosses
 from pyswarm.manager.monitoring.usage.loop import UsageLoop
 from pyswarm.manager.monitoring.usage.metrics import node_metrics, service_metrics
 from pyswarm.manager.resources.domains.metrics import domain_metrics
+from pyswarm.manager.tasks.image_checks.metrics import newer_image_metrics
 from pyswarm.manager.volume_data.backups.scheduling.metrics import backup_metrics
 from pyswarm.manager.volume_data.drills.metrics import drill_metrics
 from pyswarm.manager.volume_data.recovery.loss_wording import visible_part
@@ -72,6 +73,7 @@ class UsageControl:
             *domain_metrics(view, now_s, self._domains.availability),
             *backup_metrics(view, now_s),
             *drill_metrics(view),
+            *newer_image_metrics(view),
             *host_loss_metrics([visible_part(plan, view) for plan in self._losses.latest]),
         )
         return pb.MetricsReply(text=await metrics_text(metrics))

@@ -38,6 +38,8 @@ _COMPARE_TIMEOUT_S = 180.0
 _SILENCE_TIMEOUT_S = 60.0
 #: The timeout for calls about a whole project, which has up to hundreds of services and secrets.
 _PROJECT_TIMEOUT_S = 60.0
+#: The timeout for a check of images, whose last lookup may wait for several managers in turn.
+_REGISTRY_TIMEOUT_S = 90.0
 #: The timeout for a host's report, for which the host runs ``pyswarm doctor``.
 _REPORT_TIMEOUT_S = 60.0
 
@@ -243,6 +245,16 @@ CREATE_EXEC = Call("CreateExec", pb.CreateExecRequest, pb.Empty, READ, "operator
 SIGNAL_EXEC = Call("SignalExec", pb.SignalExecRequest, pb.Empty, WRITE, "operator", permission="exec")
 LIST_IMAGES = Call("ListImages", pb.ImagesRequest, pb.ListReply, READ, None, _ALL_NODES_TIMEOUT_S)
 PRUNE_IMAGES = Call("PruneImages", pb.ImagesRequest, pb.ListReply, WRITE, "admin", _ALL_NODES_TIMEOUT_S)
+LIST_NEWER_IMAGES = Call("ListNewerImages", pb.NewerImagesRequest, pb.ObjectReply, READ, None, large_reply=True)
+CHECK_IMAGES = Call(
+    "CheckImages",
+    pb.NewerImagesRequest,
+    pb.ObjectReply,
+    IDEMPOTENT,
+    "operator",
+    _REGISTRY_TIMEOUT_S,
+    large_reply=True,
+)
 PUSH_IMAGE = Call("PushImage", pb.PushImageRequest, pb.PushImageReply, WRITE, "admin")
 FOLLOW_IMAGE = Call("FollowImage", pb.PushImageRequest, pb.PushImageReply, READ, None)
 COPY_IMAGES = Call("CopyImages", pb.CopyImagesRequest, pb.ListReply, READ, None, _ALL_NODES_TIMEOUT_S)

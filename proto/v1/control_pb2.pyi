@@ -723,6 +723,14 @@ class PushImageReply(_message.Message):
     warnings: _containers.RepeatedScalarFieldContainer[str]
     def __init__(self, key: _Optional[str] = ..., push_id: _Optional[str] = ..., arrivals: _Optional[_Iterable[bytes]] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
 
+class NewerImagesRequest(_message.Message):
+    __slots__ = ("name", "resume")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    RESUME_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    resume: str
+    def __init__(self, name: _Optional[str] = ..., resume: _Optional[str] = ...) -> None: ...
+
 class CopyImagesRequest(_message.Message):
     __slots__ = ("services",)
     SERVICES_FIELD_NUMBER: _ClassVar[int]

@@ -35,6 +35,7 @@ import of_firewall
 import of_first_claims
 import of_forwarder
 import of_identity
+import of_image_updates
 import of_image_volumes
 import of_images
 import of_isolation
@@ -116,6 +117,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_drbd.MUTANTS,
     *of_drill_plans.MUTANTS,
     *of_drill_hosts.MUTANTS,
+    *of_image_updates.MUTANTS,
     *of_users.MUTANTS,
     *of_identity.MUTANTS,
     *of_isolation.MUTANTS,

@@ -41,6 +41,7 @@ from pyswarm.common.types import (
     Task,
     VolumeInfo,
 )
+from pyswarm.common.types.image_checks import TagLookup
 from pyswarm.overlay.api import LocalNetwork
 from support.fake_images import FakeImageStore
 
@@ -251,6 +252,10 @@ class FakeEngine:
         await self._asked("distribution", image)
         found = await self.registry.find(image)
         return [architecture_of(found.content)] if found is not None else []
+
+    async def look_up_tag(self, tag: str, auth: RegistryAuth) -> TagLookup:
+        await self._asked("distribution", tag)
+        return TagLookup(error="no route to the registry")
 
     async def pull_image(self, image: str, auth: RegistryAuth) -> None:
         await self._asked("pull", image)

@@ -346,6 +346,7 @@ class SwarmExtras(TypedDict, total=False):
     IPv6Ports: bool
     VolumeTrash: int
     DrillEvery: int
+    ImageCheckEvery: int
 
 
 class Policy(TypedDict, total=False):

@@ -21,6 +21,7 @@ from pyswarm.cli.shared.units import parse_duration, parse_int, parse_uint
 from pyswarm.cli.specs.backups import apply_backup_interval, backup_option
 from pyswarm.cli.specs.drills import apply_drill_interval, drill_option
 from pyswarm.cli.specs.https import apply_https, given_https, https_options
+from pyswarm.cli.specs.image_checks import apply_image_check_interval, image_check_option
 from pyswarm.cli.specs.ipv6_ports import apply_ipv6_ports, changed_port_lines, has_ipv6_ports
 from pyswarm.cli.specs.large_backups import apply_large_backups, large_backup_options
 from pyswarm.cli.specs.values import LOG_OPTION
@@ -301,6 +302,7 @@ def leave(client: Client, force: bool) -> None:
 @backup_option()
 @trash_option
 @drill_option
+@image_check_option
 @pass_client
 def update(client: Client, **given: Any) -> None:
     """Update the swarm."""
@@ -319,6 +321,7 @@ def update(client: Client, **given: Any) -> None:
     apply_ipv6_ports(spec, given["ipv6_ports"])
     apply_volume_trash(client, spec, given["volume_trash"])
     apply_drill_interval(client, spec, given["drill_every"])
+    apply_image_check_interval(client, spec, given["image_check_every"])
     autolock = given["autolock"]
     locks = autolock and not spec["EncryptionConfig"]["AutoLockManagers"]
     if autolock is not None:

@@ -24,6 +24,7 @@ from pyswarm.cli.shared.json_objects import without_empty, without_none
 from pyswarm.cli.shared.units import parse_cpus
 from pyswarm.cli.specs.mode import mode_with
 from pyswarm.common.docker.image import is_image_reference
+from pyswarm.common.docker.labels import IMAGE_LABEL
 from pyswarm.common.docker.object_names import MAX_SERVICE_NAME_CHARS, max_service_name_chars
 
 if TYPE_CHECKING:
@@ -44,7 +45,6 @@ if TYPE_CHECKING:
         UpdateConfig,
     )
 
-IMAGE_LABEL = "com.docker.stack.image"
 #: The names of the networks that every engine has, and ``default``, which stands for ``bridge``. Containers have
 #: no aliases on them.
 PREDEFINED_NETWORKS = ("bridge", "host", "none", "default")

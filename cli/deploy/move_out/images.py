@@ -10,7 +10,6 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.composefile.convert.stack import IMAGE_LABEL
 from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot, take_snapshot
 from pyswarm.cli.deploy.history.record import deployments
 from pyswarm.cli.deploy.move_in.hosts import NodeEngine
@@ -22,7 +21,7 @@ from pyswarm.cli.tasks.progress.images import push_progress
 from pyswarm.common.command_lines import command_line, in_quotes
 from pyswarm.common.docker.foreign import foreign_container
 from pyswarm.common.docker.image import repository_of, with_tag, without_moved_in_suffix
-from pyswarm.common.docker.labels import ONE_OFF_LABEL
+from pyswarm.common.docker.labels import IMAGE_LABEL, ONE_OFF_LABEL
 from pyswarm.common.ids import new_id
 from pyswarm.common.text import abridged
 

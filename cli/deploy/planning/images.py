@@ -29,7 +29,6 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import listed
 from pyswarm.cli.composefile.cluster.differences import DIFFERENCES
 from pyswarm.cli.composefile.convert.names import service_name
-from pyswarm.cli.composefile.convert.stack import IMAGE_LABEL
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.deploy.current.image_record import ImageRecord, RecordKey, change_images, load_images
 from pyswarm.cli.deploy.stack.service_request import ServiceRequest, image_of
@@ -38,7 +37,7 @@ from pyswarm.cli.shared.output import warn
 from pyswarm.cli.shared.units import parse_time
 from pyswarm.cli.specs.digests import ImageResolver
 from pyswarm.common.docker.image import repository_of, with_tag, without_moved_in_suffix
-from pyswarm.common.docker.labels import ONE_OFF_LABEL
+from pyswarm.common.docker.labels import IMAGE_LABEL, ONE_OFF_LABEL
 from pyswarm.common.docker.registry_refusals import RegistryRefusal
 
 if TYPE_CHECKING:

@@ -8,6 +8,7 @@ from copy import deepcopy
 from typing import TYPE_CHECKING, NamedTuple
 
 from pyswarm.cli.specs.digests import ImageResolver
+from pyswarm.common.docker.labels import IMAGE_LABEL
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.specs import ServiceSpec, TaskSpec
@@ -49,8 +50,6 @@ def image_of(spec: ServiceSpec) -> str:
 
 def _was_deployed_from(image: str, present: ServiceSpec) -> bool:
     """Returns whether the service was last deployed from a file with exactly this image."""
-    from pyswarm.cli.composefile.convert.stack import IMAGE_LABEL
-
     return bool((present.get("Labels") or {}).get(IMAGE_LABEL) == image)
 
 

@@ -265,6 +265,8 @@ class _LimitedView(View):
         self.zones = _LimitedTable[Zone](whole.zones, lambda _zone: False)
         self.deployments = _LimitedTable(whole.deployments, is_visible)
         self.drills = _LimitedTable(whole.drills, is_visible)
+        # The records of tags need no filter, as they are found by the services that the user sees.
+        self.tag_records = whole.tag_records
         # These need no filter. Files are found by the deployments that the user sees, and locks are not read
         # through this view.
         self.deployment_files, self.project_locks = whole.deployment_files, whole.project_locks

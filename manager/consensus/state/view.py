@@ -13,6 +13,7 @@ from pyswarm.common.types.baseline import Baseline
 from pyswarm.common.types.deployment import Deployment, DeploymentFile, ProjectLock
 from pyswarm.common.types.domain_certificate import DomainCertificate
 from pyswarm.common.types.drill import ProjectDrills
+from pyswarm.common.types.image_checks import TagRecord
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.zone import Zone
 from pyswarm.manager.consensus.state.entry import Stored
@@ -64,6 +65,7 @@ class View(ABC):
     drills: Table[ProjectDrills]
     domain_certificates: Table[DomainCertificate]
     zones: Table[Zone]
+    tag_records: Table[TagRecord]
     #: All tables, by the name of their kind.
     tables: Mapping[str, Table[Stored]]
 
@@ -100,6 +102,7 @@ class LiveView(View):
         self.drills: LiveTable[ProjectDrills] = LiveTable("project-drills")
         self.domain_certificates: LiveTable[DomainCertificate] = LiveTable("certificate")
         self.zones: LiveTable[Zone] = LiveTable("zone")
+        self.tag_records: LiveTable[TagRecord] = LiveTable("tag-record")
         self.applied = 0
         self.tables: Mapping[str, LiveTable[Stored]] = cast(
             Mapping[str, LiveTable[Stored]],
@@ -109,7 +112,7 @@ class LiveView(View):
                     *(self.volumes, self.clusters, self.nodes, self.networks, self.secrets, self.configs),
                     *(self.services, self.tasks, self.operations, self.backups, self.domain_certificates),
                     *(self.baselines, self.deployments, self.deployment_files, self.project_locks),
-                    *(self.zones, self.drills),
+                    *(self.zones, self.drills, self.tag_records),
                 )
             },
         )
@@ -157,6 +160,7 @@ class StagedView(View):
         self.drills: StagedTable[ProjectDrills] = StagedTable(live.drills, LiveTable)
         self.domain_certificates: StagedTable[DomainCertificate] = StagedTable(live.domain_certificates, LiveTable)
         self.zones: StagedTable[Zone] = StagedTable(live.zones, LiveTable)
+        self.tag_records: StagedTable[TagRecord] = StagedTable(live.tag_records, LiveTable)
         self.tables: Mapping[str, StagedTable[Stored]] = cast(
             Mapping[str, StagedTable[Stored]],
             {
@@ -165,7 +169,7 @@ class StagedView(View):
                     *(self.volumes, self.clusters, self.nodes, self.networks, self.secrets, self.configs),
                     *(self.services, self.tasks, self.operations, self.backups, self.domain_certificates),
                     *(self.baselines, self.deployments, self.deployment_files, self.project_locks),
-                    *(self.zones, self.drills),
+                    *(self.zones, self.drills, self.tag_records),
                 )
             },
         )

@@ -11,7 +11,13 @@ import msgspec
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker import templates
 from pyswarm.common.docker.encrypted_option import ENCRYPTED_OPTION
-from pyswarm.common.docker.labels import DNS_LABEL, DRILL_SKIP_LABEL, PUBLIC_ADDR_LABEL, REACH_STARTING_LABEL
+from pyswarm.common.docker.labels import (
+    DNS_LABEL,
+    DRILL_SKIP_LABEL,
+    IMAGE_CHECK_LABEL,
+    PUBLIC_ADDR_LABEL,
+    REACH_STARTING_LABEL,
+)
 from pyswarm.common.docker.object_names import check_alias, check_network_name, max_service_name_chars
 from pyswarm.common.domains.labels import PROXY_LABEL, labels_of
 from pyswarm.common.errors import InvalidArgument, PermissionDenied
@@ -78,6 +84,7 @@ def check_service(spec: ServiceSpec, present: ServiceSpec | None = None) -> None
     check_switch_label(spec.labels, PREFER_LOCAL_LABEL)
     check_switch_label(spec.labels, REACH_STARTING_LABEL)
     check_switch_label(labels_of(spec), DRILL_SKIP_LABEL)
+    check_switch_label(labels_of(spec), IMAGE_CHECK_LABEL)
     drill_interval_s(spec)
     check_mode(spec)
     check_domains(spec)
@@ -225,6 +232,10 @@ def check_cluster(spec: ClusterSpec) -> None:
         parse_interval(f"{spec.pyswarm.drill_every_s}s")
     except ValueError as exc:
         raise InvalidArgument(f"invalid interval of drills: it must be {exc}") from exc
+    try:
+        parse_interval(f"{spec.pyswarm.image_check_every_s}s")
+    except ValueError as exc:
+        raise InvalidArgument(f"invalid interval of image checks: it must be {exc}") from exc
     _check_policy(spec.pyswarm.policy)
     check_https(spec.pyswarm.https)
 

@@ -85,7 +85,9 @@ def notify_service(order: DeliveryOrder) -> DeliveryOutcome:
     is_test = message.notifications[0].event == "test"
     # Better Stack has one scheme for its incidents and its logs.
     if scheme in PAGERS and getattr(service, "mode", "") != "logs":
-        unresolved = [entry for entry in current(message.notifications) if entry.event != "resolved"]
+        unresolved = [
+            entry for entry in current(message.notifications) if entry.event not in ("resolved", "notice")
+        ]
         if not unresolved:
             return DeliveryOutcome(Result.SKIPPED)
         message = message_of(unresolved, message.swarm_id, message.sender, message.subjects)

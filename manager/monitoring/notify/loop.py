@@ -27,6 +27,7 @@ from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.monitoring.notify import alerts
 from pyswarm.manager.monitoring.notify.delivery import Deliver, deliver, order_for
+from pyswarm.manager.monitoring.notify.image_summary import with_summary
 from pyswarm.manager.monitoring.notify.protocol import DeliveryOrder, DeliveryOutcome, Result
 from pyswarm.manager.monitoring.notify.reboot_effects import reboots_explain_lost_quorum
 from pyswarm.manager.monitoring.notify.unstored import Unstored
@@ -38,6 +39,8 @@ log = get_logger("notify")
 
 ROUND_S = 5.0
 HEARTBEAT_S = 60.0
+#: How often the leader looks whether a summary of newer images is due.
+_SUMMARY_ROUND_S = 60.0
 #: After so many failures in a row, a target shows in the status.
 FAILURES_SHOWN = 3
 _FIRST_RETRY_S, _LONGEST_RETRY_S = 10.0, 300.0
@@ -121,6 +124,7 @@ class Notifier:
         #: The IDs of the alerts that this leader's last status has listed. None until it has seen a status.
         self._listed_ids: Set[str] | None = None
         self._local, self._local_timers = Notifications(), alerts.Timers(-math.inf)
+        self._summary_round_at_s = -math.inf
 
     async def run(self) -> None:
         """Checks the swarm for problems, calls the heartbeat URL of an outside monitor when due, and sends queued
@@ -135,6 +139,7 @@ class Notifier:
                     self._start("quorum", self._watch_quorum)
                     self._start("heartbeat", self._call_heartbeat)
                     self._start("check", self._check_urls)
+                    self._start("summary", self._queue_image_summary)
                     self._start_sending()
                 else:
                     self._timers, self._unstored = None, Unstored()
@@ -243,6 +248,19 @@ class Notifier:
         self._local_timers = alerts.observe(self._local_timers, local, status, view, now_s)
         self._local = alerts.decide(self._local_timers, local, status, view, now_s)
         self._start_sending()
+
+    async def _queue_image_summary(self) -> None:
+        """On the leader, queues the summary of newer images if it is due."""
+        if not self._raft.is_leader or self._clock.monotonic() < self._summary_round_at_s:
+            return
+        self._summary_round_at_s, now = self._clock.monotonic() + _SUMMARY_ROUND_S, timestamp(self._clock.now())
+
+        def build(tx: Transaction) -> None:
+            if (cluster := tx.view.cluster) is not None and (changed := with_summary(tx.view, now)) is not None:
+                tx.update(replace(cluster, notifications=changed))
+
+        if with_summary(self._store.view, now) is not None:
+            await self._store.update(build, reason="summary of newer images")
 
     async def _call_heartbeat(self) -> None:
         for target in stored_in(self._store.view).targets:

@@ -177,10 +177,10 @@ def _short_text(heading: str, chars: int, others: int) -> str:
 
 
 def _rank(notification: Notification) -> int:
-    """Returns the sort key of a notification: 0 for an error, 1 for a warning, and 2 for a resolution or a
-    test.
+    """Returns the sort key of a notification: 0 for an error, 1 for a warning, and 2 for a resolution, a
+    test or a notice.
     """
-    if notification.event in ("resolved", "test"):
+    if notification.event in ("resolved", "test", "notice"):
         return 2
     return 1 if notification.severity is Severity.WARNING else 0
 

@@ -61,6 +61,7 @@ class Check(Enum):
     OPERATIONS = "operations"
     UNPROTECTED_DATA = "unprotected-data"
     OPEN_PORTS = "open-ports"
+    NEWER_IMAGES = "newer-images"
     SUBJECTS = "subjects"
 
     def __init__(self, label: str, *prefixes: str) -> None:

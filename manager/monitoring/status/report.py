@@ -39,6 +39,7 @@ from pyswarm.common.types import (
     VolumeInfo,
 )
 from pyswarm.common.types.host_loss import HostLossPlan
+from pyswarm.common.types.image_checks import ImageNotice
 from pyswarm.common.types.paths import HostNetwork
 from pyswarm.common.types.status import (
     ManagerCount,
@@ -67,6 +68,7 @@ from pyswarm.manager.monitoring.status.elections import repeated_elections
 from pyswarm.manager.monitoring.status.host_networks import host_network_problems
 from pyswarm.manager.monitoring.status.missing_images import missing_images
 from pyswarm.manager.monitoring.status.missing_volumes import missing_volumes
+from pyswarm.manager.monitoring.status.newer_images import image_notices
 from pyswarm.manager.monitoring.status.notify_targets import delivery_problems
 from pyswarm.manager.monitoring.status.open_ports import open_ports
 from pyswarm.manager.monitoring.status.outdated_use import outdated_use_problems
@@ -203,6 +205,7 @@ def swarm_status(view: View, facts: StatusFacts, checks: Checks) -> SwarmStatus:
         unprotected=hints.unprotected,
         open_ports=hints.open_ports,
         host_loss=hints.host_loss,
+        newer_images=hints.newer_images,
     )
 
 
@@ -270,6 +273,7 @@ class _Hints:
     unprotected: tuple[Unprotected, ...] = ()
     open_ports: tuple[OpenPort, ...] = ()
     host_loss: str = ""
+    newer_images: tuple[ImageNotice, ...] = ()
 
 
 def _hints(view: View, facts: StatusFacts, problem_ids: Set[str], checks: Checks) -> _Hints:
@@ -280,6 +284,8 @@ def _hints(view: View, facts: StatusFacts, problem_ids: Set[str], checks: Checks
         hints.open_ports = open_ports(view)
     with checks.running(Check.HOST_LOSSES):
         hints.host_loss = swarm_summary(view, facts.loss_plans)
+    with checks.running(Check.NEWER_IMAGES):
+        hints.newer_images = image_notices(view)
     return hints
 
 

@@ -19,6 +19,7 @@ from pyswarm.manager.consensus.state.statuses import is_on_live_node, status_of
 from pyswarm.manager.monitoring.usage.loop import UsageLoop
 from pyswarm.manager.resources.volume_records.stranded import is_needed, stranded_volumes
 from pyswarm.manager.tasks.dispatcher.liveness import is_down_on_purpose
+from pyswarm.manager.tasks.image_checks.metrics import newer_image_metrics
 from pyswarm.manager.volume_data.drills.metrics import drill_metrics
 
 _SERVICE_HELP = {
@@ -50,7 +51,7 @@ _Values = Iterator[tuple[str, float | None]]
 
 
 class UsageMetrics(IsolatedCollector):
-    """A Prometheus collector for the metrics of services, nodes and the projects' drills.
+    """A Prometheus collector for the metrics of services, nodes, the projects' drills and newer images.
 
     Only the leader reports the metrics, because only the leader has the nodes' samples, and so that a sum over all
     managers counts everything once.
@@ -69,7 +70,12 @@ class UsageMetrics(IsolatedCollector):
         if not self._raft.is_leader:
             return ()
         view = self._store.view
-        return *service_metrics(view, self._usage), *node_metrics(view, self._usage), *drill_metrics(view)
+        return (
+            *service_metrics(view, self._usage),
+            *node_metrics(view, self._usage),
+            *drill_metrics(view),
+            *newer_image_metrics(view),
+        )
 
 
 def service_metrics(view: View, usage: UsageLoop) -> Sequence[Metric]:

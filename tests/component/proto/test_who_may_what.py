@@ -287,6 +287,7 @@ FOR_VIEWERS = (
     "GET /pyswarm/projects/{name}/deployments",
     *("GET /pyswarm/usage", "GET /pyswarm/usage/history", "GET /pyswarm/metrics"),
     *("GET /pyswarm/operations", "GET /pyswarm/operations/{ref}", "GET /pyswarm/drills"),
+    "GET /pyswarm/images/outdated",
     *("GET /containers/{ref}/json", "GET /containers/{ref}/stats"),
 )
 FOR_OPERATORS = (
@@ -307,6 +308,7 @@ FOR_OPERATORS = (
     *("POST /pyswarm/volumes/{name}/backup", "POST /pyswarm/volumes/{name}/restore"),
     *("POST /pyswarm/projects/{name}/backup", "POST /pyswarm/projects/{name}/restore"),
     *("POST /pyswarm/projects/{name}/first-backup", "POST /pyswarm/projects/{name}/drill"),
+    "POST /pyswarm/images/outdated",
     "POST /pyswarm/unsent/restore",
     *(f"{method} /pyswarm/operations/{{ref}}/archive" for method in ("GET", "PUT")),
     *(f"POST /pyswarm/volumes/{{name}}/{verb}" for verb in ("baseline", "compare", "sync")),

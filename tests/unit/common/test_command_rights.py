@@ -69,7 +69,7 @@ CALLS = {
 #: The commands that need a route which only admins may use.
 BY_ROUTE = ("network check", "node add", "support")
 #: The last words of the commands that only read, or that run on a host without the API.
-FOR_EVERYBODY = {"doctor", "info", "inspect", "logs", "ls", "ps", "status", "wait", "why"}
+FOR_EVERYBODY = {"outdated", "doctor", "info", "inspect", "logs", "ls", "ps", "status", "wait", "why"}
 
 
 def test_the_roles_are_those_of_the_calls() -> None:

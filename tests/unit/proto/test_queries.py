@@ -12,6 +12,7 @@ def test_the_names_are_those_of_release_0_3() -> None:
     later = (
         queries.IMAGE_INVENTORY,
         queries.IMAGE_ARCHITECTURES,
+        queries.LOOK_UP_TAG,
         queries.FETCH_IMAGES,
         queries.REMOVE_IMAGES,
         queries.SIGNAL_CONTAINER,

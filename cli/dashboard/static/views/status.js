@@ -1,6 +1,7 @@
 // The first screen: what is broken, since when, why, and what to do.
 
 import { Icon } from "../components/icon.js";
+import { NewerImages } from "../components/newer_images.js";
 import { NotifyTargets } from "../components/notify_targets.js";
 import { RunningOperations } from "../components/operations.js";
 import { Card, Empty, Loaded, Page } from "../components/page.js";
@@ -42,7 +43,7 @@ export function Status() {
   if (!data && error) return html`<${Page} title="Status" />`;
   return html`
     <${Page} title="Status" badge=${data && html`<${Verdict} report=${data} isOutdated=${Boolean(error)} />`}>
-      <${Loaded} result=${{ data }}>${({ Summary: { Nodes, Managers, Services, Tasks }, Problems: problems, Omitted, Operations, Unprotected: unprotected, HostLoss }) => html`
+      <${Loaded} result=${{ data }}>${({ Summary: { Nodes, Managers, Services, Tasks }, Problems: problems, Omitted, Operations, Unprotected: unprotected, NewerImages: newerImages, HostLoss }) => html`
         <div class="tiles">
           <${Tile} label="Nodes" to="/nodes" value=${Nodes.Ready} total=${Nodes.Total} word="ready" />
           <${Tile} label="Managers" to="/nodes?q=manager" value=${Managers.Reachable} total=${Managers.Total} word="reachable" />
@@ -54,6 +55,7 @@ export function Status() {
         ${problems.length === 0 && !error && html`<${NoProblems} hasServices=${Services.Total > 0} />`}
         ${Omitted > 0 && html`<p class="notice">${plural(Omitted, "more problem")} will be listed as these are solved.</p>`}
         <${Unprotected} rows=${unprotected} />
+        <${NewerImages} rows=${newerImages} />
         ${HostLoss && html`<p class="muted">${HostLoss} <a href=${href("/nodes")}>Show each node</a></p>`}
         <${NotifyTargets} />`}
       <//>

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.composefile.cluster.translate import Translation
-from pyswarm.cli.composefile.convert.stack import IMAGE_LABEL
 from pyswarm.cli.deploy.move_in.hosts import NodeEngine
 from pyswarm.cli.deploy.storage.data_guard.image_paths import pull
 from pyswarm.cli.shared.errors import DaemonError
@@ -19,6 +18,7 @@ from pyswarm.cli.shared.output import note, warn
 from pyswarm.cli.specs.digests import ImageResolver
 from pyswarm.cli.tasks.progress.images import push_progress
 from pyswarm.common.docker.image import repository_of, with_tag
+from pyswarm.common.docker.labels import IMAGE_LABEL
 from pyswarm.common.text import escaped
 
 if TYPE_CHECKING:

@@ -27,6 +27,7 @@ from pyswarm.agent.network.dataplane import local
 from pyswarm.common.docker.ownership import DRILL_OBJECT_LABEL, DRILL_PREFIX
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.types import RegistryAuth
+from pyswarm.common.types.image_checks import TagLookup
 from pyswarm.common.types.node import (
     DiscreteGenericResource,
     GenericResource,
@@ -522,3 +523,27 @@ async def test_an_error_in_another_form_is_a_refusal(
     with pytest.raises(EngineError, match="denied") as refusal:
         await engine.check_usable()
     assert not refusal.value.retryable
+
+
+@pytest.mark.parametrize(
+    ("status", "answer", "lookup"),
+    [
+        (200, {"Descriptor": {"digest": "sha256:1"}}, TagLookup(digest="sha256:1")),
+        (401, {"message": "unauthorized: no"}, TagLookup(error="unauthorized: no")),
+        (
+            500,
+            {"message": "toomanyrequests: wait"},
+            TagLookup(error="toomanyrequests: wait", is_rate_limited=True),
+        ),
+        (429, {"message": "wait"}, TagLookup(error="wait", is_rate_limited=True)),
+    ],
+)
+async def test_a_tag_is_looked_up_with_the_given_credentials(
+    engine: DockerEngine, fake: FakeHttpEngine, status: int, answer: object, lookup: TagLookup
+) -> None:
+    async def distribution(request: web.Request) -> web.Response:
+        assert request.headers["X-Registry-Auth"] == "password"
+        return web.json_response(answer, status=status)
+
+    fake.handlers["distribution/web:1/json"] = distribution
+    assert await engine.look_up_tag("web:1", RegistryAuth("password")) == lookup

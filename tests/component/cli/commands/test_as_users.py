@@ -31,7 +31,7 @@ context rm -f own
 domain ca; domain ls; domain release app.test/admin; domain renew app.test; domain revoke app.test
 domain zone add app.test --provider rfc2136 --server {closed} --secret app_key; domain zone ls
 domain zone rm app.test
-image ls; image prune -f; image push busybox
+image ls; image outdated; image prune -f; image push busybox
 network create -d overlay app_new; network check; network connect app_default c; network disconnect app_default c
 network inspect app_default; network inspect -v app_default; network ls; network rm app_new; network prune -f
 node add {closed}; node demote h1; node promote h1; node failover --dry-run h1; node inspect self h1

@@ -17,6 +17,7 @@ SETTINGS = {
         "--cert-expiry 100h": "100h",
         "--dispatcher-heartbeat 7s": "7s",
         "--drill-every 1w": "Drills: every 7d",
+        "--image-check-every 12h": "Image Checks: every 12h",
         "--encrypted": "Encrypted: true",
         "--ipv6-ports": "IPv6 Ports: true",
         "--large-backups hosts": "Large Backups: hosts",

@@ -65,6 +65,7 @@ KINDS_SINCE = {
     "deployment-file": 5,
     "project-lock": 5,
     "project-drills": 7,
+    "tag-record": 9,
 }
 GO = Driver(name="golang")
 TEMPLATED = Config(id="con", spec=ConfigSpec(name="conf", data=b"{{.Node.Hostname}}", templating=GO))

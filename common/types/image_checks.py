@@ -1,0 +1,82 @@
+"""What registries have said about the tags of services, and the lists of newer images that follow from that."""
+
+from datetime import datetime
+from typing import Annotated
+
+from pyswarm.common.types.base import EPOCH, Object, Since, Version
+
+#: How long a node waits for a registry's answer about a tag. An engine would give up by itself after 15 s, with an
+#: error that only its words tell from a refusal.
+LOOKUP_TIMEOUT_S = 12.0
+
+
+class TagLookup(Object, frozen=True):
+    """A registry's answer about a tag: its ``digest``, or else an ``error``. Not stored."""
+
+    digest: str = ""
+    error: str = ""
+    is_rate_limited: bool = False
+    #: Whether the registry or the engine has not answered in time.
+    is_unanswered: bool = False
+
+
+class TagRecord(Object, frozen=True):
+    """The stored record of the checks of one tag with one set of credentials."""
+
+    id: str
+    version: Version = Version()
+    created_at: datetime = EPOCH
+    updated_at: datetime = EPOCH
+    tag: Annotated[str, Since(9)] = ""
+    #: The digest in the last answer that had one, and when the swarm first saw that digest.
+    digest: str = ""
+    found_at: datetime = EPOCH
+    #: The digests that the tag is known to have had before, the oldest first.
+    superseded: tuple[str, ...] = ()
+    #: When the registry was last asked, and why that has failed.
+    checked_at: datetime = EPOCH
+    error: str = ""
+    is_unanswered: bool = False
+    #: How many requests to the registry in a row, up to the last for this tag, have met its rate limit.
+    rate_limits: int = 0
+
+
+class NewerImage(Object, frozen=True, kw_only=True, omit_defaults=False):
+    """A service whose tag has another digest in its registry than in the service's spec."""
+
+    #: The service's project or stack, if it has one.
+    project: str
+    service: str
+    tag: str
+    digest: str
+    newer_digest: str
+    #: Since when the swarm has known of the newer digest.
+    since: datetime
+
+
+class UncheckedTag(Object, frozen=True, kw_only=True, omit_defaults=False):
+    """A tag of which the swarm does not know whether it has a newer image."""
+
+    tag: str
+    services: tuple[str, ...]
+    reason: str
+
+
+class OutdatedImages(Object, frozen=True, kw_only=True, omit_defaults=False):
+    """The reply to ``pyswarm image outdated``."""
+
+    images: tuple[NewerImage, ...] = ()
+    unchecked: tuple[UncheckedTag, ...] = ()
+    #: Set if a check has tags left. The client goes on with the check by sending this value back.
+    resume: str = ""
+
+
+class ImageNotice(Object, frozen=True, kw_only=True, omit_defaults=False):
+    """The newer images of one project or stack. ``status`` lists them, but not as a problem."""
+
+    #: Empty for the services that belong to no project or stack.
+    project: str
+    title: str
+    images: tuple[NewerImage, ...]
+    since: datetime
+    command: str

@@ -1,0 +1,59 @@
+"""Decides when the notification targets get a summary of newer images. Pure.
+
+- There is at most one summary a day, and none during a silence or while the swarm's own checks are off.
+- A summary has the projects with news, which is a digest that no summary has announced for that project.
+- A summary waits until no tag is due, so that it has the results of all checks, but at most for six hours.
+"""
+
+import hashlib
+from datetime import datetime, timedelta
+
+from msgspec.structs import replace
+
+from pyswarm.common.types.image_checks import ImageNotice
+from pyswarm.common.types.notify import ImageSummary, Notification, Notifications
+from pyswarm.common.types.status import Severity
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.monitoring.status.newer_images import image_notices
+from pyswarm.manager.tasks.image_checks.schedule import due_tags
+
+_DAY = timedelta(days=1)
+_LONGEST_WAIT = timedelta(hours=6)
+#: Further projects wait for the next summary, so that they push no problem out of the queue.
+_MAX_PROJECTS = 50
+_MAX_AFFECTED = 20
+
+
+def with_summary(view: View, now: datetime) -> Notifications | None:
+    """Returns the swarm's notification state with a summary queued, or None if no summary is due."""
+    if (cluster := view.cluster) is None or not cluster.spec.pyswarm.image_check_every_s:
+        return None
+    stored, last = cluster.notifications, cluster.notifications.image_summary
+    if not stored.receivers or stored.is_silent(now) or (last is not None and now < last.at + _DAY):
+        return None
+    notices, announced = image_notices(view), set(last.announced if last is not None else ())
+    news = [notice for notice in notices if not announced.issuperset(_facts(notice))][:_MAX_PROJECTS]
+    found_at = [at for notice in news for key, at in _facts(notice).items() if key not in announced]
+    if not news or (now < min(found_at) + _LONGEST_WAIT and due_tags(view, now)):
+        return None
+    announced.update(key for notice in news for key in _facts(notice))
+    summary = ImageSummary(now, tuple(key for notice in notices for key in _facts(notice) if key in announced))
+    return replace(stored, image_summary=summary).with_queued(_notification(notice, now) for notice in news)
+
+
+def _facts(notice: ImageNotice) -> dict[str, datetime]:
+    """Returns a key for each fact in a notice, with the time at which the swarm has learned it."""
+    facts = {f"{image.tag}@{image.newer_digest}": image.since for image in notice.images}
+    return {hashlib.sha256(f"{notice.project} {fact}".encode()).hexdigest()[:12]: at for fact, at in facts.items()}
+
+
+def _notification(notice: ImageNotice, now: datetime) -> Notification:
+    return Notification(
+        event="notice",
+        id=f"images/{notice.project}",
+        severity=Severity.WARNING,
+        time=now,
+        title=notice.title,
+        commands=(notice.command,),
+        affected=tuple(image.service for image in notice.images[:_MAX_AFFECTED]),
+    )

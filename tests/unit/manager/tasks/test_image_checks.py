@@ -1,0 +1,242 @@
+"""Which tags are checked with which credentials, what follows from the answers, and when checks are due."""
+
+from datetime import UTC, datetime, timedelta
+from itertools import pairwise
+from pathlib import Path
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from pyswarm.cli.provision.plan import ProvisionOptions, init_request
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.formats import format_of
+from pyswarm.common.docker.labels import IMAGE_CHECK_LABEL, IMAGE_LABEL, ONE_OFF_LABEL, STACK_LABEL
+from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.types import (
+    Cluster,
+    ClusterSpec,
+    ContainerSpec,
+    GivenAuth,
+    RegistryAuth,
+    Service,
+    ServiceSpec,
+    TaskSpec,
+)
+from pyswarm.common.types.cluster import ClusterExtras
+from pyswarm.common.types.image_checks import TagLookup, TagRecord
+from pyswarm.common.types.notify import ImageSummary, Notification, Notifications, NotifyTarget
+from pyswarm.common.types.registry import RegistryLogin
+from pyswarm.common.types.status import Severity
+from pyswarm.gateway.docker_json.specs import cluster_spec
+from pyswarm.gateway.docker_json.views import swarm_spec
+from pyswarm.manager.access.registries import ANONYMOUS
+from pyswarm.manager.consensus.state import Stored, Transaction, entry
+from pyswarm.manager.consensus.state.view import LiveView
+from pyswarm.manager.control.validate.specs import check_cluster
+from pyswarm.manager.monitoring.notify.image_summary import with_summary
+from pyswarm.manager.tasks.image_checks import schedule
+from pyswarm.manager.tasks.image_checks.tags import TagUse, newer_images, record_lookup, tag_uses
+
+GOLDEN = Path(__file__).parents[3] / "golden" / "state"
+START = datetime(2026, 1, 1, tzinfo=UTC)
+HOUR, DAY = timedelta(hours=1), timedelta(days=1)
+A, B, C = (f"sha256:{digit * 64}" for digit in "abc")
+DAILY = ClusterSpec(pyswarm=ClusterExtras(image_check_every_s=86_400))
+LIMITED = TagLookup(error="toomanyrequests", is_rate_limited=True)
+NOTICE = Notification(event="notice", id="images/shop", severity=Severity.WARNING, time=START, title="news")
+SUMMARY = ImageSummary(START, ("k",))
+OBJECTS = {
+    "tag_record": TagRecord(
+        id="t", tag="web:1", digest=B, found_at=START, superseded=(A,), checked_at=START, error="why",
+        is_unanswered=True, rate_limits=2,
+    ),
+    "cluster_image_checks": Cluster(id="c", spec=DAILY),
+    "cluster_image_summary": Cluster(id="c", notifications=Notifications(image_summary=SUMMARY)),
+    "cluster_notice": Cluster(id="c", notifications=Notifications((NotifyTarget("ops"),)).with_queued([NOTICE])),
+}  # fmt: skip
+
+
+def service(name: str, image: str, labels: dict[str, str] | None = None, auth: str = "") -> Service:
+    template = TaskSpec(container_spec=ContainerSpec(image=image))
+    spec = ServiceSpec(name=name, labels=labels or {}, task_template=template)
+    return Service(id=name, spec=spec, pull_auth=GivenAuth(value=auth))
+
+
+class Swarm:
+    """A state with daily checks and one notification target, and a clock."""
+
+    def __init__(self, *services: Service) -> None:
+        self.view, self.now = LiveView(), START
+        self.put(Cluster(id="c", spec=DAILY, notifications=Notifications((NotifyTarget("ops"),))), *services)
+
+    def put(self, *objects: Stored) -> None:
+        for obj in objects:
+            self.view.tables[entry.kind_of(obj)].put(obj)
+
+    def change(self, **fields: object) -> None:
+        self.put(replace(self.view.cluster, **fields))
+
+    def uses(self) -> list[TagUse]:
+        return tag_uses(self.view, self.view.services.values())
+
+    def answer(self, lookup: TagLookup | str, *uses: TagUse) -> None:
+        for use in uses or self.uses():
+            tx = Transaction(self.view, self.now)
+            record_lookup(tx, use, TagLookup(digest=lookup) if isinstance(lookup, str) else lookup)
+            self.put(tx.view.tag_records.find(use.id))
+
+    def outdated(self) -> dict[str, str]:
+        return {
+            image.service: image.newer_digest for image in newer_images(self.view, self.view.services.values())
+        }
+
+    def run(self, duration: timedelta, lookup: TagLookup | str) -> list[datetime]:
+        """Checks what is due for that long, and returns the times of the requests."""
+        end, times = self.now + duration, []
+        while self.now < end:
+            turn = schedule.next_check(self.view, self.now)
+            self.now = turn[0] if turn is not None else self.now + HOUR
+            if turn is not None and self.now < end:
+                self.answer(lookup, turn[1])
+                times.append(self.now)
+        return times
+
+    def summary(self) -> list[str]:
+        """Returns the titles of the summary that is due, and stores that it was sent."""
+        if (changed := with_summary(self.view, self.now)) is None:
+            return []
+        self.change(notifications=replace(changed, queue=()))
+        return [queued.notification.title for queued in changed.queue]
+
+
+@pytest.mark.parametrize(("name", "obj"), OBJECTS.items())
+def test_the_encoding_has_not_changed(name: str, obj: Stored) -> None:
+    stored = bytes.fromhex((GOLDEN / f"{name}_v9.hex").read_text())
+    assert entry.decode_object(entry.kind_of(obj), msgspec.Raw(stored)) == obj
+    assert format_of(obj) == features.IMAGE_CHECKS
+
+
+def test_only_a_swarm_of_swarm_create_checks_without_being_told() -> None:
+    created = cluster_spec(init_request(ProvisionOptions(managers=1), "192.0.2.1")["Spec"])
+    assert (created.pyswarm.image_check_every_s, cluster_spec({}).pyswarm.image_check_every_s) == (86_400, 0)
+    assert cluster_spec({}, DAILY) == cluster_spec(swarm_spec(DAILY), ClusterSpec()) == DAILY
+    assert cluster_spec({"Pyswarm": {"ImageCheckEvery": 0}}, DAILY) == ClusterSpec()
+    with pytest.raises(InvalidArgument, match="interval of image checks"):
+        check_cluster(ClusterSpec(pyswarm=ClusterExtras(image_check_every_s=5)))
+    swarm = Swarm(service("web", f"web:1@{A}"))
+    swarm.change(spec=ClusterSpec())
+    assert not swarm.run(2 * DAY, B)
+
+
+@pytest.mark.parametrize(
+    ("image", "labels", "tags"),
+    [
+        (f"docker.io/library/web:1@{A}", {}, ["web:1"]),
+        (f"web:2@{A}", {IMAGE_LABEL: f"web:1@{B}"}, ["web:2"]),
+        ("built:latest", {}, []),
+        (f"registry.test:5000/web@{A}", {}, []),
+        (f"web:1@{A}", {IMAGE_LABEL: f"web:1@{A}"}, []),
+        (f"web:1@{A}", {IMAGE_CHECK_LABEL: "false"}, []),
+        (f"web:1@{A}", {ONE_OFF_LABEL: "web"}, []),
+    ],
+)
+def test_only_a_tag_that_the_swarm_has_pinned_is_checked(
+    image: str, labels: dict[str, str], tags: list[str]
+) -> None:
+    assert [use.tag for use in Swarm(service("web", image, labels)).uses()] == tags
+
+
+def test_an_answer_reaches_only_the_services_with_its_credentials() -> None:
+    image = f"registry.test/web:1@{A}"
+    auths = {"plain": "", "other": "", "own": "own-password", "limited": ANONYMOUS.value}
+    swarm = Swarm(*(service(name, image, auth=auth) for name, auth in auths.items()))
+    assert len(swarm.uses()) == 2
+    swarm.change(registries=(RegistryLogin(registry="registry.test", auth=RegistryAuth("swarm-password")),))
+    by_auth = {use.auth.value: use for use in swarm.uses()}
+    users = {auth: [each.id for each in use.services] for auth, use in by_auth.items()}
+    assert users == {"swarm-password": ["plain", "other"], "own-password": ["own"], "": ["limited"]}
+    swarm.answer(B, by_auth["swarm-password"])
+    swarm.change(registries=(RegistryLogin(registry="registry.test", auth=RegistryAuth("next-password")),))
+    assert swarm.outdated() == {"plain": B, "other": B}
+
+
+def test_a_service_that_is_ahead_of_the_last_check_is_not_outdated_but_its_rollback_is() -> None:
+    swarm = Swarm(service("web", f"web:1@{A}"))
+    swarm.answer(B)
+    swarm.put(service("web", f"web:1@{C}"))
+    assert not swarm.outdated()
+    swarm.answer(C)
+    for earlier in (A, B):
+        swarm.put(service("web", f"web:1@{earlier}"))
+        assert swarm.outdated() == {"web": C}
+    swarm.answer(B)
+    assert not swarm.outdated()
+
+
+def test_a_newer_image_keeps_its_date_through_further_checks_and_failures() -> None:
+    swarm = Swarm(service("web", f"web:1@{A}"))
+    for answer in (B, B, TagLookup(error="denied"), "sha256:; rm", B):
+        swarm.answer(answer)
+        swarm.now += DAY
+        (image,) = newer_images(swarm.view, swarm.view.services.values())
+        assert (image.newer_digest, image.since) == (B, START)
+
+
+def test_checks_take_at_most_a_quarter_of_docker_hubs_quota() -> None:
+    swarm = Swarm(*(service(f"s{n}", f"web:{n % 60}@{A}") for n in range(120)))
+    times = swarm.run(DAY - HOUR, A)
+    assert len(times) == 60
+    assert max(sum(first <= time <= first + 6 * HOUR for time in times) for first in times) <= 100 / 4
+
+
+def test_the_pause_after_a_rate_limit_doubles_and_spares_other_registries() -> None:
+    swarm = Swarm(*(service(f"s{n}", f"registry.test/web:{n}@{A}") for n in range(3)))
+    times = swarm.run(4 * DAY, LIMITED)
+    assert [(later - time) / HOUR for time, later in pairwise(times)] == [1, 2, 4, 8, 16, 24, 24]
+    swarm.now = times[-1]
+    swarm.put(service("other", f"other.test/web:1@{A}"))
+    assert swarm.run(HOUR, A) == [times[-1]]
+
+
+@pytest.mark.parametrize(
+    ("lookup", "hours"), [(TagLookup(error="denied"), 24), (TagLookup(error="silent", is_unanswered=True), 1)]
+)
+def test_only_a_failure_without_an_answer_is_tried_again_early(lookup: TagLookup, hours: int) -> None:
+    first, second, *_ = Swarm(service("web", f"web:1@{A}")).run(2 * DAY, lookup)
+    assert second - first == hours * HOUR
+
+
+def test_the_record_of_a_tag_without_services_goes_after_a_day() -> None:
+    swarm = Swarm(service("web", f"web:1@{A}"), service("db", f"db:1@{A}"))
+    swarm.answer(A)
+    swarm.view.services.remove("db")
+    assert not schedule.forgotten_records(swarm.view, START + HOUR)
+    assert [record.tag for record in schedule.forgotten_records(swarm.view, START + 2 * DAY)] == ["db:1"]
+
+
+def test_there_is_at_most_one_summary_a_day_and_only_with_news() -> None:
+    swarm = Swarm(*(service(name, f"{name}:1@{A}", {STACK_LABEL: name}) for name in ("blog", "shop")))
+    blog, shop = swarm.uses()
+    swarm.answer(B, blog)
+    assert not swarm.summary(), "a tag is still due"
+    swarm.answer(B, shop)
+    assert swarm.summary() == ["A newer image for project blog: blog:1", "A newer image for project shop: shop:1"]
+    swarm.now += 23 * HOUR
+    swarm.answer(B, blog)
+    swarm.answer(C, shop)
+    assert not swarm.summary()
+    swarm.now += HOUR
+    assert swarm.summary() == ["A newer image for project shop: shop:1"]
+    swarm.now += 3 * DAY
+    assert not swarm.summary()
+
+
+def test_a_summary_waits_for_a_silence_and_at_most_six_hours_for_other_tags() -> None:
+    swarm = Swarm(service("db", f"db:1@{A}"), service("web", f"web:1@{A}"))
+    swarm.answer(B, swarm.uses()[0])
+    swarm.now += 6 * HOUR
+    swarm.change(notifications=replace(swarm.view.cluster.notifications, silent_until=swarm.now + HOUR))
+    assert not swarm.summary()
+    swarm.now += HOUR
+    assert swarm.summary() == ["A newer image for db: db:1"]
