@@ -40,12 +40,14 @@ class HostNetwork(Object, frozen=True):
     ipv6_faults: tuple[str, ...] = ()
     #: The device, such as a VPN's, that gets the packets for the hosts that do not answer.
     diverting_device: str = ""
+    #: The path of a saved nftables ruleset that the table of a routed network keeps from loading at boot.
+    unloadable_ruleset: str = ""
 
     @property
     def has_fault(self) -> bool:
         """Whether the host has found any fault, or its connection tracking table is nearly full."""
         faults = (self.has_addrs_of, self.rival_mac, self.ipv6_faults, self.diverting_device)
-        return self.conntrack.is_nearly_full or any(faults)
+        return self.conntrack.is_nearly_full or any(faults) or bool(self.unloadable_ruleset)
 
 
 class ProbedPaths(Object, frozen=True):

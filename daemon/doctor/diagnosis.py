@@ -12,7 +12,7 @@ from pyswarm.common.network.wireguard import WIREGUARD_OVERHEAD_BYTES
 from pyswarm.common.nodes.disk_space import has_no_inodes, is_full, is_nearly_full, lacks_inodes
 from pyswarm.daemon.addresses import endpoint_of
 from pyswarm.daemon.doctor.facts import DoctorFacts, ListeningProcess
-from pyswarm.daemon.doctor.firewall import SAVED_RULESET, blocked_containers, closed_ports, fails_at_boot
+from pyswarm.daemon.doctor.firewall import blocked_containers, closed_ports
 from pyswarm.daemon.doctor.subnets import route_overlaps
 from pyswarm.manager.resources.allocator.subnets import MIN_MTU
 from pyswarm.overlay.api import RESOLVER_ADDR, overhead_bytes
@@ -334,10 +334,10 @@ def _is_ipv4(text: str) -> bool:
 def _firewall(facts: DoctorFacts) -> Iterator[HostProblem]:
     if facts.firewall_error:
         yield _warning(f"the firewall was not checked: {facts.firewall_error}")
-    if fails_at_boot(facts):
+    if facts.unloadable_ruleset:
         yield _warning(
-            f"{SAVED_RULESET} has the table of a routed network, so nft refuses the whole file at boot: delete "
-            "the tables pyswarm_routed_* from it"
+            f"{facts.unloadable_ruleset} has the table of a routed network, so nft refuses the whole file at "
+            "boot: delete the tables pyswarm_routed_* from it"
         )
     if not facts.can_filter_bridges:
         yield _warning(

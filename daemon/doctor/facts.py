@@ -126,9 +126,8 @@ class DoctorFacts(msgspec.Struct, frozen=True, kw_only=True):
     firewall_error: str = ""
     #: The ports that ``firewall-cmd --list-ports`` shows, such as ``2377-2380/tcp``; None unless firewalld runs.
     firewalld_ports: tuple[str, ...] | None = None
-    #: Whether the ruleset that is loaded at boot has the table of a routed network.
-    saves_routed_table: bool = False
-    kernel_release: str = "6.1.0"
+    #: The path of a saved ruleset that the table of a routed network keeps from loading at boot.
+    unloadable_ruleset: str = ""
     can_filter_bridges: bool = True
     #: The interfaces on which other hosts' packets may arrive.
     interfaces: tuple[str, ...] = ("eth0",)

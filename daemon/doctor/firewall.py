@@ -1,6 +1,5 @@
 """Finds the traffic that pyswarm needs and the host's firewalls drop. Pure."""
 
-import re
 from collections.abc import Iterator, Sequence
 
 from pyswarm.common.text import is_number
@@ -13,10 +12,6 @@ from pyswarm.overlay.firewall.plan import (
     local_blocks,
     port_blocks,
 )
-
-SAVED_RULESET = "/etc/nftables.conf"
-#: From this release on, a chain may name a device that does not exist yet.
-_KERNEL_WITH_LATE_DEVICES = (6, 16)
 
 
 def closed_ports(facts: DoctorFacts, ports: Sequence[RequiredPort]) -> Iterator[BlockedTraffic]:
@@ -55,12 +50,3 @@ def blocked_containers(facts: DoctorFacts) -> Iterator[BlockedTraffic]:
         yield from forward_blocks(
             facts.firewall_chains, facts.interfaces, engine_uses_nftables=facts.engine_uses_nftables
         )
-
-
-def fails_at_boot(facts: DoctorFacts) -> bool:
-    """Returns whether a table of pyswarm will make nft reject the host's saved ruleset at boot. That happens if
-    the kernel is older than 6.16 and the ruleset has the table for a routed network (an overlay network whose
-    packets are routed, not tunnelled). That table names devices that do not exist yet at boot.
-    """
-    release = tuple(int(number) for number in re.findall(r"\d+", facts.kernel_release)[:2])
-    return facts.saves_routed_table and release < _KERNEL_WITH_LATE_DEVICES

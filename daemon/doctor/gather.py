@@ -38,7 +38,6 @@ from pyswarm.daemon.addresses import (
     port_of,
 )
 from pyswarm.daemon.doctor.facts import DoctorFacts, EngineFacts, FileSystemSpace
-from pyswarm.daemon.doctor.firewall import SAVED_RULESET
 from pyswarm.daemon.doctor.managers import check_manager, narrow_path_bytes
 from pyswarm.daemon.doctor.programs import (
     can_filter_bridges,
@@ -65,7 +64,7 @@ from pyswarm.overlay.api import (
 from pyswarm.overlay.firewall.host import has_replication_device, outer_interfaces, read_firewalls
 from pyswarm.overlay.linux.arp import rival_mac
 from pyswarm.overlay.linux.conntrack import conntrack_usage
-from pyswarm.overlay.reachability.plan import TABLE_PREFIX
+from pyswarm.overlay.reachability.saved_ruleset import unloadable_ruleset
 
 INFO_LIMIT_S = 10.0
 _CHILDREN = ("pyswarmd", "gateway", "manager", "etcd")
@@ -149,8 +148,7 @@ async def facts_of_host(run_dir: str, config: str, managers: Sequence[str]) -> D
         engine_uses_nftables=firewalls.engine_uses_nftables,
         firewall_error="; ".join(firewalls.errors),
         firewalld_ports=firewalld_ports(),
-        saves_routed_table=_saves_routed_table(),
-        kernel_release=os.uname().release,
+        unloadable_ruleset=unloadable_ruleset(os.uname().release),
         can_filter_bridges=await asyncio.to_thread(can_filter_bridges),
         interfaces=outer_interfaces(),
         failed_lookups=await _failed_lookups(containers),
@@ -198,15 +196,6 @@ def _other_managers(membership: Membership | None) -> list[str]:
 def _missing_volume_packages() -> tuple[str, ...]:
     missing = (package for program, package in VOLUME_PACKAGES.items() if not find_program(program))
     return tuple(dict.fromkeys(missing))
-
-
-def _saves_routed_table() -> bool:
-    """Returns whether the nftables ruleset that is loaded at boot has one of pyswarm's tables for a routed
-    network, an overlay network whose packets are routed and not tunnelled.
-    """
-    with suppress(OSError):
-        return f"\ntable netdev {TABLE_PREFIX}".encode() in b"\n" + Path(SAVED_RULESET).read_bytes()
-    return False
 
 
 def _configured_port(options: DaemonOptions) -> int:

@@ -9,6 +9,7 @@ from inside some of this host's tasks (`overlay/dns/probe.py`).
 """
 
 import asyncio
+import os
 import random
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 
@@ -26,6 +27,7 @@ from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState, endpoint_name
 from pyswarm.overlay.forwarding.service import PassFindings
 from pyswarm.overlay.linux.conntrack import conntrack_usage
+from pyswarm.overlay.reachability.saved_ruleset import unloadable_ruleset
 from pyswarm.overlay.reporting.metrics import OverlayMetrics
 from pyswarm.overlay.reporting.repairs import Repairs
 from pyswarm.overlay.types.findings import FAILED
@@ -83,6 +85,7 @@ class SelfCheck:
         self._unreachable: set[str] = set()
         self._last_probes: tuple[ProbeResult, ...] = ()
         self._conflicts = HostNetwork()
+        self._unloadable_ruleset = ""
 
     async def run(self) -> None:
         """Probes the other hosts and a sample of their tasks regularly, until it is cancelled."""
@@ -102,6 +105,7 @@ class SelfCheck:
         unreachable = {result.node_id for result in probed if not result.ok}
         self._last_probes, self._conflicts = reached, await self._hosts.conflicts(state, unreachable)
         self._report_probes(state, unreachable, len(probed))
+        self._unloadable_ruleset = await asyncio.to_thread(unloadable_ruleset, os.uname().release)
         return reached
 
     def last_paths(self) -> ProbedPaths:
@@ -112,7 +116,9 @@ class SelfCheck:
         return msgspec.structs.replace(paths, host=self._host_network())
 
     def _host_network(self) -> HostNetwork:
-        return msgspec.structs.replace(self._conflicts, conntrack=conntrack_usage())
+        return msgspec.structs.replace(
+            self._conflicts, conntrack=conntrack_usage(), unloadable_ruleset=self._unloadable_ruleset
+        )
 
     def _report_probes(self, state: OverlayState, unreachable: set[str], asked: int) -> None:
         """Logs the hosts that have stopped or resumed answering, and updates the metrics of the probes."""

@@ -11,7 +11,7 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from pyswarm.overlay.enginerules import plan
+from pyswarm.overlay.enginerules import closing, plan
 from pyswarm.overlay.firewall.iptables import RULES
 from pyswarm.overlay.types.names import ENCRYPTED_DEVICE
 
@@ -43,17 +43,27 @@ def removal(family: str, listing: Listing) -> list[str]:
     which a saved nftables ruleset has brought, and Docker's chains.
 
     ``listing`` has the tables filter, nat and raw of one family. The jump to DOCKER-USER stays. If the Docker
-    Engine has started since the copies were loaded, its chains and the rules that it has made stay too.
+    Engine has started since the copies were loaded, its chains and the rules that it has made stay too. The chain
+    that closes the engine's bridges goes only if it is a copy.
     """
     found = _not_of_owner(listing)
     # iptables can read this jump, and without it the owner's rules would not apply.
-    gone = [(rule, text) for rule, text in found if text != f"-j {plan.USER_CHAIN}"]
+    gone = [(rule, text) for rule, text in found if text != f"-j {plan.USER_CHAIN}" and not _closes(rule, text)]
     listed_chains = [entry["chain"] for entry in listing if "chain" in entry]
     chains = [chain for chain in listed_chains if chain["name"] in plan.ENGINE_CHAINS]
     if any((r["table"], r["chain"], text) == ("nat", "PREROUTING", _ORIGINAL_TO_HOST) for r, text in found):
         gone, chains = _copies_among(gone), []
+    closing_rules = [(rule, text) for rule, text in found if _closes(rule, text)]
+    if any(_ONLY_OF_NFT.search(text) for _, text in closing_rules):
+        gone += closing_rules
+        chains += [chain for chain in listed_chains if chain["name"] == closing.CHAIN]
     commands = [f"delete rule {family} {r['table']} {r['chain']} handle {r['handle']}" for r, _ in gone]
     return commands + [f"delete chain {family} {chain['table']} {chain['name']}" for chain in chains]
+
+
+def _closes(rule: Any, text: str) -> bool:
+    """Returns whether a rule is in the chain that closes the engine's bridges, or is the jump to that chain."""
+    return rule["chain"] == closing.CHAIN or text == closing.JUMP
 
 
 def engines_and_ours(listing: Listing) -> set[int]:
@@ -76,7 +86,8 @@ def _not_of_owner(listing: Listing) -> list[tuple[Any, str]]:
     for rule, text in listed:
         # The engine's own jump to DOCKER-USER has no condition.
         is_owners = rule["chain"] == plan.USER_CHAIN or text.endswith(f" -j {plan.USER_CHAIN}")
-        if text in _OURS or (not is_owners and text in engines[rule["table"]][rule["chain"]]):
+        is_ours = text in _OURS or _closes(rule, text)
+        if is_ours or (not is_owners and text in engines[rule["table"]][rule["chain"]]):
             found.append((rule, text))
     return found
 

@@ -16,13 +16,14 @@ from typing import Any, Final, NamedTuple
 
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.text import excerpt
-from pyswarm.overlay.enginerules import copies, plan
+from pyswarm.overlay.enginerules import closing, copies, plan
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.firewall.plan import CONTAINER_BRIDGES
 from pyswarm.overlay.linux.nft_listing import is_plain_name
 
 _FORWARD: Final = "FORWARD"
 _BUILT_IN: Final = frozenset({"PREROUTING", "INPUT", _FORWARD, "OUTPUT", "POSTROUTING"})
+_STAYING: Final = plan.ENGINE_CHAINS | {closing.CHAIN}
 _BEFORE_FORWARD: Final = "type filter hook forward priority -1; policy accept;"
 _MARKS: Final = {_FORWARD: 0x0200_0000, plan.USER_CHAIN: 0x0100_0000}
 #: Rules for the packets of containers that the engine and the routing mesh accept before the admin's rules in
@@ -82,7 +83,7 @@ def relocation(table: ListedTable, target: str) -> str:
         if not is_plain_name(name):
             raise OverlayError(f'nft cannot move "{excerpt(name)}" out of the table {old}, so rename it first')
     others = [(kind, name, body) for kind, name, body in objects if kind != "chain"]
-    chains = {name: body for kind, name, body in objects if kind == "chain" and name not in plan.ENGINE_CHAINS}
+    chains = {name: body for kind, name, body in objects if kind == "chain" and name not in _STAYING}
     moved = _admins_rules(table, chains)
     commands = [f"add table {new}"]
     commands += [f"table {new} {{\n{kind} {name} {{\n{body}}}\n}}" for kind, name, body in others]

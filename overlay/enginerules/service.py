@@ -7,6 +7,7 @@
   such as the engine itself, which makes them all again when firewalld asks for it.
 - An engine that does not answer is left alone, as it makes its rules before it answers.
 - A restarted engine may make other rules than before, so its rules are remembered afresh.
+- The engine's bridges are closed as soon as a flush is seen (`closed_bridges`), without waiting for a moment.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -20,6 +21,7 @@ from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Finding
 from pyswarm.overlay.enginerules import plan, rebuild
+from pyswarm.overlay.enginerules.closed_bridges import PROGRAMS, ClosedBridges
 from pyswarm.overlay.enginerules.plan import EngineContainer, EngineHost, Rules
 from pyswarm.overlay.enginerules.saved import readable_rules, remove_copies
 from pyswarm.overlay.errors import OverlayError
@@ -114,6 +116,7 @@ class EngineRules:
         self._correction = DurationTracker[plan.Correction](plan.Correction())
         self._udp_ports: frozenset[int] | None = None  # forwarded to containers at the last comparison
         self._review_at_s = 0.0
+        self._bridges = [ClosedBridges(program) for program in PROGRAMS]
         #: A message about rules that cannot be restored, with the remedy. It is empty when nothing is wrong.
         self._problem = ""
 
@@ -177,6 +180,9 @@ class EngineRules:
         )
         trouble = trouble or self._problem
         findings = [Finding("rule", FAILED, trouble, repaired=False)] if trouble else []
+        for error in filter(None, (bridges.error for bridges in self._bridges)):
+            text = f"unpublished ports of containers may be open: {error}"
+            findings.append(Finding("rule", FAILED, text, repaired=False))
         return rule_count, findings
 
     async def reconcile(self) -> bool:
@@ -191,11 +197,16 @@ class EngineRules:
                 await self._thread.run(remove_copies)
             if engine is None or not engine.iptables:
                 self._forget(None)
+                await self._close_bridges_without_rules(has_engine=engine is not None)
                 return True
             if engine != self._engine:
                 await self._ask()  # once it answers, its rules are made
                 self._forget(engine)
+                for bridges in self._bridges:
+                    bridges.expect_flush()
             seen, known = await self._read(), self._known
+            if await self._close_bridges(self._bridges):
+                seen = await self._read()
             due = bool(self._put_back) and self._clock.monotonic() >= self._review_at_s
             if known is not None and not due and not _damage(known, seen):
                 self._known = seen
@@ -214,6 +225,22 @@ class EngineRules:
             if settled and missing:
                 self._set_problem(f"the engine's rules were removed before this daemon had seen them; {_REMEDY}")
             return settled
+
+    async def _close_bridges(self, kinds: Sequence[ClosedBridges]) -> bool:
+        """Keeps the engine's bridges closed, and returns whether that has changed a rule."""
+        now_s = self._clock.monotonic()
+        return any(await self._thread.run(lambda: [bridges.keep(now_s) for bridges in kinds]))
+
+    async def _close_bridges_without_rules(self, *, has_engine: bool) -> None:
+        """Keeps the bridges of a stopped engine closed, as its containers may still run. An engine that has given
+        up iptables gets its bridges back.
+        """
+        remembering = [bridges for bridges in self._bridges if bridges.has_any]
+        if has_engine:
+            for bridges in remembering:
+                await self._thread.run(bridges.remove)
+        else:
+            await self._close_bridges(remembering)
 
     def _forget(self, engine: EngineProcess | None) -> None:
         """Discards the remembered iptables rules and pending repairs, and records ``engine`` as the dockerd

@@ -5,6 +5,7 @@ import contextlib
 from pathlib import Path
 
 from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.overlay.enginerules.closed_bridges import PROGRAMS, ClosedBridges
 from pyswarm.overlay.enginerules.saved import make_readable
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.firewall.enginetable import let_pass
@@ -119,6 +120,9 @@ async def give_back_host() -> None:
 def _give_back_host() -> None:
     bring_all({})
     let_pass(False)
+    for program in PROGRAMS:
+        with contextlib.suppress(OverlayError):  # as on a host without IPv6
+            ClosedBridges(program).remove()
     with netlink(Kernel) as kernel:
         kernel.give_back_bridge_settings()
     change_firewalls(removals)  # a rule that stays does no harm

@@ -1,28 +1,33 @@
 """Reads and changes, over raw netlink, the XFRM policies that keep packets of tasks on encrypted networks from
-being forwarded unencrypted. The policies block packets that lack the firewall marks which the routing mesh's
-nftables table sets.
+being forwarded unencrypted, and those that close restricted ports in mode ``host``. The policies block packets
+that lack the firewall marks which pyswarm's nftables tables set.
 
 The policies still apply when all firewall rules are flushed. A routing rule would too, but the reverse path filter
 consults routing rules for packets in the other direction, without their mark, and would drop those packets. No
 IPsec is involved. pyswarm's policies are recognized by their priority and mark.
 """
 
+import errno
 import ipaddress
 import os
 import socket
 import struct
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux import rtnetlink
-from pyswarm.overlay.types.mesh import BlockPolicy, DelPolicy, PutPolicy
-from pyswarm.overlay.types.names import ENTRY_MARK, ORIGIN_MARK
+from pyswarm.overlay.types.mesh import BlockPolicy, DelPolicy, PortPolicy, PutPolicy
+from pyswarm.overlay.types.names import ENTRY_MARK, MARK_MASK, ORIGIN_MARK
 
 _NEW_POLICY, _DEL_POLICY, _GET_POLICY, _UPDATE_POLICY = 0x13, 0x14, 0x15, 0x19
 _XFRMA_MARK = 21
-_FORWARD, _BLOCK, _PRIORITY = 2, 1, 112
+_INPUT, _FORWARD, _BLOCK, _PRIORITY = 0, 2, 1, 112
 _UNMARKED = struct.pack("=II", 0, ENTRY_MARK | ORIGIN_MARK)  # value, mask
 _SELECTOR = struct.Struct("=16s16s8xHBB12x")  # destination, source, family, their prefix lengths
+_WITHOUT_ANY_MARK = struct.pack("=II", 0, MARK_MASK)
+#: Destination, its port and that port's mask in network order, family, the destination's prefix length, protocol.
+_PORT_SELECTOR = struct.Struct("=16s16x2s2s4xHBxB11x")
+_PROTOCOLS = {"tcp": socket.IPPROTO_TCP, "udp": socket.IPPROTO_UDP, "sctp": socket.IPPROTO_SCTP}
 _INFO = struct.Struct("=56s32s64xI4xBB6x")  # selector, limits, priority, direction, action
 _ID = struct.Struct("=56s4xB3x")  # selector, direction
 _NO_LIMITS = b"\xff" * 32
@@ -62,8 +67,57 @@ def _message(op: PutPolicy | DelPolicy) -> bytes:
         selector = _SELECTOR.pack(b"", addr, family, 0, bits)
     else:
         selector = _SELECTOR.pack(addr, b"", family, bits, 0)
-    mark = rtnetlink.attr(_XFRMA_MARK, _UNMARKED)
-    if isinstance(op, DelPolicy):
-        return rtnetlink.request(_DEL_POLICY, _ID.pack(selector, _FORWARD) + mark, put=False)
-    info = _INFO.pack(selector, _NO_LIMITS, _PRIORITY, _FORWARD, _BLOCK)
+    return _request(selector, _FORWARD, _UNMARKED, put=isinstance(op, PutPolicy))
+
+
+def _request(selector: bytes, direction: int, marks: bytes, *, put: bool) -> bytes:
+    mark = rtnetlink.attr(_XFRMA_MARK, marks)
+    if not put:
+        return rtnetlink.request(_DEL_POLICY, _ID.pack(selector, direction) + mark, put=False)
+    info = _INFO.pack(selector, _NO_LIMITS, _PRIORITY, direction, _BLOCK)
     return rtnetlink.request(_UPDATE_POLICY, info + mark, put=True)
+
+
+def port_policies() -> frozenset[PortPolicy] | None:
+    """Returns pyswarm's XFRM policies that block ports, or None if the kernel has no XFRM. Raises OverlayError."""
+    try:
+        with rtnetlink.RouteSocket(socket.NETLINK_XFRM) as sock:
+            listed = sock.dump(_GET_POLICY, _NEW_POLICY, b"")
+    except OSError as exc:
+        if exc.errno == errno.EPROTONOSUPPORT:
+            return None
+        raise OverlayError(f"cannot read the XFRM policies: {exc}") from exc
+    protocols = {int(number): name for name, number in _PROTOCOLS.items()}
+    found = set()
+    for data in listed:
+        selector, _, priority, direction, action = _INFO.unpack_from(data)
+        mark = rtnetlink.parse_attrs(data, _INFO.size, len(data)).get(_XFRMA_MARK)
+        dst, port, _, family, bits, protocol = _PORT_SELECTOR.unpack(selector)
+        if (priority, action, mark) == (_PRIORITY, _BLOCK, _WITHOUT_ANY_MARK) and protocol in protocols:
+            subnet = f"{ipaddress.ip_address(dst[: 4 if family == socket.AF_INET else 16])}/{bits}"
+            found.add(PortPolicy(protocols[protocol], int.from_bytes(port), subnet, direction == _FORWARD))
+    return frozenset(found)
+
+
+def change_port_policies(*, put: Collection[PortPolicy] = (), delete: Collection[PortPolicy] = ()) -> None:
+    """Adds and deletes XFRM policies that block ports. Raises OverlayError."""
+    changes = [*((policy, True) for policy in put), *((policy, False) for policy in delete)]
+    if not changes:
+        return
+    try:
+        with rtnetlink.RouteSocket(socket.NETLINK_XFRM) as sock:
+            refused = sock.send([_port_message(policy, put=is_put) for policy, is_put in changes])
+    except OSError as exc:
+        raise OverlayError(f"cannot change the XFRM policies: {exc}") from exc
+    for at, code in refused:
+        policy, is_put = changes[at]
+        if is_put or code not in rtnetlink.GONE:
+            raise OverlayError(f"cannot change the XFRM policy for port {policy.port}: {os.strerror(code)}")
+
+
+def _port_message(policy: PortPolicy, *, put: bool) -> bytes:
+    dst = ipaddress.ip_network(policy.dst)
+    family = socket.AF_INET if dst.version == 4 else socket.AF_INET6
+    port, protocol = policy.port.to_bytes(2), _PROTOCOLS[policy.protocol]
+    selector = _PORT_SELECTOR.pack(dst.network_address.packed, port, b"\xff\xff", family, dst.prefixlen, protocol)
+    return _request(selector, _FORWARD if policy.is_forwarded else _INPUT, _WITHOUT_ANY_MARK, put=put)

@@ -7,18 +7,21 @@ Pure.
 - The table drops the packets of other clients, and marks those of admitted clients. The mesh's table and the IPv6
   relay take a client of a restricted port only with that mark. So a port of the mesh is closed while this table is
   missing, whatever else the kernel has, and in whichever order the tables return.
+- The table also marks all packets to a restricted port in mode ``host`` that it does not drop. XFRM policies block
+  unmarked packets, so such a port is closed too while this table is missing.
 - Established connections are not exempt, so a client that is removed from an allowlist is cut off.
 - A port of the routing mesh that is published on ``[::]`` alone gets an allowlist that holds all of IPv6, which
   keeps IPv4 clients out.
 """
 
 import hashlib
-from collections.abc import Iterable
-from ipaddress import ip_address
+from collections.abc import Collection, Iterable
+from ipaddress import ip_address, ip_network
 
 from pyswarm.common.services.published_ports import merged_networks
 from pyswarm.overlay.etcd.model import OverlayState, RestrictedPort
 from pyswarm.overlay.types import names
+from pyswarm.overlay.types.mesh import PortPolicy
 from pyswarm.overlay.types.network import RESOLVER_ADDR, RESOLVER_PORT
 from pyswarm.overlay.types.nftables import NftChain, NftSet, NftTable
 
@@ -45,6 +48,19 @@ _ARRIVE = NftChain(
 #: sends to a task, has a restricted port only by chance.
 _NOT_FOR_HERE = "fib daddr type != { local, broadcast, anycast, multicast } accept"
 _ADMIT = f"meta mark set meta mark & {0xFFFFFFFF & ~names.MARK_MASK:#x} | {names.ADMITTED_MARK:#x}"
+_HOST_PORT = "meta l4proto . th dport @host_ports"
+_PASSED = f"meta mark & {names.MARK_MASK:#x} == 0 {_ADMIT}"
+#: These chains mark every packet that a policy of `host_port_policies` may meet, and no packet that the host
+#: forwards to another machine's port.
+_MARK_HOST_PORTS = {
+    "to_host_port": NftChain(
+        (f"{_HOST_PORT} fib daddr type local {_PASSED}",), "filter hook prerouting priority -139"
+    ),
+    # The admin's rules may redirect a packet for another machine to a socket of this host.
+    "to_socket": NftChain(
+        (f"{_HOST_PORT} {_PASSED}", f"ct status dnat {_PASSED}"), "filter hook input priority 200"
+    ),
+}
 
 
 def restricted_ports(state: OverlayState, node_id: str) -> frozenset[RestrictedPort]:
@@ -74,7 +90,27 @@ def restricted_mesh_ports(state: OverlayState) -> frozenset[RestrictedPort]:
     return frozenset(of_mesh)
 
 
-def allow_table(ports: Iterable[RestrictedPort]) -> NftTable | None:
+def restricted_host_ports(ports: Iterable[RestrictedPort]) -> list[RestrictedPort]:
+    """Returns those of ``ports`` that are in mode ``host`` and have an allowlist."""
+    return [port for port in ports if port.task_id and port.allow]
+
+
+def host_port_policies(ports: Iterable[RestrictedPort], host_addrs: Collection[str]) -> frozenset[PortPolicy]:
+    """Returns the XFRM policies that close the restricted ports in mode ``host`` to unmarked packets.
+    ``host_addrs`` are the host's IPv4 addresses. The policies for packets that the engine forwards name these
+    addresses, as the host may forward connections to the same port of other machines.
+    """
+    policies = set()
+    for port in restricted_host_ports(ports):
+        addr = ip_address(port.host_ip or "::")
+        local = ["0.0.0.0/0", "::/0"] if addr.is_unspecified else [str(addr)]
+        forwarded = host_addrs if addr.is_unspecified else local
+        for subnets, is_forwarded in ((local, False), (forwarded, True)):
+            policies |= {PortPolicy(port.protocol, port.port, str(ip_network(s)), is_forwarded) for s in subnets}
+    return frozenset(policies)
+
+
+def allow_table(ports: Collection[RestrictedPort]) -> NftTable | None:
     """Returns the nftables table that drops clients which are not on a port's allowlist, or None if none of the
     ``ports`` has a non-empty allowlist.
     """
@@ -112,6 +148,9 @@ def allow_table(ports: Iterable[RestrictedPort]) -> NftTable | None:
         chains[f"admit_{proto}_{number}"] = _admitting_chain(matches.values())
     admit_jumps = {f"{proto} . {number}": f"jump admit_{proto}_{number}" for proto, number in admissions}
     sets["admissions"] = NftSet("map", "type inet_proto . inet_service : verdict", admit_jumps)
+    if host_ports := sorted(f"{port.protocol} . {port.port}" for port in restricted_host_ports(ports)):
+        sets["host_ports"] = NftSet("set", "type inet_proto . inet_service", dict.fromkeys(host_ports, ""))
+        chains |= _MARK_HOST_PORTS
     return NftTable(names.ALLOW_TABLE, {**chains, "arrive": _ARRIVE}, sets, FAMILY)
 
 

@@ -24,6 +24,7 @@ from pyswarm.overlay.linux.nft import Nft
 from pyswarm.overlay.linux.table_reconciler import TableReconciler
 from pyswarm.overlay.mesh import allow
 from pyswarm.overlay.mesh.flows import StaleFlows
+from pyswarm.overlay.mesh.host_ports import HostPortPolicies
 from pyswarm.overlay.mesh.masquerade import Masquerade
 from pyswarm.overlay.mesh.operations import only_tasks_differ, plan_mesh, plan_tasks
 from pyswarm.overlay.mesh.plan import MeshHost, desired_mesh
@@ -89,6 +90,7 @@ class MeshReconciler:
         self._table = TableReconciler(names.NFT_TABLE)
         self._guard = TableReconciler(names.GUARD_TABLE)
         self._allow = TableReconciler(names.ALLOW_TABLE, allow.FAMILY)
+        self._host_ports = HostPortPolicies()
         #: The port restrictions that are applied in the table of allowlists; None if that is not known.
         self.restricted: frozenset[RestrictedPort] | None = None
         # The allowlists and the mesh are planned together, so that a port and its allowlist have one substitute.
@@ -170,7 +172,8 @@ class MeshReconciler:
         if ports == self.restricted and not (compare and ports):
             return []
         self.restricted = None
-        self._allow.keep(allow.allow_table(ports))
+        with self._host_ports.around_table(ports):
+            self._allow.keep(allow.allow_table(ports))
         self.restricted = ports
         return self._allow.damage
 
@@ -236,7 +239,10 @@ class MeshReconciler:
         was anything to remove.
         """
         self.restricted = None
-        return self._reconcile_all(Mesh()).operations + self._masquerade.remove() + self._allow.keep(None) > 0
+        removed = self._reconcile_all(Mesh()).operations + self._masquerade.remove()
+        with self._host_ports.around_table(()):
+            removed += self._allow.keep(None)
+        return removed > 0
 
     def _apply_task_changes(self, want: Mesh) -> MeshOutcome | None:
         """Applies only the difference between the routing mesh's last applied state and ``want``. This avoids the

@@ -215,8 +215,8 @@ def _encryption_rules(mtu: int) -> dict[str, tuple[tuple[str, ...], tuple[str, .
     mesh's encrypted VXLAN device.
     """
     clear, encrypted = f'"{names.DEVICE}"', f'"{names.ENCRYPTED_DEVICE}"'
-    checked = f"meta mark & {names.ENTRY_MARK | names.ORIGIN_MARK:#x} == 0 meta mark set meta mark | "
-    checked += f"{names.CHECKED_MARK:#x}"
+    checked = f"meta mark & {names.ENTRY_MARK | names.ORIGIN_MARK:#x} == 0"
+    checked += f" meta mark set meta mark & {_KEEP:#x} | {names.CHECKED_MARK:#x}"
     from_task = f'iifname "{EGRESS_DEVICE}" ip saddr @encrypted'
     return {
         "raw": ((f"iifname {clear} ip daddr @encrypted drop", f"iifname {clear} ip saddr @encrypted drop"), ()),

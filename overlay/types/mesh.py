@@ -110,6 +110,18 @@ class BlockPolicy(msgspec.Struct, frozen=True, order=True):
     outbound: bool
 
 
+class PortPolicy(msgspec.Struct, frozen=True):
+    """An XFRM policy that blocks the packets to a port in the subnet ``dst``, unless they have a mark of pyswarm.
+    It applies either to forwarded packets or to those for the host's own sockets. The kernel compares the address
+    and the port that a packet had before they were translated.
+    """
+
+    protocol: str
+    port: int
+    dst: str
+    is_forwarded: bool
+
+
 class MeshDevice(msgspec.Struct, frozen=True):
     """The desired state of one tunnel device, of the routing mesh or for DRBD replication, with its FDB and
     neighbour entries for the other hosts. ``link`` is None if this host does not need the device.

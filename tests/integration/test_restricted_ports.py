@@ -12,6 +12,7 @@ from support.env import require_binary, wait_until
 from support.mesh_net import mesh_state
 from support.mesh_world import CLIENT, HOSTS, NODES, PLACED, PORTS, World
 from support.overlay_net import add_address
+from support.wire import socket_in
 
 from pyswarm.common.types import Domain
 from pyswarm.overlay.ipv6.plan import RelayPort
@@ -172,3 +173,69 @@ def test_a_bad_service_keeps_its_allowlist_and_holds_up_no_other(world: World) -
         host.tell("bug in the mesh", "")
     host.tell("reconcile")
     assert host.tell("failing") == []
+
+
+def restrict_host_ports(world: World, *numbers: int) -> None:
+    """Gives the third host ports in mode ``host`` that admit only ``ALLOWED``."""
+    state = mesh_state(PLACED, PORTS, NODES)
+    state["nodes"][2]["restricted"] = [
+        {"protocol": protocol, "port": number, "allow": list(ALLOWED.values()), "task_id": "task"}
+        for number in numbers
+        for protocol in ("tcp", "udp")
+    ]
+    world.three.tell("update", state)
+    world.three.tell("reconcile")
+
+
+def arrives(world: World, source: str, addr: str, port: int, listener: socket.socket) -> bool:
+    """Returns whether a client's first packet reaches the listener. A datagram needs no answer for that."""
+    family = socket.AF_INET6 if ":" in addr else socket.AF_INET
+    timeout_s = SILENCE_S if source in REFUSED.values() else 10
+    with client_socket(world, family, listener.type, source, timeout_s) as client, suppress(TimeoutError):
+        client.connect((addr, port))
+        if listener.type == socket.SOCK_STREAM:
+            return True
+        client.send(b"?")
+        listener.settimeout(timeout_s)
+        return listener.recv(10) == b"?"
+    return False
+
+
+@contextmanager
+def listening(namespace: str, kind: int, port: int) -> Iterator[socket.socket]:
+    with socket_in(namespace, kind, socket.AF_INET6) as listener:
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        listener.bind(("::", port))
+        if kind == socket.SOCK_STREAM:
+            listener.listen()
+        yield listener
+
+
+@pytest.mark.usefixtures("relays")
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_port_in_mode_host_is_closed_while_its_allowlist_is_missing(world: World, kind: int) -> None:
+    """The engine serves the first port with ``docker-proxy``, and forwards the second."""
+    host = world.three
+    dnat = f"meta l4proto {{ tcp, udp }} th dport 9001 ip daddr {HOSTS[2]} dnat to 172.18.0.9"
+    accept = ("FORWARD", "-d", "172.18.0.9", "-j", "ACCEPT")
+    with listening(host.name, kind, 9000) as proxy, listening(world.c.name, kind, 9001) as task:
+
+        def reached(clients: dict[socket.AddressFamily, str]) -> list[bool]:
+            ways = [(socket.AF_INET, 9000, proxy), (socket.AF_INET6, 9000, proxy), (socket.AF_INET, 9001, task)]
+            return [arrives(world, clients[family], HOST[family], port, at) for family, port, at in ways]
+
+        host.sh("nft", f"table ip engine {{ chain c {{ type nat hook prerouting priority -100; {dnat}; }}; }}")
+        host.sh("iptables", "-A", *accept)
+        try:
+            restrict_host_ports(world, 9000, 9001)
+            assert all(reached(ALLOWED))
+            with without_repairs(world):
+                host.sh("nft", "delete", "table", "inet", ALLOW_TABLE)
+                assert not any(reached(REFUSED))
+            host.tell("reconcile")
+            assert all(reached(ALLOWED))
+        finally:
+            restrict_host_ports(world)
+            host.sh("nft", "delete", "table", "ip", "engine")
+            host.sh("iptables", "-D", *accept)
+    assert host.ip("xfrm", "policy") == ""

@@ -1,7 +1,8 @@
 """Finds the faults of a host's own network for which no firewall is to blame, for the status. Pure.
 
 The faults are a full connection tracking table, an address that two machines have, a route that covers an overlay
-network or diverts the tunnel between hosts, and published ports that fail over IPv6.
+network or diverts the tunnel between hosts, published ports that fail over IPv6, and a saved ruleset that will not
+load.
 """
 
 from collections.abc import Iterator, Mapping
@@ -20,6 +21,7 @@ from pyswarm.manager.nodes.nat import public_addr
 from pyswarm.manager.tasks.scheduler.routes import SwarmRoutes, keeps_network_up
 
 _MAX_DEVICE_CHARS = 15
+_MAX_PATH_CHARS = 200
 
 
 def host_network_problems(view: View, reports: Mapping[str, HostNetwork]) -> Iterator[tuple[set[str], Problem]]:
@@ -51,6 +53,8 @@ def host_network_problems(view: View, reports: Mapping[str, HostNetwork]) -> Ite
             yield {node.id}, _diversion_problem(node, report.diverting_device)
         if report.ipv6_faults:
             yield set(), ipv6_port_problem(node, report.ipv6_faults)
+        if report.unloadable_ruleset:
+            yield set(), _ruleset_problem(node, one_line(report.unloadable_ruleset, _MAX_PATH_CHARS))
 
 
 def _covered_networks(view: View) -> Iterator[Problem]:
@@ -104,6 +108,20 @@ def _diversion_problem(node: Node, device: str) -> Problem:
         remedy=f"Exclude the addresses of the other hosts from the VPN, or run {rule} on {name}, now and at "
         "each boot. Then check again.",
         commands=(command_line("pyswarm network check"),),
+    )
+
+
+def _ruleset_problem(node: Node, path: str) -> Problem:
+    name = node.display_name
+    return Problem(
+        id=f"network/{node.id}/saved-ruleset",
+        severity=Severity.WARNING,
+        kind="network",
+        name=name,
+        title=f"Node {name} will boot without its firewall",
+        cause=f"Its saved ruleset {path} has the table of a routed network. That table names a device that does "
+        "not exist at boot, so a kernel before 6.16 refuses the whole ruleset.",
+        remedy=f"On {name}, delete the tables pyswarm_routed_* from that file. pyswarm creates them by itself.",
     )
 
 

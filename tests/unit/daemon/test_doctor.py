@@ -20,7 +20,6 @@ MEMBER = DoctorFacts(role="manager", advertise_addr="192.0.2.1", own_addrs=("192
 
 def test_a_healthy_host_has_no_problems() -> None:
     assert diagnose(WELL) == diagnose(MEMBER) == []
-    assert diagnose(DoctorFacts(saves_routed_table=True, kernel_release="6.16.3+deb13-amd64")) == []
 
 
 def without(**facts: object) -> DoctorFacts:
@@ -118,7 +117,7 @@ DOUBTFUL = {
     "useless MTU": (without(configured_mtu=9000), "mtu = 9000 in the configuration has no effect"),
     "clock": (without(clock_is_kept=False), "nothing keeps this host's clock right"),
     "clocks a little": (member(managers=(ManagerFacts(addr="m", clock_ahead_s=30.0),)), "are 30 s apart"),
-    "saved ruleset": (without(saves_routed_table=True), "nft refuses the whole file at boot"),
+    "saved ruleset": (without(unloadable_ruleset="/etc/nftables.conf"), "nft refuses the whole file at boot"),
     "no bridge filter": (without(can_filter_bridges=False), "CONFIG_NF_TABLES_BRIDGE"),
     "unreadable firewall": (without(firewall_error="nft failed"), "the firewall was not checked: nft failed"),
     "firewalld": (

@@ -132,3 +132,9 @@ async def test_no_firewall_is_blamed_until_hosts_have_probed_again(fault: HostNe
     await clock.advance(30)
     await observer.observe()
     assert observer.failed_paths
+
+
+def test_a_saved_ruleset_that_will_not_load_is_a_warning() -> None:
+    report = HostNetwork(unloadable_ruleset="/etc/nftables.conf")
+    assert report.has_fault
+    assert said(H1, H2, h2=report) == [("warning", "Node h2 will boot without its firewall")]

@@ -1,0 +1,29 @@
+"""Which packets the XFRM policies of restricted ports in mode ``host`` name."""
+
+from pyswarm.overlay.etcd.model import RestrictedPort
+from pyswarm.overlay.mesh.allow import host_port_policies
+
+ALLOW, HOST_ADDRS = ("198.51.100.0/24",), ("192.0.2.1", "172.18.0.1")
+
+
+def destinations(port: RestrictedPort) -> set[tuple[str, bool]]:
+    return {(policy.dst, policy.is_forwarded) for policy in host_port_policies([port], HOST_ADDRS)}
+
+
+def test_forwarded_packets_are_blocked_only_if_they_were_sent_to_the_host() -> None:
+    assert destinations(RestrictedPort("tcp", 443, ALLOW, "task")) == {
+        ("0.0.0.0/0", False),
+        ("::/0", False),
+        ("192.0.2.1/32", True),
+        ("172.18.0.1/32", True),
+    }
+
+
+def test_a_port_on_one_address_leaves_the_others_alone() -> None:
+    port = RestrictedPort("udp", 53, ALLOW, "task", "2001:db8::1")
+    assert destinations(port) == {("2001:db8::1/128", False), ("2001:db8::1/128", True)}
+
+
+def test_ports_of_the_mesh_and_lifted_allowlists_get_no_policy() -> None:
+    assert not destinations(RestrictedPort("tcp", 443, ALLOW))
+    assert not destinations(RestrictedPort("tcp", 443, (), "task"))
