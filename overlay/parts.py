@@ -380,14 +380,14 @@ class OverlayParts:
             await self._clock.sleep(self._resync_s)
             for part in (self.vips, self.shaping, self._engine_rules, self.firewall):
                 part.resync()
-            if self.ipv6_relays is not None:
-                self.ipv6_relays.resync()
             self._resync_tables()
 
     def _resync_tables(self) -> None:
         self.forwarding.resync()
         self.antispoof.resync()
         self.replication.resync()
+        if self.ipv6_relays is not None:
+            self.ipv6_relays.resync()
 
     def _engine_repaired(self, found: list[Finding]) -> None:
         """Records that some of Docker's iptables rules were restored, and schedules a reconciliation of networks

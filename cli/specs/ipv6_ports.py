@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from ipaddress import ip_address
 from typing import TYPE_CHECKING
 
 from pyswarm.common.command_lines import quoted_command
@@ -16,7 +15,6 @@ if TYPE_CHECKING:
 
 #: The command that turns the setting on, for use inside a sentence.
 TURN_ON_IPV6_PORTS = quoted_command("pyswarm swarm update --ipv6-ports")
-_SMTP_PORT = 25
 
 
 def apply_ipv6_ports(spec: SwarmSpec, is_on: bool | None) -> None:
@@ -37,14 +35,8 @@ def relayed_smtp_ports(spec: ServiceSpec, *, is_on: bool) -> list[tuple[int, int
     families, found = _families_of(spec), []
     for port in spec.get("EndpointSpec", {}).get("Ports", ()):
         published, target = port.get("PublishedPort", 0), port["TargetPort"]
-        if port.get("Protocol", "tcp") != "tcp" or not published or _SMTP_PORT not in (published, target):
-            continue
-        if port.get("PublishMode") == "host":
-            address = ip_address(port.get("HostIP") or "::")
-            is_relayed = address.version == 6 and not address.is_loopback
-        else:
-            is_relayed = is_on and families.has_ipv6("tcp", published, target)
-        if is_relayed:
+        host_ip = (port.get("HostIP") or "") if port.get("PublishMode") == "host" else None
+        if families.relays_smtp(port.get("Protocol", "tcp"), published, target, host_ip, is_on=is_on):
             found.append((published, target))
     return found
 

@@ -16,6 +16,7 @@ The rules:
 
 import re
 from collections.abc import Iterable, Mapping
+from ipaddress import ip_address
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from pyswarm.common.docker.labels import IPV4_ONLY_LABEL, IPV6_ONLY_LABEL
@@ -29,6 +30,7 @@ FAMILY_LABELS: Final = (IPV4_ONLY_LABEL, IPV6_ONLY_LABEL)
 #: The most ports that answer over IPv6, as each takes a process on every host.
 MAX_IPV6_PORTS: Final = 256
 _MAX_PORT = 65_535
+_SMTP_PORT = 25
 #: The published number may be followed by the target, as in ``--publish``.
 _ENTRY = re.compile(
     r"(?P<is_target>:)?(?P<first>[0-9]{1,5})(?:-(?P<last>[0-9]{1,5}))?(?(is_target)|(?::[0-9]{1,5}(?:-[0-9]{1,5})?)?)"
@@ -142,6 +144,17 @@ class PortFamilies:
         ``--ipv6-ports`` is on.
         """
         return not self._is_named(self._ipv6_only, protocol, published, target)
+
+    def relays_smtp(self, protocol: str, published: int, target: int, host_ip: str | None, *, is_on: bool) -> bool:
+        """Returns whether a port is a mail server's port 25 whose IPv6 clients on other machines are relayed.
+        ``host_ip`` is None for a port of the routing mesh, and ``is_on`` is the swarm's setting ``--ipv6-ports``.
+        """
+        if protocol != "tcp" or not published or _SMTP_PORT not in (published, target):
+            return False
+        if host_ip is None:
+            return is_on and self.has_ipv6(protocol, published, target)
+        address = ip_address(host_ip or "::")
+        return address.version == 6 and not address.is_loopback
 
     def _is_named(self, entries: Iterable[NamedPorts], protocol: str, published: int, target: int) -> bool:
         is_chosen = (protocol, published) not in self._numbered

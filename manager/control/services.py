@@ -46,6 +46,7 @@ from pyswarm.manager.control.validate.domains import (
     require_proxy_ports,
 )
 from pyswarm.manager.control.validate.labels import service_label_warnings
+from pyswarm.manager.control.validate.port_families import smtp_warnings
 from pyswarm.manager.control.validate.ports_allow import port_warnings
 from pyswarm.manager.control.validate.sidecars import require_no_sidecar_gains_network
 from pyswarm.manager.control.validate.thread import run_check
@@ -377,6 +378,8 @@ class ServiceChanges:
         warnings += [*cluster_checks.warnings(view, built.spec), *service_label_warnings(built.spec)]
         warnings += domain_warnings(view, built, before)
         warnings += port_warnings(built, before)
+        has_ipv6_ports = view.cluster is not None and view.cluster.spec.pyswarm.ipv6_ports
+        warnings += smtp_warnings(built, before, has_ipv6_ports=has_ipv6_ports)
         warnings += interface_warnings(view, built, before)
         if before is not None:
             warnings += loss_warnings(self._store.view, view, before)

@@ -23,7 +23,14 @@ from pyswarm.overlay.firewall.iptables import CHAIN, ENTRANCE
 from pyswarm.overlay.linux import nsid, rtnetlink
 from pyswarm.overlay.linux.notifications import KernelNotifications
 from pyswarm.overlay.reachability.plan import TABLE_PREFIX
-from pyswarm.overlay.types.names import ALLOW_TABLE, GUARD_TABLE, MASQUERADE_TABLE, NFT_TABLE, REPLICATION_TABLE
+from pyswarm.overlay.types.names import (
+    ALLOW_TABLE,
+    GUARD_TABLE,
+    MASQUERADE_TABLE,
+    NFT_TABLE,
+    OWN_IPV6_TABLE,
+    REPLICATION_TABLE,
+)
 from pyswarm.overlay.vips.plan import TABLE
 
 _SOL_NETLINK, _ADD_MEMBERSHIP, _GROUP_NFTABLES = 270, 1, 7
@@ -33,7 +40,15 @@ _NEWTABLE, _DELTABLE, _NEWCHAIN, _DELCHAIN, _NEWRULE, _DELRULE, _NEWGEN = 0, 2, 
 _TABLE, _CHAIN_OF_RULE, _CHAIN_NAME, _GEN_PID = 1, 2, 3, 2
 _NFGENMSG_BYTES = 4
 _CONTAINERS_TABLE = TABLE.encode() + b"\0"
-_OUR_TABLES = (ALLOW_TABLE, NFT_TABLE, GUARD_TABLE, MASQUERADE_TABLE, ANTISPOOF_TABLE, REPLICATION_TABLE)
+_OUR_TABLES = (
+    ALLOW_TABLE,
+    NFT_TABLE,
+    GUARD_TABLE,
+    MASQUERADE_TABLE,
+    ANTISPOOF_TABLE,
+    REPLICATION_TABLE,
+    OWN_IPV6_TABLE,
+)
 _BIG_U32 = struct.Struct(">I")
 
 

@@ -13,7 +13,7 @@ import shutil
 import signal
 import socket
 import subprocess
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence, Set
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import IO, NamedTuple, cast
@@ -27,11 +27,9 @@ from pyswarm.overlay.ipv6 import tcp_relay
 from pyswarm.overlay.ipv6.admission import set_admission
 from pyswarm.overlay.ipv6.plan import RelayPort
 from pyswarm.overlay.ipv6.udp_control import UdpControl
+from pyswarm.overlay.types.names import OWN_RELAY_TARGET, RELAY_TARGET
 from pyswarm.overlay.types.proxy import RELAY_UID
 
-#: Where relays connect to. The mesh forwards a published port at any address of the host. If its rules are ever
-#: missing, a relay to 127.0.0.1 would lead IPv6 clients to a program that listens on loopback only.
-RELAY_TARGET = "127.0.0.6"
 _DIRECTORY = "ipv6"
 _PROGRAM = "docker-proxy"
 #: Where the engine looks for the program before it tries ``PATH``.
@@ -50,6 +48,9 @@ _SOCKET_KINDS = {"tcp": socket.SOCK_STREAM, "udp": socket.SOCK_DGRAM}
 _FILTERED = "filtered_"
 #: Stands for the process that relays all UDP ports.
 _ALL_UDP = RelayPort("udp", 0)
+#: Begins the protocol of a TCP port's second relay, which takes the host's own connections (`own_connections`).
+#: The number of the port on which that relay listens follows, so that the next daemon finds it in the file's name.
+_OWN = "own_"
 
 
 class _Relay(NamedTuple):
@@ -87,7 +88,15 @@ class RelayProcesses:
     def running(self) -> frozenset[RelayPort]:
         """The published ports that are relayed. Those of an adopted UDP relay are known after `refresh`."""
         udp_ports = {RelayPort("udp", number) for number in self._udp.numbers}
-        return frozenset(self._relays.keys() - {_ALL_UDP} | udp_ports)
+        return frozenset(self._relays.keys() - {_ALL_UDP, *self._own_relays()} | udp_ports)
+
+    @property
+    def own_listeners(self) -> dict[int, int]:
+        """For each TCP port with a relay for the host's own connections, that relay's port on ``::1``."""
+        return {relay.number: int(relay.protocol.removeprefix(_OWN)) for relay in self._own_relays()}
+
+    def _own_relays(self) -> list[RelayPort]:
+        return [relay for relay in self._relays if relay.protocol.startswith(_OWN)]
 
     @property
     def outdated(self) -> frozenset[RelayPort]:
@@ -136,6 +145,21 @@ class RelayProcesses:
         except OSError as exc:
             raise OverlayError(f"its relay cannot start: {exc.strerror or exc}") from exc
         await self.restrict(port, is_restricted=is_restricted)
+
+    async def start_own(self, numbers: Set[int]) -> None:
+        """Starts a relay for the host's own connections for each of these TCP ports that is relayed and lacks one.
+        Such a relay ends only once its port is no longer relayed. Raises OverlayError.
+        """
+        relayed = {port.number for port in self._relays if port.protocol == "tcp"}
+        await self._kill([relay for relay in self._own_relays() if relay.number not in relayed])
+        for number in sorted((numbers & relayed) - self.own_listeners.keys()):
+            try:
+                with socket.create_server(("::1", 0), family=socket.AF_INET6) as trial:
+                    listener = trial.getsockname()[1]
+                command = _command(RelayPort("tcp", number), ("::1", listener), OWN_RELAY_TARGET)
+                await self._run(RelayPort(f"{_OWN}{listener}", number), command, _PROGRAM)
+            except OSError as exc:
+                raise OverlayError(f"the relay of port {number} cannot start: {exc.strerror or exc}") from exc
 
     async def restrict(self, port: RelayPort, *, is_restricted: bool) -> None:
         """Lets a running relay take only the clients that the table of allowlists admits, or all clients. If the
@@ -186,7 +210,7 @@ class RelayProcesses:
             os.fchown(listener.fileno(), RELAY_UID, RELAY_UID)
             if _ALL_UDP not in self._relays:
                 self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-                with self._udp.new_relay(RELAY_TARGET, RELAY_UID) as (command, control_fd):
+                with self._udp.new_relay(RELAY_TARGET, OWN_RELAY_TARGET, RELAY_UID) as (command, control_fd):
                     await self._run(_ALL_UDP, command, "the UDP relay", [control_fd])
             await self._udp.ask("open", listener)
         self._is_restricted[port] = is_restricted
@@ -293,11 +317,13 @@ class RelayProcesses:
             self._on_crash(port)
 
 
-def _command(port: RelayPort) -> list[str]:
+def _command(port: RelayPort, listener: tuple[str, int] | None = None, target: str = RELAY_TARGET) -> list[str]:
     """Returns the command line of a ``docker-proxy`` that relays ``port`` from IPv6 to IPv4, and keeps no
     privilege but that of binding a port below 1024. Every Docker Engine from 20.10 on supports these options.
-    Raises OverlayError if ``docker-proxy`` or ``setpriv`` is missing.
+    The relay listens on ``listener``, by default the port on all addresses. Raises OverlayError if
+    ``docker-proxy`` or ``setpriv`` is missing.
     """
+    addr, number = listener or ("::", port.number)
     program = shutil.which(_PROGRAM, path=_ENGINE_DIRECTORIES) or find_program(_PROGRAM)
     if program is None:
         raise OverlayError(f"{_PROGRAM}, which comes with Docker Engine, is not installed")
@@ -307,8 +333,8 @@ def _command(port: RelayPort) -> list[str]:
     return [
         *(setpriv, f"--reuid={RELAY_UID}", f"--regid={RELAY_UID}", "--clear-groups", "--no-new-privs"),
         *("--inh-caps=-all,+net_bind_service", "--ambient-caps=+net_bind_service", "--"),
-        *(program, "-proto", port.protocol, "-host-ip", "::", "-host-port", str(port.number)),
-        *("-container-ip", RELAY_TARGET, "-container-port", str(port.number)),
+        *(program, "-proto", port.protocol, "-host-ip", addr, "-host-port", str(number)),
+        *("-container-ip", target, "-container-port", str(port.number)),
     ]
 
 

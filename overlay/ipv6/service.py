@@ -15,6 +15,7 @@ from pyswarm.common.text import abridged
 from pyswarm.common.types.failures import FailedObject
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState, ServiceEntry
+from pyswarm.overlay.ipv6.own_connections import OwnConnections
 from pyswarm.overlay.ipv6.plan import RelayPort, plan_relays, ports_with_allowlist, wanted_ports
 from pyswarm.overlay.ipv6.process import RelayProcesses, host_has_ipv6
 from pyswarm.overlay.ipv6.tcp_relay import MAX_CONNECTIONS
@@ -43,6 +44,7 @@ class Ipv6Relays:
     def __init__(self, run_dir: Path, clock: Clock) -> None:
         self._clock = clock
         self._processes = RelayProcesses(run_dir, self._restart_later)
+        self._own_connections = OwnConnections(self._processes)
         self._passes = PassLoop("ipv6-relays", self._pass)
         self._retries = TaskGroupOwner("ipv6-retries")
         self._is_retry_due = False
@@ -53,6 +55,7 @@ class Ipv6Relays:
         self._wanted: dict[RelayPort, int] = {}
         self._restricted: frozenset[RelayPort] = frozenset()
         self._in_mesh: frozenset[RelayPort] = frozenset()
+        self._with_local_task: frozenset[int] = frozenset()  # TCP ports
         self._has_left = False
         #: The ports whose relay failed to start or exceeds the limit, as of the last pass: one text for each
         #: reason.
@@ -78,6 +81,7 @@ class Ipv6Relays:
         self._has_left = True
         async with self._passes.turn:
             await self._processes.remove_all()
+            await self._own_connections.keep(frozenset())
             self.faults = ()
 
     def update(self, state: OverlayState) -> None:
@@ -93,14 +97,17 @@ class Ipv6Relays:
         from IPv6 is started only for those. If they have changed, wakes the background loop that starts and stops
         these processes. ``kept`` has the entries that the mesh uses for services whose own entries it cannot plan.
         """
-        in_mesh = frozenset(RelayPort(port.protocol, port.published) for port in publications)
-        if (in_mesh, kept) != (self._in_mesh, self._kept_by_mesh):
-            self._in_mesh, self._kept_by_mesh = in_mesh, kept
+        ports = list(publications)
+        in_mesh = frozenset(RelayPort(port.protocol, port.published) for port in ports)
+        local = frozenset(port.published for port in ports if port.protocol == "tcp" and port.has_local_task)
+        if (in_mesh, local, kept) != (self._in_mesh, self._with_local_task, self._kept_by_mesh):
+            self._in_mesh, self._with_local_task, self._kept_by_mesh = in_mesh, local, kept
             self._passes.wake()
 
     def resync(self) -> None:
         """Wakes the background loop that starts and stops the processes which relay published ports from IPv6, as
-        the host may have gained an IPv6 address since the loop last ran, and a relay too many connections.
+        the host may have gained an IPv6 address since the loop last ran, and a relay too many connections. A flush
+        may also have removed the table for the host's own connections.
         """
         self._passes.wake()
 
@@ -124,6 +131,7 @@ class Ipv6Relays:
                     self._retry_later()
                 if plan.beyond_limit:
                     failed[_BEYOND_LIMIT] = plan.beyond_limit
+            await self._own_connections.keep(self._with_local_task)
             faults = tuple(
                 f"{abridged([str(port) for port in ports])}: {reason}" for reason, ports in failed.items()
             )

@@ -24,14 +24,14 @@ class UdpControl:
         self.numbers: frozenset[int] = frozenset()
 
     @contextmanager
-    def new_relay(self, target: str, uid: int) -> Iterator[tuple[list[str], int]]:
+    def new_relay(self, target: str, own_target: str, uid: int) -> Iterator[tuple[list[str], int]]:
         """Yields the command line of a new relay, and the descriptor that its process must inherit."""
         with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as control, self._socket_path() as path:
             Path(path).unlink(missing_ok=True)
             control.bind(path)
             control.listen()
             fd = control.fileno()
-            yield [sys.executable, "-I", "-S", udp_relay.__file__, target, str(uid), str(fd)], fd
+            yield [sys.executable, "-I", "-S", udp_relay.__file__, target, own_target, str(uid), str(fd)], fd
 
     async def ask(self, request: str, sock: socket.socket | None = None) -> socket.socket | None:
         """Sends a request, with the socket ``sock`` if one is given. Returns the socket that comes with the reply,

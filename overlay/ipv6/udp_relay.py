@@ -55,10 +55,13 @@ class _RelayedPort:
 
 
 class UdpRelay:
-    """Relays the datagrams of IPv6 sockets to the same port numbers at the IPv4 address ``target``."""
+    """Relays the datagrams of IPv6 sockets to the same port numbers at the IPv4 address ``target``. Those
+    from ``::1``, the only source that no other machine can forge, go to ``own_target`` if that is given.
+    """
 
-    def __init__(self, target: str, max_flows: int = MAX_FLOWS) -> None:
+    def __init__(self, target: str, max_flows: int = MAX_FLOWS, own_target: str = "") -> None:
         self._target = target
+        self._own_target = own_target or target
         self._max_flows = max_flows
         self._ports: dict[int, _RelayedPort] = {}
         self._flow_count = 0
@@ -127,7 +130,8 @@ class UdpRelay:
             self._end_oldest_flow(max(self._ports.values(), key=lambda candidate: len(candidate.flows)))
         upstream = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         try:
-            upstream.connect((self._target, port.number))
+            (client_addr, *_), _ = key
+            upstream.connect((self._own_target if client_addr == "::1" else self._target, port.number))
             self._watch(upstream, partial(self._from_task, port, key, upstream))
         except OSError:
             upstream.close()
@@ -182,7 +186,7 @@ class UdpRelay:
         sock.close()
 
 
-def main(target: str, uid: int, control_fd: int) -> None:
+def main(target: str, own_target: str, uid: int, control_fd: int) -> None:
     """Gives up root, reports on descriptor 3 that the relay runs, as ``docker-proxy`` does, and relays."""
     _, max_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (max_files, max_files))
@@ -193,8 +197,8 @@ def main(target: str, uid: int, control_fd: int) -> None:
     os.setuid(uid)
     os.write(3, b"0\n")
     os.close(3)
-    UdpRelay(target, min(MAX_FLOWS, max_files // 2)).serve(socket.socket(fileno=control_fd))
+    UdpRelay(target, min(MAX_FLOWS, max_files // 2), own_target).serve(socket.socket(fileno=control_fd))
 
 
 if __name__ == "__main__":
-    main(sys.argv[1], int(sys.argv[2]), int(sys.argv[3]))
+    main(sys.argv[1], sys.argv[2], int(sys.argv[3]), int(sys.argv[4]))

@@ -324,6 +324,8 @@ def _fixed_chains(mtu: int, devices: Sequence[str]) -> dict[str, NftChain]:
                 f"{leaves} ip saddr @members masquerade",
                 f"{_ENTERED} ip saddr @inside masquerade",
                 f"{leaves} fib saddr type local masquerade",
+                # Masquerading would give a stranger the egress bridge's address, which applications trust.
+                f"{_ENTERED} ct original ip daddr {names.RELAY_TARGET} snat to {names.RELAYED_SOURCE}",
                 f"{_ENTERED} ip saddr 127.0.0.0/8 masquerade",
             ),
             "nat hook postrouting priority 95",

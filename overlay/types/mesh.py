@@ -83,6 +83,11 @@ class Publication(msgspec.Struct, frozen=True):
     prefer_local: bool = False
 
     @property
+    def has_local_task(self) -> bool:
+        """Whether any task behind this published port, ready or not, runs on this host."""
+        return any(backend.egress_addr for backend in self.backends)
+
+    @property
     def ready(self) -> tuple[MeshBackend, ...]:
         """The tasks that get new connections to this published port: all ready tasks, or with ``prefer_local``
         only this host's ready tasks if it has any.

@@ -37,6 +37,7 @@ NFT_TABLE: Final = "pyswarm_mesh"
 GUARD_TABLE: Final = "pyswarm_guard"
 ALLOW_TABLE: Final = "pyswarm_allow"
 MASQUERADE_TABLE: Final = "pyswarm_way_out"
+OWN_IPV6_TABLE: Final = "pyswarm_own_ipv6"
 #: Marks rules and routes as ours; the kernel stores it with each.
 ROUTE_PROTOCOL: Final = 112
 
@@ -78,6 +79,13 @@ BLACKHOLE_TABLE: Final = 4_090_000
 #: The subnet of the hosts' addresses on each device.
 ADDRS: Final = {DEVICE: "169.254.224.0/20", ENCRYPTED_DEVICE: "169.254.240.0/20"}
 ALL_ADDRS: Final = "169.254.224.0/19"
+#: Where the IPv6 relays connect to, for other machines and for the host itself. The mesh forwards a published port
+#: at any address of the host. If its rules are ever missing, a relay to 127.0.0.1 would lead IPv6 clients to a
+#: program that listens on loopback only.
+RELAY_TARGET: Final = "127.0.0.6"
+OWN_RELAY_TARGET: Final = "127.0.0.7"
+#: The address at which a task sees the IPv6 clients that its own host relays for other machines. No host has it.
+RELAYED_SOURCE: Final = "169.254.224.0"
 _FIRST_ADDRS: Final = {device: IPv4Address(addrs.partition("/")[0]) for device, addrs in ADDRS.items()}
 
 

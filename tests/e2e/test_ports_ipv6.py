@@ -70,7 +70,8 @@ def wait_for_ipv6(swarm: Cluster, port: int, kind: socket.SocketKind = socket.SO
 
 
 def relays(swarm: Cluster, host: str) -> int:
-    return swarm.lab.sh(host, "ss", "-6", "-Htulne").stdout.count(f"uid:{RELAY_UID} ")
+    """Counts the relays for other machines."""
+    return swarm.lab.sh(host, "ss", "-6", "-Htulne", "not src [::1]").stdout.count(f"uid:{RELAY_UID} ")
 
 
 def compose_up(swarm: Cluster, directory: Path, *ports: str) -> str:

@@ -101,7 +101,7 @@ def test_a_flush_opens_no_unpublished_port_and_cuts_no_other_forwarding(host: Ho
     assert "-P FORWARD ACCEPT" in host.run("iptables -S FORWARD")
 
 
-def test_the_next_daemon_keeps_the_bridges_closed_through_two_flushes_in_a_row(host: Host) -> None:
+def test_the_next_daemon_makes_up_for_two_flushes_in_a_row(host: Host) -> None:
     host.reload()
     host.bridges = ClosedBridges("iptables")
     assert not host.keep()

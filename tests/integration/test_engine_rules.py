@@ -13,7 +13,7 @@ from support.managers import eventually
 from pyswarm.agent.engine import DockerEngine
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import Finding
-from pyswarm.overlay.enginerules import service
+from pyswarm.overlay.enginerules import closing, service
 from pyswarm.overlay.enginerules.service import AskEngine, EngineRules, EngineView
 from pyswarm.overlay.linux.netns import entered
 from pyswarm.overlay.loops.kernelthread import KernelThread
@@ -56,9 +56,11 @@ async def reconciler(dockerd: Dockerd, engine: DockerEngine) -> AsyncIterator[Ru
 
 
 def rules(dockerd: Dockerd) -> list[str]:
-    """The host's rules in order, without the policies and the end of DOCKER-USER, which are its owner's."""
-    saved = without_final_return(dockerd.sh("iptables-save"))
-    return [re.sub(r" \S+ \[.*", "", line) for line in saved.splitlines() if line[0] != "#"]
+    """The host's rules in order, without the policies and the end of DOCKER-USER, which are its owner's, and
+    without the chain that stands in for the FORWARD policy.
+    """
+    saved = without_final_return(dockerd.sh("iptables-save")).splitlines()
+    return [re.sub(r" \S+ \[.*", "", line) for line in saved if line[0] != "#" and closing.CHAIN not in line]
 
 
 SWEEPS = (
@@ -90,6 +92,23 @@ async def test_the_engines_iptables_rules_are_restored_after_each_kind_of_flush(
         dockerd.docker("network", "rm", f"net{number}")
         await reconciler.check()
     assert [line for line in rules(dockerd) if line[0] == "-"] == [line for line in before if line[0] == "-"]
+
+
+async def test_the_engines_bridges_are_closed_before_its_rules_are_restored_and_outlast_its_restart(
+    dockerd: Dockerd, reconciler: RulesRig
+) -> None:
+    dockerd.sh("iptables", "-P", "FORWARD", "DROP")
+    await reconciler.check()
+    dockerd.sh("nft", "flush", "ruleset")
+    assert not await reconciler.reconcile()
+    assert "-o docker0 -j DROP" in dockerd.sh("iptables", "-S", closing.CHAIN)
+    await reconciler.check()
+    dockerd.kill()
+    dockerd.start()
+    network_id = dockerd.docker("network", "create", "later")
+    await reconciler.check()
+    assert f"-o br-{network_id[:12]} -j DROP" in dockerd.sh("iptables", "-S", closing.CHAIN)
+    assert dockerd.sh("iptables", "-S", "FORWARD").endswith(closing.JUMP)
 
 
 async def test_a_port_works_if_its_container_started_just_before_the_rules_were_flushed(

@@ -7,7 +7,7 @@ import re
 import signal
 import socket
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from pathlib import Path
 
 import pytest
@@ -24,9 +24,9 @@ from pyswarm.overlay.etcd.model import OverlayState, PublishedPort, ServiceEntry
 from pyswarm.overlay.host.leftovers import remove_leftover_relays
 from pyswarm.overlay.ipv6 import process, service
 from pyswarm.overlay.ipv6.plan import RelayPort
-from pyswarm.overlay.ipv6.process import RELAY_TARGET
 from pyswarm.overlay.ipv6.service import Ipv6Relays
-from pyswarm.overlay.types.mesh import Publication
+from pyswarm.overlay.types.mesh import MeshBackend, Publication
+from pyswarm.overlay.types.names import OWN_IPV6_TABLE, OWN_RELAY_TARGET, RELAY_TARGET
 from pyswarm.overlay.types.proxy import RELAY_UID
 
 # A relay outlives the object that has started it, of which Python warns.
@@ -92,7 +92,7 @@ async def test_tcp_and_udp_are_relayed_without_privileges(run_dir: Path) -> None
             socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as server,
             socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as client,
         ):
-            server.bind((RELAY_TARGET, NAMES.published))
+            server.bind((OWN_RELAY_TARGET, NAMES.published))
             server.setblocking(False)
             client.setblocking(False)
             client.sendto(b"question", ("::1", NAMES.published))
@@ -107,6 +107,38 @@ async def test_tcp_and_udp_are_relayed_without_privileges(run_dir: Path) -> None
 
         publish(relays, WEB)
         await until(lambda: list(relay_pids()) == [WEB.published], "the other relay ends")
+
+
+async def test_the_hosts_own_connections_to_a_local_task_have_a_relay_of_their_own(run_dir: Path) -> None:
+    def greet(_reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(b"own")
+        writer.close()
+
+    def has_table() -> bool:
+        return OWN_IPV6_TABLE in run("nft", "list", "tables")
+
+    async def answer(addr: str) -> bytes:
+        reader, writer = await asyncio.open_connection(addr, WEB.published)
+        with closing(writer):
+            return await asyncio.wait_for(reader.read(100), 30)
+
+    run("ip", "addr", "add", "2001:db8::1/128", "dev", "lo", "nodad")
+    with_task = [Publication("tcp", WEB.published, (MeshBackend("10.50.0.11", 80, "172.18.0.9"),))]
+    async with await asyncio.start_server(greet, OWN_RELAY_TARGET, WEB.published):
+        async with daemon(run_dir) as relays:
+            publish(relays, WEB)
+            relays.follow_mesh(with_task, {})
+            await until(has_table, "the connections are redirected")
+            assert [await answer(addr) for addr in ("::1", "2001:db8::1")] == [b"own", b"own"]
+        listeners = run("ss", "-6Htln")
+        run("nft", "flush", "ruleset")
+        async with daemon(run_dir) as relays:
+            publish(relays, WEB)
+            await until(has_table, "the next daemon restores the table")
+            assert await answer("::1") == b"own"
+            assert run("ss", "-6Htln") == listeners
+            publish(relays)
+            await until(lambda: not has_table() and not run("ss", "-6Htln"), "the port's relays end")
 
 
 async def test_a_relay_is_not_reported_as_a_program_of_the_host(run_dir: Path) -> None:

@@ -1,4 +1,6 @@
-"""No combination of the kernel's tables lets a refused client through a restricted port of the routing mesh."""
+"""No combination of the kernel's tables lets a refused client through a restricted port, and no relayed
+client looks like the host itself.
+"""
 
 import signal
 import socket
@@ -9,8 +11,8 @@ from pathlib import Path
 import msgspec
 import pytest
 from support.env import require_binary, wait_until
-from support.mesh_net import mesh_state
-from support.mesh_world import CLIENT, HOSTS, NODES, PLACED, PORTS, World
+from support.mesh_net import ask, mesh_state
+from support.mesh_world import CLIENT, HOSTS, NODES, PLACED, PORTS, A, World
 from support.overlay_net import add_address
 from support.wire import socket_in
 
@@ -18,7 +20,7 @@ from pyswarm.common.types import Domain
 from pyswarm.overlay.ipv6.plan import RelayPort
 from pyswarm.overlay.ipv6.process import RelayProcesses
 from pyswarm.overlay.linux.netns import entered
-from pyswarm.overlay.types.names import ALLOW_TABLE, NFT_TABLE
+from pyswarm.overlay.types.names import ALLOW_TABLE, NFT_TABLE, OWN_RELAY_TARGET, RELAY_TARGET, RELAYED_SOURCE
 
 pytestmark = pytest.mark.integration_netns
 
@@ -173,6 +175,16 @@ def test_a_bad_service_keeps_its_allowlist_and_holds_up_no_other(world: World) -
         host.tell("bug in the mesh", "")
     host.tell("reconcile")
     assert host.tell("failing") == []
+
+
+@pytest.mark.parametrize("port", KINDS.values(), ids=str)
+def test_a_local_task_sees_only_the_host_itself_at_a_private_address(world: World, port: RelayPort) -> None:
+    world.update({A: PLACED[A]})
+    seen = {
+        target: ask(world.one, target, port.number, kind=port.protocol)[1]
+        for target in (RELAY_TARGET, OWN_RELAY_TARGET, "127.0.0.1")
+    }
+    assert seen == {RELAY_TARGET: RELAYED_SOURCE, OWN_RELAY_TARGET: "172.18.0.1", "127.0.0.1": "172.18.0.1"}
 
 
 def restrict_host_ports(world: World, *numbers: int) -> None:

@@ -8,8 +8,8 @@ from functools import partial
 import pytest
 from support.overlay_net import add_address, run
 
-from pyswarm.overlay.ipv6.process import RELAY_TARGET
 from pyswarm.overlay.ipv6.udp_relay import IDLE_S, UdpRelay
+from pyswarm.overlay.types.names import RELAY_TARGET
 
 pytestmark = pytest.mark.integration_netns
 

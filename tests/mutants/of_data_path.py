@@ -4,6 +4,7 @@ from safeguard import Mutant, safeguard
 
 _TESTS = "component/manager/cluster/test_data_path.py"
 _BRIDGES = "integration/test_overlay_antispoof.py"
+_RESTRICTED = "integration/test_restricted_ports.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
@@ -77,6 +78,38 @@ MUTANTS: tuple[Mutant, ...] = (
         'f"iifname {_ENGINES_PORT} meta iiftype @{LEASE} goto unknown"',
         'f"iifname {_ENGINES_PORT} goto unknown"',
         f"{_BRIDGES}::test_without_the_daemon_ports_stay_checked_and_new_ones_work",
+    ),
+    safeguard(
+        "bridges-open-after-a-flush",
+        "a flush opens no unpublished port",
+        "bridges_to_close",
+        "closed_bridges(table) | closed_before",
+        "closed_bridges(table)",
+        "unit/overlay/test_closing_chain.py::test_only_bridges_that_a_flush_has_opened_are_closed",
+    ),
+    safeguard(
+        "second-flush-taken-for-the-admin",
+        "a flush is made up for until the engine's rules are back",
+        "ClosedBridges._keep",
+        "self._is_recovering |= is_flushed",
+        "self._is_recovering = is_flushed",
+        "integration/test_closed_bridges.py::test_the_next_daemon_makes_up_for_two_flushes_in_a_row",
+    ),
+    safeguard(
+        "host-port-open-without-its-table",
+        "a restricted port in mode host is closed while its allowlist is missing",
+        "HostPortPolicies.around_table",
+        "change_port_policies(put=wanted - present)",
+        "pass",
+        f"{_RESTRICTED}::test_a_port_in_mode_host_is_closed_while_its_allowlist_is_missing",
+    ),
+    safeguard(
+        "stranger-at-the-egress-bridges-address",
+        "a task sees no relayed client of another machine at a private address",
+        "_fixed_chains",
+        "snat to {names.RELAYED_SOURCE}",
+        "masquerade",
+        f"{_RESTRICTED}::test_a_local_task_sees_only_the_host_itself_at_a_private_address",
     ),
     safeguard(
         "mss-of-the-bridge",

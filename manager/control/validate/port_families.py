@@ -1,13 +1,20 @@
-"""Checks the labels that limit published ports to IPv4 or to IPv6. Pure."""
+"""Checks the labels that limit published ports to IPv4 or to IPv6, and warns of a relayed port 25. Pure."""
 
 import re
 from collections.abc import Iterator, Mapping
 
-from pyswarm.common.docker.labels import IPV4_ONLY_LABEL, IPV6_ONLY_LABEL
+from pyswarm.common.docker.labels import IPV4_ONLY_LABEL, IPV6_ONLY_LABEL, PORTS_ALLOW_LABEL, PROJECT_LABEL
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.services.port_families import FAMILY_LABELS, mesh_ports, names_port, parse_ports, port_key
+from pyswarm.common.services.port_families import (
+    FAMILY_LABELS,
+    PortFamilies,
+    mesh_ports,
+    names_port,
+    parse_ports,
+    port_key,
+)
 from pyswarm.common.text import excerpt
-from pyswarm.common.types import Service, ServiceSpec
+from pyswarm.common.types import PortConfig, Service, ServiceSpec
 
 _LIKE_FAMILY_LABEL = re.compile(
     r"pyswarm.*?(?:v(?P<before>[46])[._-]?only|only[._-]?(?:ip)?v(?P<after>[46]))", re.I
@@ -52,6 +59,40 @@ def family_warnings(service: Service, before: Service | None) -> Iterator[str]:
                     f"label {label} does not limit it"
                 )
                 break
+
+
+def smtp_warnings(service: Service, before: Service | None, *, has_ipv6_ports: bool) -> Iterator[str]:
+    """Yields a warning for each port 25 of the service that is relayed over IPv6 for everybody.
+    ``has_ipv6_ports`` is the swarm's setting.
+
+    Each ``compose up`` warns by itself, with the remedy for a Compose file. So a project's service gets this
+    warning only for a port that an update adds.
+    """
+    allowed = service.endpoint.ports_allow
+    if allowed and "::/0" not in allowed:
+        return
+    ports = _relayed_smtp_ports(service, has_ipv6_ports)
+    if PROJECT_LABEL in service.spec.labels:
+        known = _relayed_smtp_ports(before or service, has_ipv6_ports)
+        ports = [port for port in ports if port not in known]
+    for port in ports:
+        remedy = f"add {port.published_port} to the service's label {IPV4_ONLY_LABEL}"
+        if port.publish_mode == "host":
+            remedy = f"list the allowed clients in the service's label {PORTS_ALLOW_LABEL}"
+        yield (
+            f"IPv6 clients of port {port.published_port} of service {service.spec.name} are relayed and look like "
+            f"local clients, which a mail server may trust: to keep them out, {remedy}"
+        )
+
+
+def _relayed_smtp_ports(service: Service, is_on: bool) -> list[PortConfig]:
+    numbered = [(port.protocol, port.published_port) for port in mesh_ports(service.spec)]
+    families, found = PortFamilies(service.spec.labels, numbered), []
+    for port in service.endpoint.ports:
+        host_ip = port.host_ip if port.publish_mode == "host" else None
+        if families.relays_smtp(port.protocol, port.published_port, port.target_port, host_ip, is_on=is_on):
+            found.append(port)
+    return found
 
 
 def _check_value(spec: ServiceSpec, label: str, *, is_new: bool) -> None:

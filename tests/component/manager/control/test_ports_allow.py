@@ -54,6 +54,29 @@ async def open_ports(world: StackWorld) -> list[int]:
     return [each["Port"] for each in (await world.admin("GET", "/pyswarm/status")).json.get("OpenPorts", ())]
 
 
+@pytest.mark.parametrize(
+    ("is_on", "labels", "port", "remedy"),
+    [
+        (True, {}, {}, f"add 25 to the service's label {IPV4_ONLY_LABEL}"),
+        (False, {}, {"PublishMode": "host"}, LABEL),
+        (False, {}, {}, ""),
+        (True, {IPV4_ONLY_LABEL: "25"}, {}, ""),
+        (True, {LABEL: "192.0.2.0/24"}, {"PublishMode": "host"}, ""),
+    ],
+)
+async def test_every_client_is_warned_of_a_relayed_port_25(
+    world: StackWorld, is_on: bool, labels: dict[str, str], port: Any, remedy: str
+) -> None:
+    cluster = world.store.view.cluster
+    assert cluster is not None
+    spec = replace(cluster.spec, pyswarm=replace(cluster.spec.pyswarm, ipv6_ports=is_on))
+    await world.store.update(lambda tx: tx.update(replace(cluster, spec=spec)))
+    for _ in ("create", "update"):
+        said = await put(world, labels, TargetPort=25, PublishedPort=25, **port)
+        assert said.endswith(remedy)
+        assert bool(said) == bool(remedy)
+
+
 async def test_an_open_database_is_named(world: StackWorld) -> None:
     assert "port 15432 (PostgreSQL) of service db is open to everybody on every host" in await put(world, {})
     assert await open_ports(world) == [15432]
