@@ -49,6 +49,7 @@ EXEMPT = {
         "daemon/metricsserver.py",
         "daemon/socketkeeper.py",
         "overlay/ipv6/process.py",
+        "overlay/reachability/saved_ruleset.py",
     ),
     "They list the files of pyswarm itself.": ("cli/dashboard/server.py", "cli/provision/release.py"),
     "The client goes on to read or write the path, or refuses it, so the error ends the command.": (
