@@ -1,4 +1,4 @@
-"""Names the network interfaces of a task's container. Pure.
+"""Names the network interfaces of a container. Pure.
 
 Docker Engines before 28 ignore these names, and choose the same names unless the user has given any. Later engines
 would choose a random order at each start.
@@ -25,3 +25,16 @@ def interface_names(options: Mapping[str, Mapping[str, str]], *, egress: bool) -
     free = (name for number in itertools.count() if (name := f"eth{number}") not in own.values())
     networks = [EGRESS_KEY, *sorted(options)] if egress else sorted(options)
     return {network: own.get(network) or next(free) for network in networks}
+
+
+def standalone_egress_interface(options: Mapping[str, Mapping[str, str]]) -> str:
+    """Returns the name for a standalone container's interface on the egress network, or "" if the engine is to
+    choose it. ``options`` is as for `interface_names`.
+
+    At each start, the engine adds the interfaces in a random order, and gives an unnamed interface the first name
+    that is free so far. The start fails if a later interface asks for that name. Anybody may connect a standalone
+    container to a further network without a name, so pyswarm names nothing, unless the user has asked for
+    ``eth0``, which the egress network would otherwise take.
+    """
+    name = interface_names(options, egress=True)[EGRESS_KEY]
+    return "" if name == "eth0" else name

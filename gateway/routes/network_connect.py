@@ -14,6 +14,7 @@ from urllib.parse import quote
 from aiohttp import web
 
 from pyswarm.common.errors import InvalidArgument, NotFound
+from pyswarm.common.network.interfaces import INTERFACE_OPTION, standalone_egress_interface
 from pyswarm.common.nodes.control import AttachOptions, ContainerAttachment
 from pyswarm.common.types import ENGINE_NETWORKS
 from pyswarm.common.types.task import SHORT_ID_CHARS
@@ -103,6 +104,13 @@ def _with_reserved_addrs(
     return {**settings, "IPAMConfig": {"IPv4Address": attachment.addr}, "MacAddress": mac}
 
 
+def _egress_settings(settings: dict[str, dict[str, Any]]) -> dict[str, Any]:
+    """Returns a container's endpoint config for the egress network, given those for its own networks."""
+    options = {network: _object(given, "DriverOpts", "endpoint config") for network, given in settings.items()}
+    name = standalone_egress_interface(options)
+    return {"DriverOpts": {INTERFACE_OPTION: name}} if name else {}
+
+
 async def create_container(request: web.Request) -> web.StreamResponse:
     """Creates a container in this host's engine. For each cluster network of the container, an address is first
     reserved in the cluster.
@@ -130,7 +138,8 @@ async def create_container(request: web.Request) -> web.StreamResponse:
     # The first network is that of the mode; in older versions a client may name it only as an endpoint.
     first = mode if mode in cluster_refs or len(endpoints) > 1 else next(iter(cluster_refs))
     settings = {name: _object(endpoints, name, "endpoint config") for name in endpoints}
-    creation = _ContainerCreation(backend, f"?{request.rel_url.raw_query_string}", request[ASKED])
+    query = f"?{request.rel_url.raw_query_string}"
+    creation = _ContainerCreation(backend, query, request[ASKED], _egress_settings(settings))
     attachment = None
     if first in cluster_refs:
         options = _options(cluster_refs[first], settings.get(first, {}), request.query.get("name", ""), raw, host)
@@ -157,10 +166,11 @@ class _ContainerCreation:
     the container again.
     """
 
-    def __init__(self, backend: Backend, query: str, asked: Api) -> None:
+    def __init__(self, backend: Backend, query: str, asked: Api, egress_settings: dict[str, Any]) -> None:
         self._backend = backend
         self._query = query
         self._asked = asked
+        self._egress_settings = egress_settings
 
     async def run(
         self,
@@ -190,7 +200,8 @@ class _ContainerCreation:
             )
             container_id = str(created["Id"])
             if attachment is not None and attachment.egress:
-                await ask(engine, "POST", f"/networks/{attachment.egress}/connect", {"Container": container_id})
+                wanted = {"Container": container_id, "EndpointConfig": self._egress_settings}
+                await ask(engine, "POST", f"/networks/{attachment.egress}/connect", wanted)
             for name, settings in others.items():
                 wanted = {"Container": container_id, "EndpointConfig": settings}
                 further_attachment = None

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from support.requests import SPEC, Api
 
 from pyswarm.common.errors import StillStopping
+from pyswarm.common.network.interfaces import INTERFACE_OPTION
 from pyswarm.common.types import Task, TaskNetwork
 from pyswarm.manager.control.networks import STOPPING_TIMEOUT_S
 
@@ -307,6 +308,24 @@ async def test_a_container_on_an_attachable_network_has_its_address_from_the_clu
         "POST", "/containers/create", {**config, "NetworkingConfig": {"EndpointsConfig": ipv6}}
     )
     assert status == 400
+
+
+@pytest.mark.parametrize(
+    ("own", "egress"), [("", {}), ("eth1", {}), ("lan0", {}), ("eth0", {"DriverOpts": {INTERFACE_OPTION: "eth1"}})]
+)
+async def test_the_egress_interface_of_a_container_is_named_only_if_the_user_takes_eth0(
+    swarm: Api, own: str, egress: dict[str, Any]
+) -> None:
+    await swarm("POST", "/networks/create", {"Name": "open", "Driver": "overlay", "Attachable": True})
+    options = {INTERFACE_OPTION: own} if own else {}
+    networking = {"EndpointsConfig": {"open": {"DriverOpts": options}}}
+    config = {"Image": "x", "HostConfig": {"NetworkMode": "open"}, "NetworkingConfig": networking}
+
+    assert (await swarm("POST", "/containers/create", config))[0] == 201
+
+    (_, _, made), (_, _, connected) = swarm.rig.engine.seen
+    assert json.loads(made)["NetworkingConfig"]["EndpointsConfig"]["open"]["DriverOpts"] == options
+    assert json.loads(connected)["EndpointConfig"] == egress
 
 
 async def test_containers_show_the_ids_that_their_networks_have_in_the_api(swarm: Api) -> None:
