@@ -1,9 +1,6 @@
 """A fixed address follows its service on real hosts, with each transport."""
 
 import json
-import re
-import shutil
-import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -12,13 +9,14 @@ from support.cluster import Cluster, RunningTask
 from support.compose_server import SERVER, ComposeServer
 from support.env import require_binary, require_root, wait_until
 from support.lab import Lab
+from support.program_image import build_program_image
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(900)]
 
 RESOLVER = "172.29.71.254"
 #: dnsmasq has no upstream server. The text record tells which container answers.
 DNSMASQ = (
-    "exec /dnsmasq --no-daemon --no-resolv --no-hosts --conf-file=/dev/null --local=/test/ "
+    "exec dnsmasq --no-daemon --no-resolv --no-hosts --conf-file=/dev/null --local=/test/ "
     "--host-record=nas.home.test,192.0.2.7 --txt-record=who.home.test,$$(hostname)"
 )
 
@@ -32,21 +30,6 @@ def swarm() -> Iterator[Cluster]:
         lab.down()
         lab.up(3, "--engine", "own,own,28")
         yield Cluster(lab, hosts=3, managers=1)
-
-
-def build_dnsmasq(lab: Lab, context: Path) -> None:
-    """Builds the image ``dnsmasq`` on the server, from this machine's program and its libraries."""
-    require_binary("dnsmasq")
-    program = str(shutil.which("dnsmasq"))
-    listed = subprocess.run(["ldd", program], capture_output=True, text=True, check=True).stdout
-    for library in re.findall(r"/\S+", listed):
-        copy = context / library.lstrip("/")
-        copy.parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(library, copy)
-    shutil.copy(program, context)
-    (context / "Dockerfile").write_text("FROM busybox\nCOPY . /\n")
-    docker = ("env", "DOCKER_BUILDKIT=0", "docker", f"--host=unix://{lab.engine(SERVER)}")
-    lab.sh(SERVER, *docker, "build", "--tag=dnsmasq", str(context))
 
 
 def follow(
@@ -89,7 +72,7 @@ def follow(
 
 def test_a_project_with_its_own_name_server_moves_in(swarm: Cluster, tmp_path: Path) -> None:
     swarm.create()
-    build_dnsmasq(swarm.lab, tmp_path / "image")
+    build_program_image(swarm.lab, SERVER, "dnsmasq", "dnsmasq")
     resolver = {
         "image": "dnsmasq",
         "init": True,

@@ -25,13 +25,15 @@ def start_hosts(lab: Lab, engines: Sequence[str]) -> None:
 
 
 @contextmanager
-def with_engines(prefix: str, engines: Sequence[str]) -> Iterator[Cluster]:
-    """Yields a cluster with a host for each of ``engines``, of which the first is the manager."""
+def with_engines(prefix: str, engines: Sequence[str], *init_options: str) -> Iterator[Cluster]:
+    """Yields a cluster with a host for each of ``engines``, of which the first is the manager. ``init_options``
+    are options of ``swarm init``.
+    """
     require_root()
     require_binary("docker", "dockerd", "etcd", "nft", "curl")
     with Lab(prefix) as lab:
         lab.down()
         start_hosts(lab, engines)
         cluster = Cluster(lab, hosts=len(engines), managers=1)
-        cluster.form()
+        cluster.form(*init_options)
         yield cluster
