@@ -21,8 +21,8 @@ _TIMEOUT_S = 300.0
 
 
 class ParityHost:
-    """The only host of a swarm. Docker Compose talks to the same engine, so both see the same images, and a
-    project needs another name and other published ports under each of them.
+    """The manager of a swarm, and usually its only host. Docker Compose talks to the same engine, so both see
+    the same images, and a project needs another name and other published ports under each of them.
     """
 
     def __init__(self, cluster: Cluster) -> None:
@@ -43,6 +43,14 @@ class ParityHost:
         else:
             with with_engines("par", engines) as cluster:
                 yield cls(cluster)
+
+    @classmethod
+    @contextmanager
+    def with_a_worker(cls, prefix: str) -> Iterator[Self]:
+        """Makes an encrypted swarm of this host, with engine 28, and a worker with engine 26."""
+        conda_forge.program("docker-compose")
+        with with_engines(prefix, ["28", "26"], "--encrypted") as cluster:
+            yield cls(cluster)
 
     def write(self, directory: str, files: Mapping[str, str]) -> Path:
         """Writes files into ``/srv/DIRECTORY`` on the host. Returns this machine's path of that directory."""

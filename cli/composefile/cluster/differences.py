@@ -271,7 +271,61 @@ DIFFERENCES: dict[str, Difference] = {
         "cannot become their hostnames, for example because the service sets `hostname`",
         "each of the names {names} leads to any of its replicas",
     ),
+    "virtual-ip": Difference(
+        "A program needs the address of a peer's container behind the peer's name. etcd does when it checks a "
+        "peer's certificate, and so do a route through the peer and protocols such as ESP. No notice is printed",
+        "has a name that resolves to a virtual IP, while its containers connect from their own addresses",
+        "with endpoint_mode: dnsrr under deploy, the name resolves to the containers",
+        affects=_without_notice,
+    ),
+    "reverse-name": Difference(
+        "A program looks up the name of a peer's address. No notice is printed",
+        "has reverse names such as shop_db.1.ID.shop_default, and not shop-db-1.shop_default",
+        affects=_without_notice,
+    ),
+    "dns-ttl": Difference(
+        "A program caches the address of a service's name. No notice is printed",
+        "has a name with a TTL of 0, and not 600 s",
+        affects=_without_notice,
+    ),
+    "short-name": Difference(
+        "A service on an [encrypted network](networks.md#encryption) looks up an external name without a dot, "
+        "such as `printer`. No notice is printed",
+        "finds the name only if its name server is a container on an encrypted network",
+        "write the full name, or add the domain to dns_search",
+        affects=_without_notice,
+    ),
+    "internal-lookup": Difference(
+        "All networks of a service are `internal`. No notice is printed",
+        "still resolves external names, so it could leak data through DNS queries",
+        affects=_without_notice,
+    ),
     # Networks
+    "interfaces": Difference(
+        "A program uses `eth0` or the address of its default route to talk to its peers. `up` warns only if the "
+        "service's command or variables name `eth0`",
+        "has its default route on eth0, which leads only to the outside, and its networks on eth1, eth2 and so on",
+        "give the program the interface of its network, or the container's hostname",
+        affects=_without_notice,
+    ),
+    "broadcast": Difference(
+        "A program finds its peers by broadcast or multicast. No notice is printed",
+        "reaches only the containers on its own host that way, and only through the interface of their network",
+        "give the program its peers' names, or tasks.SERVICE",
+        affects=_without_notice,
+    ),
+    "added-address": Difference(
+        "A program adds an address to its interface, as keepalived does. No notice is printed",
+        "is reached at that address only by the containers on its own host",
+        "use the service's name, or an ipv4_address",
+        affects=_without_notice,
+    ),
+    "mtu": Difference(
+        "A program sends packets of 1500 bytes to a peer, and forbids their fragmentation. No notice is printed",
+        "has an MTU of at most 1450 on its networks by default, or 1370 with encryption",
+        "lower the size of the program's packets, or the MTU of its tunnel",
+        affects=_without_notice,
+    ),
     "bridge": Difference(
         "A network has `driver: bridge`",
         "becomes an overlay network, as a bridge cannot span hosts",

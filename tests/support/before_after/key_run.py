@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 from support.before_after import network
 from support.before_after.containers import Container, host_netns, running_containers
 from support.before_after.probe import Observation, Probe
+from support.before_after.servers import OUTSIDE_NAME, name_server
 from support.before_after.settings import Facts, settings_of, users_labels
 from support.before_after.timeline import Timeline
 from support.env import wait_until
@@ -26,8 +27,6 @@ PROJECT = "keys"
 _SUBNET = "172.30.91.0/24"
 #: The services whose names and ports are tried from each other's containers, and from the host.
 _NETWORKED = ("front", "middle", "back")
-#: The only name that the server under ``dns`` knows, and its answer.
-_OUTSIDE_NAME = ("outside.example.test", "192.0.2.53")
 _PERMISSIONS = ("device", "privileged", "pid-host", "ipc-host")
 _IMAGES = ("keys-built", "keys-built-short", "keys-extra:1")
 #: The pairs of a service and the service that it depends on.
@@ -74,7 +73,7 @@ class KeyRuns:
             (directory / "files/private.txt").chmod(0o600)
             disk = stack.enter_context(_loop_device(directory / "disk"))
             host.write(PROJECT, {".env": f"FROM_DOTENV=dotenv\nHOST_ADDRESS={address}\nDISK={disk}\n"})
-            stack.enter_context(network.name_server(host_netns(host.lab, HOST), address, *_OUTSIDE_NAME))
+            stack.enter_context(name_server(host_netns(host.lab, HOST), address))
             update = (HOST, "pyswarm", "swarm", "update")
             host.lab.sh(*update, *(f"--allow={name}" for name in _PERMISSIONS))
             stack.callback(host.lab.sh, *update, *(f"--disallow={name}" for name in _PERMISSIONS))
@@ -182,9 +181,9 @@ class KeyRuns:
             if question.kind in ("name", "port"):
                 facts[question.service][f"{question.kind} {question.subject} from {question.observer}"] = answer
         for service in ("front", "long"):
-            container, (name, _) = self._container(service), _OUTSIDE_NAME
-            answers = (network.resolve(container, name) for _ in range(5))
-            facts[service][f"name {name}"] = ", ".join(next(filter(None, answers), ["unknown"]))
+            container = self._container(service)
+            answers = (network.resolve(container, OUTSIDE_NAME) for _ in range(5))
+            facts[service][f"name {OUTSIDE_NAME}"] = ", ".join(next(filter(None, answers), ["unknown"]))
 
     def _observe_objects(self, facts: dict[str, Facts], client: Compose) -> None:
         (closed,) = self._inspect(client, "network", "keys-closed")

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from typing import NamedTuple
 
-from dnslib import QTYPE, RCODE, RR, DNSRecord
+from dnslib import QTYPE, DNSRecord
 
 from pyswarm.overlay.linux.netns import entered
 from support.before_after.containers import Container
@@ -74,38 +74,6 @@ def _serve(selector: selectors.BaseSelector, is_over: threading.Event) -> None:
                 else:
                     with server.accept()[0] as connection:
                         connection.sendall(answer)
-
-
-@contextmanager
-def name_server(netns: str, address: str, name: str, answer: str) -> Iterator[None]:
-    """Answers DNS queries at an address during the block: with ``answer`` for ``name``, and that no other name
-    exists.
-    """
-    with entered(netns):
-        server = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-    is_over = threading.Event()
-
-    def serve() -> None:
-        while not is_over.is_set():
-            with suppress(OSError):
-                packet, client = server.recvfrom(4096)
-                reply = DNSRecord.parse(packet).reply()
-                if reply.q.qname == name:
-                    reply.add_answer(*RR.fromZone(f"{name} 1 A {answer}"))
-                else:
-                    reply.header.rcode = RCODE.NXDOMAIN
-                server.sendto(reply.pack(), client)
-
-    with server:
-        server.bind((address, 53))
-        server.settimeout(0.2)
-        thread = threading.Thread(target=serve)
-        thread.start()
-        try:
-            yield
-        finally:
-            is_over.set()
-            thread.join()
 
 
 def ask_port(netns: str, protocol: str, address: str, port: int) -> str:
