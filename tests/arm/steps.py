@@ -56,7 +56,14 @@ def _exchange(swarm: MixedSwarm, udp_port: int, *options: str, publishes: bool =
         swarm.create(name, "busybox", where, f"--network={network}", *published, script=serve)
     _call(swarm, "aarch64", "x86_64", udp_port)
     _call(swarm, "x86_64", "aarch64", udp_port)
-    print(swarm.pyswarm("network", "check", network))
+
+    def is_healthy() -> bool:
+        # The emulated host may be too busy to answer within the command's timeout.
+        done = swarm.command("network", "check", network, check=False)
+        print(done.stdout, done.stderr)
+        return done.returncode == 0
+
+    wait(is_healthy, f"all hosts pass the check of {network}")
 
 
 def _call(swarm: MixedSwarm, client: str, server: str, udp_port: int) -> None:
