@@ -14,12 +14,18 @@ class LabSettings
   }.freeze
   ON = %w[on true yes 1].freeze
   OFF = %w[off false no 0].freeze
+  # VirtualBox's DHCP server has the address that ends in 100, and hands out those above it.
+  DHCP_SERVER = 100
+  WORKER_OFFSET = 20
+  # The workers of a lab from before 0.9 are within the DHCP range. They stay there, as their swarm knows them so.
+  FORMER_WORKER_OFFSET = 100
 
   # The state folder is where Vagrant keeps what it knows about the lab's machines.
   def initialize(state_folder)
     @state_folder = state_folder
     @file = File.join(state_folder, "pyswarm.json")
-    @values = DEFAULTS.merge(of_existing_lab, of_variables)
+    offset = existing_machines.empty? ? WORKER_OFFSET : FORMER_WORKER_OFFSET
+    @values = DEFAULTS.merge({ "worker_offset" => offset }, of_existing_lab, of_variables)
   end
 
   def managers
@@ -27,7 +33,13 @@ class LabSettings
   end
 
   def workers
-    machine_numbers("w", count("PYSWARM_WORKERS", 0..99))
+    most = worker_offset == FORMER_WORKER_OFFSET ? 99 : DHCP_SERVER - 1 - worker_offset
+    machine_numbers("w", count("PYSWARM_WORKERS", 0..most))
+  end
+
+  # Returns what is added to a worker's number to give the last byte of its address.
+  def worker_offset
+    @values["worker_offset"]
   end
 
   def monitoring?

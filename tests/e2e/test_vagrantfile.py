@@ -62,10 +62,13 @@ def test_vagrant_accepts_the_vagrantfile(folder: Path) -> None:
 
 
 def test_the_vagrantfile_defines_three_managers_and_two_workers(folder: Path) -> None:
+    for name in (".git/.inner", "examples/shop/.env", "examples/.env"):
+        (folder.parent / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder.parent / name).touch()
     machines = _machines(folder)
     managers = ["192.168.56.11", "192.168.56.12", "192.168.56.13"]
     assert list(machines) == ["m1", "m2", "m3", "w1", "w2"]
-    for name, address in zip(machines, [*managers, "192.168.56.101", "192.168.56.102"], strict=True):
+    for name, address in zip(machines, [*managers, "192.168.56.21", "192.168.56.22"], strict=True):
         role = "manager" if address in managers else "worker"
         assert machines[name] == {
             "hostname": name,
@@ -73,6 +76,7 @@ def test_the_vagrantfile_defines_three_managers_and_two_workers(folder: Path) ->
             "provision": " ".join(["bash /pyswarm/vagrant/provision.sh", role, address, *managers]),
             "monitoring": "on",
             "memory_mb": 2048 if name == "m1" else 1024,
+            "excluded": [".env", ".git", ".lab", ".vagrant"],
             "box": "pyswarm-debian13",
             "box_url": [str(folder.parent / BOX_FILE)],
         }
@@ -87,6 +91,7 @@ def test_a_lab_keeps_its_settings_until_it_is_destroyed(folder: Path) -> None:
     assert (small["m1"]["monitoring"], small["m1"]["memory_mb"]) == ("off", 1024)
     _record_machines(folder, "pyswarm-debian13", "m1", "w1")
     assert _machines(folder) == small
+    assert small["w1"]["address"] == ["192.168.56.21"]
     assert list(_machines(folder, PYSWARM_MANAGERS="2", PYSWARM_WORKERS="0")) == ["m1", "m2", "w1"]
     shutil.rmtree(folder / ".vagrant/machines")
     assert len(_machines(folder)) == 5
@@ -99,6 +104,13 @@ def test_a_lab_of_an_earlier_release_keeps_its_box_and_its_machines(folder: Path
     assert list(machines) == ["m1", "m2", "m3", "w1", "w2", "w3"]
     assert {(machine["box"], machine["box_url"]) for machine in machines.values()} == {("debian/bookworm64", None)}
     assert _refusal(folder, PYSWARM_BOX="pyswarm-debian13").startswith("The lab has no box yet.")
+
+
+def test_the_workers_of_an_earlier_release_keep_their_addresses(folder: Path) -> None:
+    _record_machines(folder, "pyswarm-debian13", "m1", "w1")
+    (folder / ".vagrant/pyswarm.json").write_text('{"PYSWARM_MANAGERS": "1", "PYSWARM_WORKERS": "1"}')
+    assert _machines(folder)["w1"]["address"] == ["192.168.56.101"]
+    assert _machines(folder, PYSWARM_WORKERS="2")["w2"]["address"] == ["192.168.56.102"]
 
 
 def test_without_the_box_up_names_its_command_unless_another_box_is_chosen(folder: Path) -> None:
@@ -115,7 +127,7 @@ def test_without_the_box_up_names_its_command_unless_another_box_is_chosen(folde
     ("variable", "value", "advice"),
     [
         ("PYSWARM_MANAGERS", "0", "a number from 1 to 9"),
-        ("PYSWARM_WORKERS", "two", "a number from 0 to 99"),
+        ("PYSWARM_WORKERS", "two", "a number from 0 to 79"),
         ("PYSWARM_MONITORING", "maybe", "on or off"),
     ],
 )

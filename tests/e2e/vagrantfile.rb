@@ -31,6 +31,7 @@ puts JSON.generate(configs.transform_values { |config|
     provision: provision.inline,
     monitoring: provision.env["PYSWARM_MONITORING"],
     memory_mb: options[options.rindex("--memory") + 1].to_i,
+    excluded: config.vm.synced_folders["/pyswarm"][:rsync__exclude].sort,
     box: config.vm.box,
     box_url: config.vm.box_url,
   }

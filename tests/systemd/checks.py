@@ -8,7 +8,7 @@ from typing import Protocol
 from support.env import wait_until
 from support.steps import step
 
-ADDRESSES = {"m1": "192.168.56.11", "w1": "192.168.56.101"}
+ADDRESSES = {"m1": "192.168.56.11", "w1": "192.168.56.21"}
 #: Prints a line for each response. It makes many requests, as Python is slow to start on an emulated processor.
 ASK = """
 import sys, urllib.request as u
