@@ -21,7 +21,7 @@ from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.metrics import CurrentMetrics
 from pyswarm.common.security.roots import root_ids, roots_in
-from pyswarm.common.security.tls import TLSIdentity, expires_s
+from pyswarm.common.security.tls import TLSIdentity, begins_s, expires_s
 from pyswarm.common.system import strict_path
 from pyswarm.common.system.durable import remove_tree_durably
 from pyswarm.daemon.certificates.recovery import CertificateRecovery
@@ -534,7 +534,8 @@ class RunningMembership:
 
 
 def register_expiry(identity: Callable[[], TLSIdentity], collectors: CollectorRegistry) -> None:
-    """Registers the metric that says when this node's certificate and the swarm's root certificate expire.
+    """Registers the metrics that say when this node's certificate and the swarm's root certificate expire, and how
+    long the node's certificate is valid in all.
 
     ``identity`` returns the node's current identity. Of several roots, the metric shows the first, which signs new
     certificates.
@@ -547,6 +548,13 @@ def register_expiry(identity: Callable[[], TLSIdentity], collectors: CollectorRe
     )
     expiry.labels("node").set_function(lambda: expires_s(identity().cert_pem))
     expiry.labels("root").set_function(lambda: roots_in(identity().ca_pem)[0].not_valid_after_utc.timestamp())
+    lifetime = Gauge(
+        "pyswarm_certificate_lifetime_seconds",
+        "Time from the beginning to the end of the validity of the node's certificate",
+        ["certificate"],
+        registry=collectors,
+    )
+    lifetime.labels("node").set_function(lambda: expires_s(pem := identity().cert_pem) - begins_s(pem))
 
 
 async def _until_ready(identity: TLSIdentity, membership: Membership, failure: Callable[[], str]) -> None:

@@ -105,12 +105,15 @@ groups:
           summary: The disk of {{ $labels.node }} is {{ $value | humanizePercentage }} full.
           remedy: See what takes the space with `docker system df` there. `pyswarm image prune` removes unused images.
 
+      # A node renews its certificate while at least a fifth of the lifetime is left. Releases before 0.9 report no lifetime.
       - alert: PyswarmNodeCertificateExpiring
-        expr: pyswarm_certificate_expiry_timestamp_seconds{certificate="node"} - time() < 7 * 86400
+        expr: |-
+          pyswarm_certificate_expiry_timestamp_seconds{certificate="node"} - time() < 7 * 86400
+          unless pyswarm_certificate_expiry_timestamp_seconds - time() > pyswarm_certificate_lifetime_seconds / 6
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: The certificate of the node {{ $labels.instance }} was not renewed, and expires within 7 days.
+          summary: The certificate of the node {{ $labels.instance }} was not renewed, and expires in {{ $value | humanizeDuration }}.
           remedy: "`journalctl -u pyswarmd` there says why. Check the host's clock and disk, and an external CA."
 
       - alert: PyswarmRootCertificateExpiring
@@ -191,10 +194,12 @@ groups:
           summary: "Domains in the state {{ $labels.state }}: {{ $value }}."
           remedy: "`pyswarm domain ls` names them, with the reason."
 
+      # The swarm renews a certificate when a third of the lifetime is left. Releases before 0.9 report no lifetime.
       - alert: PyswarmCertificateExpiring
         expr: |-
           max by (service, domain) (
             pyswarm_service_certificate_expiry_timestamp_seconds and on (instance) pyswarm_raft_is_leader == 1
+            unless pyswarm_service_certificate_expiry_timestamp_seconds - time() > pyswarm_service_certificate_lifetime_seconds / 4
           ) - time() < 14 * 86400
         for: 15m
         keep_firing_for: 1m

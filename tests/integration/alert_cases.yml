@@ -115,6 +115,28 @@ tests:
           - {labels: '{alertname="PyswarmNodeCertificateExpiring",certificate="node",instance="w1"}', value: 1}
           - {labels: '{alertname="PyswarmRootCertificateExpiring"}', value: 1}
 
+  - name: short-lived certificates fire only once their renewal is overdue
+    interval: 1m
+    input_series:
+      - {series: 'pyswarm_raft_is_leader{instance="m1"}', values: 1x16}
+      - {series: 'pyswarm_certificate_expiry_timestamp_seconds{instance="w1",certificate="node"}', values: 14000x16}
+      - {series: 'pyswarm_certificate_lifetime_seconds{instance="w1",certificate="node"}', values: 86400x16}
+      - {series: 'pyswarm_certificate_expiry_timestamp_seconds{instance="w2",certificate="node"}', values: 18000x16}
+      - {series: 'pyswarm_certificate_lifetime_seconds{instance="w2",certificate="node"}', values: 86400x16}
+      - {series: 'pyswarm_service_certificate_expiry_timestamp_seconds{instance="m1",service="web",domain="a.test"}', values: 120000x16}
+      - {series: 'pyswarm_service_certificate_lifetime_seconds{instance="m1",service="web",domain="a.test"}', values: 518400x16}
+      - {series: 'pyswarm_service_certificate_expiry_timestamp_seconds{instance="m1",service="web",domain="b.test"}', values: 170000x16}
+      - {series: 'pyswarm_service_certificate_lifetime_seconds{instance="m1",service="web",domain="b.test"}', values: 518400x16}
+      # 30 days are left of a year.
+      - {series: 'pyswarm_service_certificate_expiry_timestamp_seconds{instance="m1",service="web",domain="c.test"}', values: 2592000x16}
+      - {series: 'pyswarm_service_certificate_lifetime_seconds{instance="m1",service="web",domain="c.test"}', values: 31536000x16}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 16m
+        exp_samples:
+          - {labels: '{alertname="PyswarmNodeCertificateExpiring",certificate="node",instance="w1"}', value: 1}
+          - {labels: '{alertname="PyswarmCertificateExpiring",service="web",domain="a.test"}', value: 1}
+
   - name: a crash loop fires, and many replicas that restart once do not
     interval: 1m
     input_series:

@@ -45,8 +45,8 @@ class DomainMetrics(IsolatedCollector):
 def domain_metrics(
     view: View, now_s: float, availability: Mapping[str, Availability]
 ) -> Iterable[GaugeMetricFamily]:
-    """Returns two Prometheus gauges: the number of domains in each state, and the time at which each served
-    certificate expires.
+    """Returns three Prometheus gauges: the number of domains in each state, and the expiry and the lifetime of
+    each served certificate.
     """
     statuses = DomainStatuses(view, timestamp(now_s), availability)
     found: list[DomainStatus] = []
@@ -66,9 +66,16 @@ def domain_metrics(
         "End of the validity of the certificate that is served for a name",
         labels=("service", "domain", "issuer"),
     )
+    lifetime = GaugeMetricFamily(
+        "pyswarm_service_certificate_lifetime_seconds",
+        "Time from the beginning to the end of the validity of the certificate that is served for a name",
+        labels=("service", "domain", "issuer"),
+    )
     # Several paths of a service can share a name.
-    ends = {(status.service_name, status.name, status.issuer.value): status.not_after for status in found}
-    for labels, not_after in ends.items():
-        if not_after is not None:
-            expiry.add_metric(labels, not_after.timestamp())
-    return states, expiry
+    for service_name, name, issuer in dict.fromkeys((s.service_name, s.name, s.issuer.value) for s in found):
+        record = view.domain_certificates.get(name)
+        if record is not None and (served := record.served) is not None:
+            labels = (service_name, name, issuer)
+            expiry.add_metric(labels, served.not_after.timestamp())
+            lifetime.add_metric(labels, (served.not_after - served.not_before).total_seconds())
+    return states, expiry, lifetime

@@ -66,6 +66,8 @@ def test_the_expiry_of_certificates_follows_a_renewal() -> None:
     identities.append(pki.identity("worker", "w1", life_s=90 * DAY_S))
     assert days_left("node") == 90
     assert days_left("root") > 3650
+    lifetime_s = collectors.get_sample_value("pyswarm_certificate_lifetime_seconds", {"certificate": "node"})
+    assert lifetime_s == pytest.approx(90 * DAY_S, abs=2 * 3600)
 
 
 async def test_no_address_means_no_metrics() -> None:

@@ -105,6 +105,9 @@ async def test_domains_are_listed_with_their_state_and_explained(api: UserApi) -
     labels = {"service": "blog", "domain": "blog.test", "issuer": "swarm"}
     expiry = collectors.get_sample_value("pyswarm_service_certificate_expiry_timestamp_seconds", labels)
     assert expiry == END.timestamp()
+    served = api.cluster.store.view.domain_certificates.find("blog.test").served
+    lifetime_s = collectors.get_sample_value("pyswarm_service_certificate_lifetime_seconds", labels)
+    assert lifetime_s == (END - served.not_before).total_seconds()
 
 
 async def test_a_limited_user_sees_and_renews_only_their_own_domains(api: UserApi) -> None:
