@@ -9,7 +9,7 @@
 
 import json
 import re
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from ipaddress import IPv4Address, IPv4Network, ip_network
 from typing import NamedTuple
 
@@ -25,6 +25,8 @@ from pyswarm.common.services.fixed_addresses import ONE_REPLICA_REASON, RESERVAT
 
 #: The keys of a service whose values may contain another service's fixed address.
 _USING_ADDRESSES = ("command", "dns", "entrypoint", "environment", "extra_hosts", "healthcheck", "labels")
+#: Four numbers that may be an address. A port or a domain may follow them after a further dot.
+_ADDRESS = re.compile(r"(?<![0-9.])[0-9]+(?:\.[0-9]+){3}")
 POOL_KEYS = ("gateway", "ip_range")
 #: The holder of an address that belongs to no service: a user's standalone container.
 STANDALONE_CONTAINER = ""
@@ -61,6 +63,7 @@ def add_addresses(project: Project, config: Config, known: Mapping[str, SwarmNet
     """Adds the address pools to the networks of the translated project ``config``, and the fixed addresses to its
     services. ``known`` is by the networks' keys in the files. Raises InvalidValue.
     """
+    uses, selected_uses = _first_uses(project.all_services), _first_uses(project.model["services"])
     for key, translated in config["networks"].items():
         network = known.get(key, SwarmNetwork())
         if given := _first_pool(project, key, notices):
@@ -69,12 +72,16 @@ def add_addresses(project: Project, config: Config, known: Mapping[str, SwarmNet
             network = network._replace(subnet=pool["subnet"], gateway=_gateway_of(pool))
         elif not translated.get("external"):
             network = SwarmNetwork(why_ignored=f"network {key} has no subnet under ipam")
-        for name, address in written_addresses(project, key).items():
+        written = written_addresses(project, key)
+        rivals = _rivals(project, written)
+        for name, address in written.items():
             attached = config["services"].get(name, {}).get("networks", {}).get(key)
             if attached is None:
                 continue
-            why = network.why_ignored or _why_not_fixed(project, key, name, config["services"][name], network)
-            is_needed = bool(_first_use(address, project.all_services))
+            why = network.why_ignored or _why_not_fixed(
+                service_name(project.name, name), config["services"][name], address, rivals[address], network
+            )
+            is_needed = address in uses
             holder = network.releasable.get(address, name)
             if not why and not is_needed and holder != name and name in _deployed_before(project, holder, known):
                 why = f"{address} is in use by {service_name(project.name, holder)}{network.advice}"
@@ -86,8 +93,7 @@ def add_addresses(project: Project, config: Config, known: Mapping[str, SwarmNet
                     notices.declare("fixed-address", name)
                 continue
             # Earlier releases looked only at the selected services, and what they deployed must stay deployable.
-            users = project.model["services"] if network.why_ignored else project.all_services
-            if use := _first_use(address, users):
+            if use := (selected_uses if network.why_ignored else uses).get(address):
                 text = f"{use} needs this address, but {why}"
                 raise InvalidValue(text, "services", name, "networks", key, "ipv4_address")
             notices.declare("ignored-address", name, key="ipv4_address", reason=why)
@@ -104,12 +110,13 @@ def _deployed_before(project: Project, name: str, known: Mapping[str, SwarmNetwo
     dependencies, and the services whose addresses it takes over.
     """
     found: set[str] = set()
-    pending = [name]
+    pending, services = [name], project.all_services
+    written = {key: written_addresses(project, key) for key in known}
     while pending:
         current = pending.pop()
-        earlier = set(project.all_services.get(current, {}).get("depends_on", ()))
+        earlier = set(services.get(current, {}).get("depends_on", ()))
         for key, network in known.items():
-            if holder := network.releasable.get(written_addresses(project, key).get(current, "")):
+            if holder := network.releasable.get(written[key].get(current, "")):
                 earlier.add(holder)
         pending += earlier - found
         found |= earlier
@@ -212,35 +219,47 @@ def _has_room(project: Project, key: str, span: IPv4Network, fixed: Mapping[str,
     return _free_count(span, fixed.values()) >= needed
 
 
-def _why_not_fixed(project: Project, key: str, name: str, translated: Config, network: SwarmNetwork) -> str:
-    """Returns why the service ``name`` cannot have its ``ipv4_address`` on the network ``key``, or ""."""
-    written, deploy = written_addresses(project, key), translated["deploy"]
-    address = written[name]
+def _rivals(project: Project, written: Mapping[str, str]) -> dict[str, list[str]]:
+    """Returns, for each of the addresses that are ``written`` for a network, the services that ask for it and may
+    run together.
+    """
+    found: dict[str, list[str]] = {address: [] for address in written.values()}
+    for name, address in sorted(written.items()):
+        # Services of different profiles may be alternatives that never run together.
+        if not project.disabled.get(name, {}).get("profiles"):
+            found[address].append(name)
+    return found
+
+
+def _why_not_fixed(
+    name_in_swarm: str, translated: Config, address: str, rivals: Sequence[str], network: SwarmNetwork
+) -> str:
+    """Returns why a service cannot have the ``address`` on a network, or "". ``rivals`` are all services that ask
+    for that address.
+    """
+    deploy = translated["deploy"]
     if deploy["mode"].startswith("global") or deploy.get("replicas", 1) > 1:
         return ONE_REPLICA_REASON
     if why := why_unusable(address, network.subnet or "0.0.0.0/0", network.gateway):
         return f"{address} {why}"
-    # Services of different profiles may be alternatives that never run together.
-    rivals = [other for other in written if not project.disabled.get(other, {}).get("profiles")]
-    sharers = sorted(other for other in rivals if written[other] == address)
-    if len(sharers) > 1:
-        return f"{address} is given to {' and '.join(sharers)}"
+    if len(rivals) > 1:
+        return f"{address} is given to {' and '.join(rivals)}"
     holder = network.holders.get(address)
     if holder == STANDALONE_CONTAINER:
         # The container keeps its address through ``down`` and ``up``, so the network's advice would not help.
         return f"{address} is in use by a standalone container"
-    if holder is not None and holder != service_name(project.name, name):
+    if holder is not None and holder != name_in_swarm:
         return f"{address} is in use by {holder}{network.advice}"
     return ""
 
 
-def _first_use(address: str, services: Mapping[str, Config]) -> str:
-    """Returns the path of the first setting of the ``services`` in which the address appears, such as
-    ``services.web.dns``, or "".
+def _first_uses(services: Mapping[str, Config]) -> dict[str, str]:
+    """Returns, for each address in the settings of the ``services``, the path of the first setting that has it,
+    such as ``services.web.dns``.
     """
-    pattern = re.compile(rf"(?<![0-9.]){re.escape(address)}(?![0-9])")
+    found: dict[str, str] = {}
     for name, service in services.items():
         for key, value in picked(service, _USING_ADDRESSES).items():
-            if pattern.search(json.dumps(value)):
-                return f"services.{name}.{key}"
-    return ""
+            for address in _ADDRESS.findall(json.dumps(value)):
+                found.setdefault(address, f"services.{name}.{key}")
+    return found
