@@ -8,7 +8,7 @@ from click.testing import CliRunner
 from pyswarm.cli.composefile.convert import contents
 from pyswarm.cli.composefile.convert.stack import convert
 from pyswarm.cli.composefile.stack.load import load
-from pyswarm.cli.composefile.syntax import budget
+from pyswarm.cli.composefile.syntax import budget, document
 from pyswarm.cli.composefile.syntax.document import documents
 from pyswarm.cli.composefile.syntax.shapes import plain
 from pyswarm.cli.main import root
@@ -78,6 +78,20 @@ def test_nesting_through_aliases_is_limited() -> None:
     text = f"a: &a {'[' * 60}{']' * 60}\nb: {'[' * 60}*a{']' * 60}"
     with pytest.raises(CliError, match="the limit is 100 levels"):
         documents(text.encode(), "s.yml")
+
+
+@pytest.mark.parametrize("row", ['{"id": 1, "v": "\\ud83d\\ude00"},', "  - {id: 1, v: *a}"], ids=["json", "yaml"])
+def test_a_large_file_of_data_is_refused_before_it_is_parsed(row: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.undo()
+    monkeypatch.delattr(document, "_Nodes")
+    begin = '{"rows": [' if row.startswith("{") else "rows: &a"
+    with pytest.raises(CliError, match=r"^s.yml:66668: the stack exceeds the limit of 200000 values"):
+        documents("\n".join([begin, *[row] * 70_000]).encode(), "s.yml")
+
+
+def test_a_large_file_may_have_spellings_that_libyaml_refuses() -> None:
+    (top,) = documents(f"a: &a.b [serve, :8080]\nb: *a.b\n#{LONG * 30}".encode(), "s.yml")
+    assert plain(top)["b"] == ["serve", ":8080"]
 
 
 def test_the_first_merged_mapping_wins() -> None:
