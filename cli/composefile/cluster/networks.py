@@ -7,7 +7,7 @@ from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.stack.support import NETWORK_OPTIONS
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.composefile.syntax.value import InvalidValue
-from pyswarm.common.docker.object_names import check_alias, check_network_name
+from pyswarm.common.docker.object_names import MAX_NETWORK_NAME_CHARS, check_alias, check_network_name
 from pyswarm.common.network.interfaces import INTERFACE_OPTION
 
 #: The option of a bridge network that names the address on which ports are published, unless a port names its own.
@@ -27,7 +27,7 @@ def network(key: str, given: Config, notices: Notices) -> Config:
     """
     if given.get("external"):
         return picked(given, ("name", "external"))
-    check_at(check_network_name, given["name"], "networks", key, "name")
+    _check_name(key, given["name"])
     found = picked(given, ("name", "internal", "attachable", "labels"))
     driver = given.get("driver", "")
     if driver not in ("", "bridge", "overlay"):
@@ -43,6 +43,18 @@ def network(key: str, given: Config, notices: Notices) -> Config:
         # Any container may join a bridge.
         found["attachable"] = True
     return {**found, "driver_opts": _options(key, given, notices)}
+
+
+def _check_name(key: str, name: str) -> None:
+    """Raises InvalidValue unless the network ``key`` may have this name, which by default is ``PROJECT_KEY``."""
+    room = MAX_NETWORK_NAME_CHARS - len(f"_{key}")
+    if len(name) > MAX_NETWORK_NAME_CHARS and name.endswith(f"_{key}") and room > 0:
+        text = (
+            f'the name "{name}" has more than {MAX_NETWORK_NAME_CHARS} characters: shorten the project\'s name to '
+            f"{room} characters, or give the network a shorter name"
+        )
+        raise InvalidValue(text, "networks", key, "name")
+    check_at(check_network_name, name, "networks", key, "name")
 
 
 def _options(key: str, given: Config, notices: Notices) -> dict[str, str]:

@@ -1,5 +1,6 @@
 """Where one host and a cluster differ, a Compose project does what its author meant, or is refused by name."""
 
+import time
 from pathlib import Path
 
 import pytest
@@ -310,3 +311,23 @@ def test_what_a_swarm_cannot_do_is_refused_with_file_line_and_key(keys: str, res
     with pytest.raises(ComposeError) as refused:
         translated(file_with(keys, rest))
     assert f"compose.yaml:{error}" in str(refused.value)
+
+
+def test_a_project_name_that_leaves_no_room_for_its_network_is_blamed() -> None:
+    with pytest.raises(ComposeError, match="shorten the project's name to 55 characters"):
+        translated(file_with("", f"networks: {{default: {{name: {'p' * 56}_default}}}}"))
+
+
+def test_fixed_addresses_add_only_a_constant_cost_to_each_service() -> None:
+    def cost_s(attachment: str) -> float:
+        settings = f"image: img, environment: [{', '.join(f'V{n}=1' for n in range(20))}]"
+        services = (
+            f"  s{n}: {{{settings}, networks: {{default: {{{attachment.format(n)}}}}}}}\n" for n in range(2, 250)
+        )
+        pool = "networks: {default: {ipam: {config: [{subnet: 10.9.0.0/20}]}}}\n"
+        project = project_of(f"{pool}services:\n{''.join(services)}")
+        began_s = time.process_time()
+        translate(project)
+        return time.process_time() - began_s
+
+    assert cost_s("ipv4_address: 10.9.1.{}") < 3 * cost_s("")
