@@ -10,6 +10,7 @@ import click
 from pyswarm.cli.parsing.base import LazyCommand, LazyGroup
 from pyswarm.cli.shared.errors import CliError, Detached
 from pyswarm.cli.shared.interruption import CHANGES
+from pyswarm.common.error_length import with_short_quotes
 from pyswarm.common.text import escaped
 from pyswarm.common.version import VERSION
 
@@ -270,7 +271,7 @@ def main() -> int:
     except click.UsageError as exc:
         where = f"\nSee '{exc.ctx.command_path} --help'." if exc.ctx else ""
         text = f"unknown flag: {exc.option_name}" if isinstance(exc, click.NoSuchOption) else exc.format_message()
-        _complain(f"Error: {escaped(text)}{where}")
+        _complain(f"Error: {with_short_quotes(escaped(text))}{where}")
         return 2
     except click.ClickException as exc:
         _complain(f"Error: {exc.format_message()}")
@@ -287,7 +288,7 @@ def main() -> int:
         return 141
     except Exception as exc:  # noqa: BLE001 - the last resort: users get one line, never a traceback
         if isinstance(exc, OSError) and exc.filename:
-            _complain(f"Error: cannot use {escaped(str(exc.filename))}: {exc.strerror}")
+            _complain(with_short_quotes(f"Error: cannot use {escaped(str(exc.filename))}: {exc.strerror}"))
         else:
             _complain(f"Error: internal error of this command: {type(exc).__name__}: {exc}"[:400])
         return 1

@@ -11,6 +11,7 @@ import msgspec
 from aiohttp import web
 
 from pyswarm.common.causes import ErrorCause
+from pyswarm.common.error_length import with_short_quotes
 from pyswarm.common.errors import CAUSES_HEADER, ERROR_HEADER, InvalidArgument, PyswarmError, encode_causes
 from pyswarm.common.nodes.control import NodeControl, NodeInfo
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
@@ -170,7 +171,7 @@ def error_response(status: int, message: str, code: str = "", causes: Sequence[E
     """Returns an error response in Docker's JSON format. The error's ``code`` (``common.errors``) and its
     causes, if given, are added in headers.
     """
-    response = json_response({"message": message}, status)
+    response = json_response({"message": with_short_quotes(message)}, status)
     if code:
         response.headers[ERROR_HEADER] = code
     if causes:

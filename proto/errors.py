@@ -10,6 +10,7 @@ import grpc
 import grpc.aio
 
 from pyswarm.common.causes import ErrorCause
+from pyswarm.common.error_length import with_short_quotes
 from pyswarm.common.errors import (
     AlreadyExists,
     FailedPrecondition,
@@ -93,7 +94,8 @@ async def abort_with(context: "grpc.aio.ServicerContext[Any, Any]", exc: BaseExc
         trailing += ((CAUSES_KEY, encode_causes(causes)),)
     if isinstance(exc, NotLeader):
         trailing += ((LEADER_KEY, exc.leader_addr),)
-    await context.abort(status, str(exc).encode()[:MAX_DETAILS_BYTES].decode(errors="ignore"), trailing)
+    details = with_short_quotes(str(exc)).encode()[:MAX_DETAILS_BYTES].decode(errors="ignore")
+    await context.abort(status, details, trailing)
     raise AssertionError("abort returned")
 
 

@@ -15,6 +15,7 @@ from pyswarm.cli.parsing.completion import complete_names
 from pyswarm.cli.parsing.typos import nearest_words
 from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon, UsageError, not_supported
 from pyswarm.cli.shared.messages import add_warnings
+from pyswarm.common.error_length import with_short_quotes
 from pyswarm.common.errors import Leaderless
 
 if TYPE_CHECKING:
@@ -279,7 +280,8 @@ class ParsedType(click.ParamType[Any]):
             return self._parse(value)
         except ValueError as exc:
             names = flag_names(param) if param is not None else ""
-            raise UsageError(f'invalid argument "{value}" for "{names}" flag: {exc}') from None
+            reason = with_short_quotes(str(exc), value)
+            raise UsageError(f'invalid argument "{value}" for "{names}" flag: {reason}') from None
 
 
 #: The type of the value in ``--flag=VALUE``.

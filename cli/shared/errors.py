@@ -4,6 +4,7 @@ from collections.abc import Collection
 from http import HTTPStatus
 
 from pyswarm.common.causes import ErrorCause
+from pyswarm.common.error_length import with_short_quotes
 from pyswarm.common.text import escaped
 
 
@@ -16,8 +17,8 @@ class CliError(Exception):
     exit_code = 1
 
     def __init__(self, message: str = "") -> None:
-        # Messages quote what users wrote, which may have line ends.
-        super().__init__(escaped(message, keep="\t"))
+        # Messages quote what users wrote, which may be long and have line ends.
+        super().__init__(with_short_quotes(escaped(message, keep="\t")))
 
 
 class UsageError(CliError):

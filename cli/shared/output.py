@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 from pyswarm.cli.shared.errors import CliError, DaemonError, NotPyswarm, ReportedError, UsageError
 from pyswarm.cli.shared.json_objects import JsonObject
 from pyswarm.cli.shared.messages import add_warnings
+from pyswarm.common.error_length import with_short_quotes
 from pyswarm.common.text import escaped
 
 if TYPE_CHECKING:
@@ -144,7 +145,7 @@ def warn(answer: Any, before: Sequence[str] = ()) -> None:
 def fail_with(errors: Sequence[str]) -> None:
     """Prints ``errors`` to stderr, and raises ReportedError if there are any."""
     for error in errors:
-        print(escaped(error, keep="\t"), file=sys.stderr)
+        print(with_short_quotes(escaped(error, keep="\t")), file=sys.stderr)
     if errors:
         raise ReportedError
 

@@ -5,6 +5,7 @@ position.
 from typing import Any, NamedTuple
 
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.common.error_length import with_short_quotes
 from pyswarm.common.text import MAX_EXCERPT_CHARS
 
 
@@ -43,6 +44,8 @@ class ComposeError(CliError):
     """An error at a position in a stack or Compose file, shown as ``file:line: key: message``."""
 
     def __init__(self, where: Value, key: str, message: str) -> None:
+        if isinstance(where.data, str):
+            message = with_short_quotes(message, where.data)
         super().__init__(f"{where.file}:{where.line}: " + (f"{key}: {message}" if key else message))
 
 
