@@ -7,8 +7,6 @@ a port written ``22:22`` is a number in base 60.
 import base64
 import re
 from collections.abc import Iterator
-from contextlib import suppress
-from itertools import cycle, repeat
 from typing import Any
 
 import yaml
@@ -16,7 +14,8 @@ from yaml.composer import Composer
 from yaml.nodes import MappingNode, Node, ScalarNode, SequenceNode
 from yaml.parser import Parser
 
-from pyswarm.cli.composefile.syntax.budget import MAX_VALUES, SizeBudget
+from pyswarm.cli.composefile.syntax.budget import SizeBudget
+from pyswarm.cli.composefile.syntax.data_files import refuse_large_data
 from pyswarm.cli.composefile.syntax.scalars import DATE_TAG, go_time, resolve
 from pyswarm.cli.composefile.syntax.scanner import LenientScanner
 from pyswarm.cli.composefile.syntax.value import ComposeError, Value, member
@@ -90,32 +89,6 @@ def _check_depth(depth: int, where: Value) -> None:
         raise ComposeError(where, "", f"this is nested too deeply: the limit is {MAX_DEPTH} levels")
 
 
-def _refuse_large_data(text: str, file: str) -> None:
-    """Raises ComposeError if libyaml finds more values in the text than a stack may have. That takes a fraction of
-    the time that ``_Nodes`` needs to reach the limit. A text that libyaml cannot read is left to ``_Nodes``.
-    """
-    if len(text) <= MAX_VALUES or not yaml.__with_libyaml__:
-        return
-    # libyaml refuses the surrogate pairs of JSON, and another escape does not change the count.
-    parser: Any = yaml.CBaseLoader(text.replace("\\u", "\\n"))
-    values = 0
-    # For the top level and each open collection: whether its next nodes are keys.
-    are_keys: list[Iterator[bool]] = [repeat(False)]
-    with suppress(yaml.YAMLError):
-        while len(are_keys) <= MAX_DEPTH and (event := parser.get_event()):
-            if isinstance(event, yaml.CollectionEndEvent):
-                are_keys.pop()
-            elif isinstance(event, yaml.NodeEvent):
-                values += not next(are_keys[-1])
-                if values > MAX_VALUES:
-                    mark: Any = event.start_mark
-                    SizeBudget().spend(Value(None, file, mark.line + 1), "", values=values)
-                if isinstance(event, yaml.MappingStartEvent):
-                    are_keys.append(cycle((True, False)))
-                elif isinstance(event, yaml.SequenceStartEvent):
-                    are_keys.append(repeat(False))
-
-
 def documents(content: bytes, file: str, budget: SizeBudget | None = None) -> list[Value]:
     """Parses a YAML file, and returns the top-level mapping of each document that is not empty. There is at least
     one.
@@ -128,7 +101,7 @@ def documents(content: bytes, file: str, budget: SizeBudget | None = None) -> li
     except UnicodeDecodeError as exc:
         line = content[: exc.start].count(b"\n") + 1
         raise CliError(f"{file}:{line}: this is not YAML: the text is not encoded in UTF-8") from exc
-    _refuse_large_data(text, file)
+    refuse_large_data(text, file, MAX_DEPTH)
     budget = budget or SizeBudget()
     found: list[Value] = []
     try:

@@ -7,8 +7,10 @@ from click.testing import CliRunner
 
 from pyswarm.cli.composefile.convert import contents
 from pyswarm.cli.composefile.convert.stack import convert
+from pyswarm.cli.composefile.project import schema as project_schema
 from pyswarm.cli.composefile.stack.load import load
 from pyswarm.cli.composefile.syntax import budget, document
+from pyswarm.cli.composefile.syntax.data_files import refuse_large_data
 from pyswarm.cli.composefile.syntax.document import documents
 from pyswarm.cli.composefile.syntax.shapes import plain
 from pyswarm.cli.main import root
@@ -87,6 +89,18 @@ def test_a_large_file_of_data_is_refused_before_it_is_parsed(row: str, monkeypat
     begin = '{"rows": [' if row.startswith("{") else "rows: &a"
     with pytest.raises(CliError, match=r"^s.yml:66668: the stack exceeds the limit of 200000 values"):
         documents("\n".join([begin, *[row] * 70_000]).encode(), "s.yml")
+
+
+@pytest.mark.parametrize("form", ['{"name": "a", "rows": [%s]}', "[%s]"])
+def test_data_within_the_limits_is_refused_before_it_is_parsed(form: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr(document, "_Nodes")
+    with pytest.raises(CliError, match=r"^s.yml:1: this is not a stack or Compose file"):
+        documents((form % ",".join(['{"services": 1}'] * 6000)).encode(), "s.yml")
+
+
+@pytest.mark.parametrize("key", sorted({*project_schema.FILE.keys, "include", "x-a"} - {"name", "version"}))
+def test_each_section_of_a_file_may_be_large(key: str) -> None:
+    refuse_large_data(f"name: a\n{key}: {[0] * 11_000}", "s.yml", document.MAX_DEPTH)
 
 
 def test_a_large_file_may_have_spellings_that_libyaml_refuses() -> None:
