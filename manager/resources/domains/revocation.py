@@ -51,6 +51,8 @@ def with_request(record: DomainCertificate, now: datetime) -> DomainCertificate:
     """Returns the record after a user has asked to revoke the name's certificates. If none of them is both from an
     ACME CA and unexpired, the result has no requested certificate.
     """
+    # Marked first, as the current certificate could otherwise displace the oldest one.
+    record = replace(record, revocable=tuple(replace(entry, is_requested=True) for entry in record.revocable))
     entries = []
     for entry in with_current_kept(record).revocable:
         failure = entry.failure

@@ -65,6 +65,14 @@ def test_replaced_certificates_are_limited_and_expire_but_no_request_is_displace
     assert plan.pruned(record, WANTED, NOW + 90 * DAY).revocable == ()
 
 
+def test_a_request_covers_all_kept_certificates_when_their_limit_is_reached() -> None:
+    record = RECORD
+    for number in range(1, revocation.MAX_REPLACED + 1):
+        record = renewed(record, number)
+    requested = revocation.requested(revocation.with_request(record, NOW))
+    assert [kept.certificate.key[0] for kept in requested] == list(range(revocation.MAX_REPLACED + 1))
+
+
 def test_a_new_request_or_a_corrected_clock_skips_the_backoff_but_not_the_cas_delay() -> None:
     def failed(at: datetime, retry_after_s: float = 0) -> DomainCertificate:
         error = AcmeError(AcmeStep.REVOCATION, "no", is_refusal=True, retry_after_s=retry_after_s)
