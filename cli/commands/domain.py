@@ -83,8 +83,8 @@ def renew(client: Client, names: tuple[str, ...]) -> None:
 def revoke(client: Client, names: tuple[str, ...]) -> None:
     """Replace a certificate whose key was stolen, and revoke it at its ACME CA.
 
-    The swarm orders a new certificate, waits until the hosts serve it, and then revokes the name's earlier
-    certificates. If a step fails, the command fails, and the swarm keeps trying.
+    The swarm replaces the key of its ACME account, orders a new certificate, waits until the hosts serve it, and
+    then revokes the name's earlier certificates. If a step fails, the command fails, and the swarm keeps trying.
     """
 
     def revoke_one(name: str) -> None:

@@ -188,7 +188,7 @@ CAUSES: Final = 9
 MOVED_PATHS: Final = 9
 #: Tasks report each port on which they listen, and their successors have to open these ports.
 INHERITED_PORTS: Final = 9
-#: The swarm keeps the replaced certificates of domains, and revokes them at their ACME CA on request.
+#: The swarm keeps the replaced certificates of domains. On request, it revokes them and replaces its ACME key.
 REVOCATIONS: Final = 9
 #: The swarm remembers the digests of tags, and managers' nodes look them up.
 IMAGE_CHECKS: Final = 9

@@ -19,6 +19,9 @@ class HttpsKeys(Object, frozen=True):
     acme_account_key: bytes = b""
     #: The thumbprint of the account's public key, which is all that a proxy needs to answer HTTP-01 challenges.
     acme_thumbprint: str = ""
+    #: The keys that ``acme_account_key`` has replaced, oldest first. The CA may still know the account by any of
+    #: them, so they stay until it has the new key.
+    former_account_keys: Annotated[tuple[bytes, ...], Since(9)] = ()
 
     def __repr__(self) -> str:
         return "HttpsKeys(...)"

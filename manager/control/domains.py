@@ -30,7 +30,7 @@ from pyswarm.manager.resources.domains import local_ca, revocation
 from pyswarm.manager.resources.domains.availability import Availability, still_valid
 from pyswarm.manager.resources.domains.closed_paths import closed_paths, release_path
 from pyswarm.manager.resources.domains.issuers import acme_server
-from pyswarm.manager.resources.domains.keys import ensure_keys
+from pyswarm.manager.resources.domains.keys import ensure_keys, replace_account_key
 from pyswarm.manager.resources.domains.orders import store_issued
 from pyswarm.manager.resources.domains.plan import wanted_certificates
 from pyswarm.manager.resources.domains.status import DomainStatuses
@@ -159,7 +159,8 @@ class DomainControl:
     @handles(calls.REVOKE_DOMAIN)
     async def revoke(self, request: pb.RevocationRequest, _context: HandlerContext) -> pb.Empty:
         """Requests the revocation of all certificates that a domain name has had from ACME CAs, and a successor
-        for the certificate in use. The leader's ``CertificateLoop`` does both.
+        for the certificate in use. It also replaces the key of the ACME account, which may have been stolen with
+        the certificates' keys. The leader's ``CertificateLoop`` makes the requests to the CA.
 
         Raises FailedPrecondition if the name has no such certificate, or cannot get a successor.
         """
@@ -215,6 +216,7 @@ def _request_revocation(name: str, tx: Transaction) -> None:
     if revocation.awaits_successor(record) and wanted is not None and wanted.server is None:
         raise FailedPrecondition(f"the certificate of {name} needs a successor first: {successor_hint(record)}")
     tx.update(record)
+    replace_account_key(tx)
 
 
 def _sign_again(tx: Transaction, record: DomainCertificate) -> list[str]:

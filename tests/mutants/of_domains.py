@@ -148,6 +148,22 @@ MUTANTS: tuple[Mutant, ...] = (
         f"{_REVOKING}::test_the_key_of_an_order_that_is_under_way_is_never_served",
     ),
     safeguard(
+        "stolen-account-key-stays",
+        "after a revocation, the old key of the ACME account orders nothing",
+        "_request_revocation",
+        "    replace_account_key(tx)\n",
+        "",
+        f"{_REVOKING}::test_after_the_command_the_old_account_key_orders_nothing_and_renewals_work",
+    ),
+    safeguard(
+        "account-key-is-lost",
+        "a key that the CA is just learning is not deleted with the keys before it",
+        "forget_account_keys",
+        "if key not in obsolete",
+        "if False",
+        f"{_REVOKING}::test_a_key_that_is_replaced_while_the_ca_learns_it_is_kept",
+    ),
+    safeguard(
         "renewal-needs-the-newest-format",
         "certificates are renewed while a manager has an earlier release",
         "store_issued",

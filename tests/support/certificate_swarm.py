@@ -45,6 +45,8 @@ class CertificateSwarm:
         self.stuck_on: CertifiedKey | None = None
         #: Whether the host's proxy answers challenges, while ``answering_challenges`` runs.
         self.proxy_knows_names = True
+        #: A thumbprint with which ``answering_challenges`` answers in place of the stored one.
+        self.stale_thumbprint = ""
         self._leader: asyncio.Task[None] | None = None
 
     async def change_leader(self) -> None:
@@ -122,7 +124,8 @@ async def answering_challenges(swarm: CertificateSwarm) -> AsyncIterator[None]:
     async def answer(request: web.Request) -> web.Response:
         if not swarm.proxy_knows_names:
             return web.Response(status=404)
-        return web.Response(text=f"{request.path.rpartition('/')[2]}.{acme_thumbprint(swarm.store.view)}")
+        thumbprint = swarm.stale_thumbprint or acme_thumbprint(swarm.store.view)
+        return web.Response(text=f"{request.path.rpartition('/')[2]}.{thumbprint}")
 
     async with _serving(answer, swarm.http_port):
         yield

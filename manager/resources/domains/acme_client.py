@@ -3,6 +3,7 @@
 The library's own polling is not used: it would go on in its thread after this manager has stopped leading.
 """
 
+import json
 import re
 import ssl
 import tempfile
@@ -12,10 +13,11 @@ from contextlib import ExitStack, contextmanager
 from datetime import datetime
 from email.utils import mktime_tz, parsedate_tz
 from functools import partial
+from http import HTTPStatus
 from typing import Any, cast
 
 import requests
-from acme import challenges, client, errors, messages
+from acme import challenges, client, errors, jws, messages
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.serialization import Encoding
@@ -23,11 +25,12 @@ from josepy.b64 import b64encode
 from josepy.interfaces import JSONDeSerializable
 from josepy.json_util import field
 from josepy.jwa import ES256
-from josepy.jwk import JWKEC
+from josepy.jwk import JWK, JWKEC
 from msgspec.structs import replace
 from requests.adapters import HTTPAdapter
 
 from pyswarm.common.runtime.limited_response import LimitedResponse
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.own_certificate import MAX_CHAIN_BYTES
 from pyswarm.common.security.private_cas import accept_private_cas
 from pyswarm.common.security.roots import extension_of
@@ -36,6 +39,8 @@ from pyswarm.common.version import VERSION
 from pyswarm.manager.resources.domains.backoff import NO_DIRECTORY, TXT_REFUSED, UNTRUSTED_SERVER, AcmeError
 from pyswarm.manager.resources.domains.issuers import AcmeServer
 from pyswarm.manager.resources.domains.pem import certified_key, load_key
+
+log = get_logger("domains")
 
 # Pebble, a CA for tests, reports both an unresolved name and a failed connection as "connection", without a record
 # of the validation. Only its text says more.
@@ -49,6 +54,8 @@ MAX_RESPONSE_BYTES = 1024**2
 _MAX_URL_CHARS = 2048
 #: Errors with a status of 4xx after which the same request may well succeed.
 _PASSING_PROBLEMS = ("badNonce", "orderNotReady")
+#: The errors for a key that has no account, and for a key whose account was closed.
+_NO_ACCOUNT_PROBLEMS = ("accountDoesNotExist", "unauthorized")
 #: The reason ``keyCompromise`` of RFC 5280, 5.3.1.
 _KEY_COMPROMISE = 1
 
@@ -145,15 +152,64 @@ class AcmeClient:
         account, and that is not the configured one, the address is updated.
         """
         contact = (f"mailto:{self._server.email}",)
+        self._net.account = None  # or the request would name an account that was looked up, and not the key
         with self._step(AcmeStep.ACCOUNT):
             try:
-                self._client.new_account(messages.NewRegistration(contact=contact, terms_of_service_agreed=True))
+                registration = messages.NewRegistration(contact=contact, terms_of_service_agreed=True)
+                created = self._client.new_account(registration)
+                log.info("created an ACME account", url=created.uri)
             except errors.ConflictError as exists:
                 known = messages.RegistrationResource(uri=exists.location, body=messages.Registration())
                 account = self._client.query_registration(known)
                 # Let's Encrypt keeps no contacts.
                 if account.body.contact and tuple(account.body.contact) != contact:
                     self._client.update_registration(account, messages.Registration(contact=contact))
+
+    def has_account(self) -> bool:
+        """Returns whether the CA has an open account for the session's key. No account is created."""
+        return self._find_account() is not None
+
+    def take_over(self, former_key: bytes) -> bool:
+        """Makes the session's key the key of the account that ``former_key`` has (RFC 8555, 7.3.5). A CA that does
+        not change keys is asked to close that account instead. Returns False if the key has no open account.
+        """
+        self._net.key = JWKEC(key=load_key(former_key))
+        try:
+            account = self._find_account()
+            if account is not None and not self._change_key(account.uri, self._net.key):
+                with self._step(AcmeStep.ACCOUNT):
+                    self._client.deactivate_registration(account)
+            return account is not None
+        finally:
+            self._net.key = self._key
+
+    def _find_account(self) -> messages.RegistrationResource | None:
+        try:
+            with self._step(AcmeStep.ACCOUNT):
+                return self._client.query_registration(messages.RegistrationResource(body=messages.Registration()))
+        except AcmeError as error:
+            if error.problem not in _NO_ACCOUNT_PROBLEMS:
+                raise
+            return None
+
+    def _change_key(self, account_url: str, old_key: JWK) -> bool:
+        """Asks the CA to replace an account's key with the session's key. Returns False if the CA will not."""
+        url = self._client.directory.to_partial_json().get("keyChange")
+        if url is None:
+            return False
+        change = json.dumps({"account": account_url, "oldKey": old_key.public_key().to_json()}).encode()
+        try:
+            with self._step(AcmeStep.ACCOUNT):
+                self._post(url, jws.JWS.sign(change, key=self._key, alg=ES256, nonce=None, url=url))
+        except AcmeError as error:
+            is_unsupported = (
+                self._response is not None and self._response.status_code == HTTPStatus.NOT_IMPLEMENTED
+            )
+            # A refusal without a type may come from a gateway in front of the CA.
+            if is_unsupported or (error.is_refusal and error.problem not in ("", "rateLimited")):
+                return False
+            raise
+        return True
 
     def new_order(self, current: CertifiedKey | None) -> str:
         """Creates an order for the name's certificate, and returns the order's URL. If the ``current`` certificate

@@ -35,6 +35,14 @@ def acme_server(settings: HttpsSettings, name: str) -> AcmeServer | None:
     return AcmeServer(settings.acme_directory, settings.acme_email, settings.acme_ca)
 
 
+def account_server(settings: HttpsSettings, issuer_directory: str) -> AcmeServer | None:
+    """Returns the ACME CA that is told of the new account key when a certificate from ``issuer_directory`` is
+    revoked: the configured CA. Returns None if that CA is not the issuer and the user has not turned ACME on.
+    """
+    directory = settings.acme_directory or LETS_ENCRYPT
+    return former_server(settings, directory) if settings.acme_email or directory == issuer_directory else None
+
+
 def former_server(settings: HttpsSettings, directory: str) -> AcmeServer:
     """Returns the ACME CA that has issued a certificate from ``directory``, whether or not the swarm still orders
     from that CA. The configured roots apply only to the configured directory.

@@ -17,13 +17,13 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.threads import run_in_own_thread
 from pyswarm.common.types import HttpsSettings, timestamp
-from pyswarm.common.types.domain_certificate import AcmeOrder, AcmeStep, CertifiedKey, DomainCertificate
+from pyswarm.common.types.domain_certificate import AcmeOrder, AcmeStep, CertifiedKey, DomainCertificate, HttpsKeys
 from pyswarm.manager.consensus.state import Store, Transaction
 from pyswarm.manager.resources.domains import plan, revocation
 from pyswarm.manager.resources.domains.backoff import UNFINISHED_ORDER, AcmeError, with_failure
 from pyswarm.manager.resources.domains.dns_challenge import uses_dns, wait_for_txt
-from pyswarm.manager.resources.domains.issuers import AcmeServer, former_server
-from pyswarm.manager.resources.domains.keys import ensure_keys
+from pyswarm.manager.resources.domains.issuers import AcmeServer, account_server, former_server
+from pyswarm.manager.resources.domains.keys import ensure_keys, forget_account_keys
 from pyswarm.manager.resources.domains.pem import key_pem, new_key
 from pyswarm.manager.resources.domains.self_check import wait_for_proxies
 from pyswarm.manager.resources.domains.successor_check import wait_until_replaced
@@ -50,24 +50,32 @@ class CertificateOrders:
         self._clock = clock
         self._http_port = http_port
         self._https_port = https_port
-        # Requests with a new key at the same moment could each create an account.
+        # Requests with a new key at the same moment could each create an account, or each change its key.
         self._logging_in = asyncio.Lock()
 
     async def order(self, record: DomainCertificate, server: AcmeServer) -> None:
         """Makes one attempt to get a certificate, and stores the certificate or the failure."""
-        name = record.name
+        name, account_key = record.name, (await self._update(ensure_keys)).acme_account_key
         try:
             if not (by_dns := uses_dns(self._store.view, record)):
                 await wait_for_proxies(self._store.view, name, self._http_port, self._clock)
-            with closing(await self._client(server, name)) as client:
+            with closing(await _call(partial(_new_client, server, account_key, name))) as client:
                 await _call(client.connect)
                 async with self._logging_in:
+                    keys = await self._update(ensure_keys)
+                    if keys.acme_account_key != account_key:
+                        return  # The next attempt, which starts at once, waits until the proxies have the new key.
+                    await self._move_account(client, keys)
                     await _call(client.log_in)
                 order = record.order or await self._begin(client, server, record)
                 if by_dns:
                     order = await self._publish(client, name, order)
                 issued = await self._complete(client, order)
         except AcmeError as error:
+            if (await self._update(ensure_keys)).acme_account_key != account_key:
+                # The proxies or the CA have changed over to the new key, so a new order is made without a backoff.
+                await self._change(name, lambda stored: replace(stored, order=None))
+                return
             log.warning("cannot get a certificate", domain=name, step=error.step.value, reason=error.detail)
             await self._change(name, partial(with_failure, error=error, server=server, now=self._now()))
             return
@@ -80,9 +88,9 @@ class CertificateOrders:
         asked or suggests no period, the planned time stays. An expired certificate becomes due at once if the CA's
         directory can be fetched.
         """
-        suggested = None
+        suggested, account_key = None, (await self._update(ensure_keys)).acme_account_key
         try:
-            with closing(await self._client(server, record.name)) as client:
+            with closing(await _call(partial(_new_client, server, account_key, record.name))) as client:
                 await _call(client.connect)
                 if record.issued is not None:
                     suggested = await _call(partial(client.renewal_time, record.issued.chain))
@@ -115,10 +123,42 @@ class CertificateOrders:
         with closing(await _call(partial(_new_client, server, certificate.key, name))) as client:
             await _call(client.connect)
             await _call(partial(client.revoke, certificate.chain))
+        # A name that needs no successor has had no order, which would have done this.
+        if (server_of_account := account_server(settings, certificate.directory)) is not None:
+            await self._complete_key_change(server_of_account, name)
 
-    async def _client(self, server: AcmeServer, name: str) -> "AcmeClient":
-        keys = await self._update(ensure_keys)
-        return await _call(partial(_new_client, server, keys.acme_account_key, name))
+    async def _complete_key_change(self, server: AcmeServer, name: str) -> None:
+        """Tells the CA of the new account key, unless that was done. Raises AcmeError for the step ``ACCOUNT``."""
+        async with self._logging_in:
+            keys = await self._update(ensure_keys)
+            if not keys.former_account_keys:
+                return
+            try:
+                with closing(await _call(partial(_new_client, server, keys.acme_account_key, name))) as client:
+                    await _call(client.connect)
+                    await self._move_account(client, keys)
+            except AcmeError as error:
+                error.step = AcmeStep.ACCOUNT
+                raise
+
+    async def _move_account(self, client: "AcmeClient", keys: HttpsKeys) -> None:
+        """Moves the ACME account from a former key to the current key, which is the key of ``client``, and then
+        deletes the former keys. If no key has an account any more, the next login creates one.
+        """
+        if not keys.former_account_keys:
+            return
+        # The answer to an earlier change may have been lost, and a thief may have opened another account with the
+        # old key since. So the newest key that has an account counts.
+        if not await _call(client.has_account):
+            for key in reversed(keys.former_account_keys):
+                if await _call(partial(client.take_over, key)):
+                    break
+            else:
+                log.warning(
+                    "the ACME CA has no account for the swarm's former key, so the swarm gets a new account"
+                )
+        await self._update(partial(forget_account_keys, keys.former_account_keys))
+        log.info("replaced the key of the ACME account")
 
     async def _begin(self, client: "AcmeClient", server: AcmeServer, record: DomainCertificate) -> AcmeOrder:
         url = await _call(partial(client.new_order, record.issued))

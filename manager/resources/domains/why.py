@@ -76,13 +76,16 @@ def why_not_revoked(
     for entry in revocation.requested(record):
         if (failure := entry.failure) is None:
             continue
-        if failure.step is AcmeStep.PROXY:
+        text = "an earlier certificate is not revoked"
+        if failure.step is AcmeStep.ACCOUNT:
+            text = "the CA still accepts the old key of the ACME account"
+            hint = "check that the managers reach the CA, or wait if the CA has refused"
+        elif failure.step is AcmeStep.PROXY:
             hint = "run 'pyswarm doctor' on the hosts that serve it"
         elif failure.problem == UNTRUSTED_SERVER:
             hint = "give the managers' systems the root certificate of that CA's server"
         else:
             hint = f"check that the managers reach {entry.certificate.directory}, or wait if the CA has refused"
-        text = "an earlier certificate is not revoked"
         return DomainProblem(DomainState.WARNING, text, failure.detail, hint, failure.retry_at)
     return None
 

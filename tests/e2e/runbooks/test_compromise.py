@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from lab.names import lab_of
 from support import conda_forge
+from support.acme_account import account_of, order_with
 from support.created_swarm import CreatedSwarm
 from support.env import wait_until
 from support.https import acme_ca
@@ -30,6 +31,7 @@ from pyswarm.common.types import Cluster
 from pyswarm.common.types.backup_store import BackupStore
 from pyswarm.daemon.membership.restore import state_of
 from pyswarm.manager.ca import sign_node_certificate
+from pyswarm.manager.resources.domains.backoff import AcmeError
 from pyswarm.overlay.linux.netns import entered
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(1200)]
@@ -200,21 +202,34 @@ def test_the_keys_of_a_manager_and_of_a_daily_backup_open_nothing_new(
     page.run("pyswarm secret update")
     assert inside(swarm, "site", "cat /run/secrets/db_password") == "changed"
     assert ca.revocation_reason(old_chain) is None
+    old_account_key = held.https_keys.acme_account_key
+    with on_switch(swarm):
+        account = account_of(ca, old_account_key)
+        assert order_with(ca, old_account_key, DOMAIN), "until now, the backup's key gets certificates"
     page.run("pyswarm domain revoke")
+    with on_switch(swarm):
+        assert account_of(ca, old_account_key) is None
+        with pytest.raises(AcmeError, match="key authorization"):
+            order_with(ca, old_account_key, DOMAIN)
     assert ca.revocation_reason(old_chain) == KEY_COMPROMISE
     assert [ca.revocation_reason(served(swarm, DOMAIN, host)) for host in ("h1", "h2")] == [None, None]
+    successor = served(swarm, DOMAIN)
+    pyswarm(swarm, "domain", "renew", DOMAIN)
+    wait_until(lambda: served(swarm, DOMAIN) not in (b"", successor), 60, "the new account key renews")
     page.run("pyswarm domain renew")
     wait_until(lambda: served(swarm, PRIVATE_DOMAIN) not in (b"", old_private), 60, "the domain has a new key")
     page.run("pyswarm swarm backup")
     _, saved = state_of(decode_backup((swarm.directory / "swarm.backup").read_bytes(), "backup"), SystemClock())
     assert saved.root_ca_key != held.root_ca_key
+    with on_switch(swarm):
+        assert account_of(ca, saved.https_keys.acme_account_key) == account
 
     wait_until(lambda: store_status(swarm) == "up to date", 120, "the store has the new keys", 1.0)
     with pytest.raises(PyswarmError, match="refuses the S3 key"):
         newest_in(swarm, old_store, recovery_key)
     # The page names these keys as those that the attacker keeps.
     assert newest_in(swarm, saved.backup_stores.stores[0], recovery_key).join_tokens == saved.join_tokens
-    assert saved.https_keys == held.https_keys
+    assert saved.https_keys.ca_key == held.https_keys.ca_key
 
     lab.heal("h3")
     lab.sh("h3", "pyswarm", "swarm", "leave", "--force")

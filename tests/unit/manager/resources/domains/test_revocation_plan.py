@@ -8,18 +8,19 @@ from msgspec.structs import replace
 
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.formats import format_of
-from pyswarm.common.types import EPOCH
+from pyswarm.common.types import EPOCH, Cluster, HttpsSettings
 from pyswarm.common.types.domain_certificate import (
     AcmeFailure,
     AcmeStep,
     CertifiedKey,
     DomainCertificate,
+    HttpsKeys,
     RevocableCertificate,
 )
 from pyswarm.manager.consensus.state import entry
 from pyswarm.manager.resources.domains import plan, revocation
 from pyswarm.manager.resources.domains.backoff import AcmeError
-from pyswarm.manager.resources.domains.issuers import AcmeServer
+from pyswarm.manager.resources.domains.issuers import LETS_ENCRYPT, AcmeServer, account_server
 from pyswarm.manager.resources.domains.plan import CertificateAction, WantedCertificate
 
 GOLDEN = Path(__file__).parents[4] / "golden" / "state" / "revocable_certificate_v9.hex"
@@ -85,6 +86,20 @@ def test_a_new_request_or_a_corrected_clock_skips_the_backoff_but_not_the_cas_de
     assert due_at(failed(NOW + DAY)) == EPOCH
     assert due_at(revocation.with_request(failed(NOW), NOW)) == EPOCH
     assert due_at(revocation.with_request(failed(NOW, DAY.total_seconds()), NOW)) >= NOW + DAY
+
+
+def test_the_new_account_key_goes_to_the_configured_ca_but_to_none_without_consent() -> None:
+    former = WANTED.server.directory
+    assert account_server(HttpsSettings(acme_email="admin@example.org"), former).directory == LETS_ENCRYPT
+    assert account_server(HttpsSettings(acme_directory=former), former).directory == former
+    assert account_server(HttpsSettings(), former) is None
+
+
+def test_the_stored_encoding_of_former_account_keys_has_not_changed() -> None:
+    cluster = Cluster(id="c", https_keys=HttpsKeys(acme_account_key=b"new", former_account_keys=(b"old",)))
+    golden = GOLDEN.with_name("former_account_keys_v9.hex").read_text().strip()
+    assert (bytes(entry.encode_object(cluster)).hex(), format_of(cluster)) == (golden, features.REVOCATIONS)
+    assert entry.decode_object(entry.kind_of(cluster), msgspec.Raw(bytes.fromhex(golden))) == cluster
 
 
 def test_the_stored_encoding_has_not_changed() -> None:
