@@ -66,6 +66,7 @@ from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.errors import NodeConflict, PyswarmError, Unavailable
 from pyswarm.common.nodes.control import AttachOptions, ContainerAttachment
 from pyswarm.common.nodes.host_report import collect_report
+from pyswarm.common.nodes.isolation_support import without_filter
 from pyswarm.common.nodes.public_addrs import with_public_addrs
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, until_first_ends
 from pyswarm.common.runtime.clock import Clock
@@ -239,6 +240,7 @@ class Agent:
         #: The reason why the HTTPS proxy does not work; empty if it works.
         self.proxy_error = ""
         self._wireguard_key = self._wireguard_error = ""
+        self._can_filter = True
 
     def _build_volumes(
         self, volumes: VolumeStore, data_dir: str, run_dir: str, collectors: CollectorRegistry
@@ -569,6 +571,8 @@ class Agent:
         """
         description = with_format(self._host.added_to(self._engine_monitor.description), NEWEST_FORMAT)
         description = with_public_addrs(with_credentials(description, self._credentials), self._host.public_addrs)
+        if not self._can_filter:
+            description = without_filter(description)
         engine_error = description.engine_error or self.disk_error
         is_about_disk = bool(self.disk_error) and not description.engine_error
         return msgspec.structs.replace(
@@ -588,6 +592,11 @@ class Agent:
         key.
         """
         self._wireguard_key, self._wireguard_error = key, error
+        self._description_changed()
+
+    def set_can_filter(self, can_filter: bool) -> None:
+        """Reports to the leader whether this host can filter the frames of bridges, as isolated networks need."""
+        self._can_filter = can_filter
         self._description_changed()
 
     def set_proxy_error(self, reason: str) -> None:

@@ -4,13 +4,15 @@ The overlay keeps this host's part of the cluster's networks equal to the desire
 passed on to the parts that it concerns, which `overlay.parts` builds.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 import msgspec
 
 from pyswarm.common.types import NetworkMap, NetworkTransport, NodeReport
+from pyswarm.common.types.network import NetworkIsolation
 from pyswarm.common.types.paths import ProbedPaths
 from pyswarm.common.types.proxy import ProxySettings
+from pyswarm.common.types.refusals import HostRefusals
 from pyswarm.common.types.usage import RequestCounts
 from pyswarm.overlay.antispoof.plan import Sender
 from pyswarm.overlay.dns.nameservers import name_servers, others_servers
@@ -33,6 +35,7 @@ from pyswarm.overlay.host.leftovers import (
     remove_leftover_tunnel,
     remove_saved_rules,
 )
+from pyswarm.overlay.isolation.plan import LocalIsolation, LocalMember
 from pyswarm.overlay.linux.address import own_addrs, remove_local_addr
 from pyswarm.overlay.linux.netns import entered
 from pyswarm.overlay.linux.tcp_sockets import tcp_listeners
@@ -58,6 +61,8 @@ __all__ = [
     "EngineContainer",
     "EnginePort",
     "EngineView",
+    "LocalIsolation",
+    "LocalMember",
     "LocalNetwork",
     "Overlay",
     "OverlayError",
@@ -189,8 +194,8 @@ class Overlay:
 
     async def leave_mesh(self) -> None:
         """Removes the published ports, the HTTPS proxy, the relays that serve published ports over IPv6, the
-        anti-spoofing rules, the network device for DRBD replication, the DNS resolver and the WireGuard tunnel.
-        Call it when this host leaves the swarm.
+        rules of anti-spoofing and isolation, the network device for DRBD replication, the DNS resolver and the
+        WireGuard tunnel. Call it when this host leaves the swarm.
         """
         if self._parts.proxy is not None:
             await self._parts.proxy.leave()
@@ -198,6 +203,7 @@ class Overlay:
             await self._parts.ipv6_relays.leave()
         await self._parts.forwarding.leave_mesh()
         await self._parts.antispoof.leave()
+        await self._parts.isolation.leave()
         await self._parts.replication.leave()
         await self._parts.name_service.stop(for_good=True)
         await self._parts.thread.run(lambda: remove_local_addr(self._parts.dns_addr))
@@ -261,6 +267,24 @@ class Overlay:
         its addresses and whether it has NET_ADMIN. That applies until `forget_client`.
         """
         self._parts.antispoof.set_sender(client_id, sender)
+
+    def set_isolation(self, networks: Mapping[str, LocalIsolation]) -> None:
+        """Sets all networks that the agent knows, by ID, with this host's containers on the isolated networks."""
+        self._parts.isolation.set_networks(networks)
+
+    async def require_isolation(self, network_ids: Iterable[str]) -> None:
+        """Waits until this host keeps the projects apart on those of the networks that are isolated. Raises
+        OverlayError if it cannot.
+        """
+        await self._parts.isolation.require(network_ids)
+
+    async def confirm_isolation(self, network_id: str, settings: NetworkIsolation) -> None:
+        """Waits until this host has received and applied these settings of a network. Raises OverlayError."""
+        await self._parts.isolation.confirm(network_id, settings)
+
+    async def refusals(self, network_ids: Collection[str]) -> list[HostRefusals]:
+        """Returns which packets between projects this host has refused on these networks."""
+        return await self._parts.isolation.refusals(network_ids)
 
     async def let_in(self, client_id: str, egress_addr: str) -> None:
         """Routes published ports to a container at ``egress_addr``, its address on the local bridge that connects

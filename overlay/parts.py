@@ -1,7 +1,7 @@
 """Builds the parts of the overlay, connects them to each other, and starts and stops them in order.
 
 Each of these parts has its own loop, and its own thread for calls to the kernel: forwarding, virtual IPs,
-bandwidth limits, anti-spoofing, replication, the engine's rules, and the host's firewall.
+bandwidth limits, anti-spoofing, isolation, replication, the engine's rules, and the host's firewall.
 """
 
 import asyncio
@@ -35,6 +35,7 @@ from pyswarm.overlay.host.leftovers import (
     remove_devices_of_other_transport,
 )
 from pyswarm.overlay.ipv6.service import Ipv6Relays
+from pyswarm.overlay.isolation.service import ProjectFilter
 from pyswarm.overlay.linux.address import put_local_addr
 from pyswarm.overlay.loops.kernelthread import KernelThread
 from pyswarm.overlay.mesh.reconcile import MeshReconciler
@@ -97,6 +98,7 @@ class OverlayParts:
         on_proxy_error: Callable[[str], None] = lambda _reason: None,
         on_draining: Callable[[frozenset[str]], None],
         on_wireguard: Callable[[str, str], None] = lambda _key, _error: None,
+        on_filtering: Callable[[bool], None] = lambda _can_filter: None,
         on_applied: Callable[[tuple[int, int], bool], None] = lambda _fence, _asked: None,
     ) -> None:
         self.node_id = node_id
@@ -137,12 +139,13 @@ class OverlayParts:
         self.vips = VipService(
             collectors, self.name_service.tables_loaded, on_repaired=self._repairs.add, clock=clock
         )
-        self._build_traffic_rules(ask_engine)
+        self._build_traffic_rules(ask_engine, on_filtering)
         self.name_updates = NameUpdates(
             desired=self.desired,
             order=order,
             applied_state=self.applied_state,
             forwarding=self.forwarding,
+            isolation=self.isolation,
             vips=self.vips,
             names=self.name_service,
         )
@@ -219,10 +222,11 @@ class OverlayParts:
             on_change=self._route_to,
         )
 
-    def _build_traffic_rules(self, ask_engine: AskEngine) -> None:
+    def _build_traffic_rules(self, ask_engine: AskEngine, on_filtering: Callable[[bool], None]) -> None:
         """Builds the parts that limit, filter and admit traffic, including that of volumes' replication."""
         self.shaping = ShapingService(self._collectors, self._repairs.add)
-        self.antispoof = AntiSpoofing(self._clock, self._repairs.add)
+        self.isolation = ProjectFilter(self.node_id, self._clock, self.desired, self._metrics, self._repairs.add)
+        self.antispoof = AntiSpoofing(self._clock, self._repairs.add, self.isolation.follow_ports, on_filtering)
         self._engine_rules = EngineRules(
             clock=self._clock,
             thread=KernelThread("overlay-engine-rules"),
@@ -267,13 +271,14 @@ class OverlayParts:
                 self.vips.check,
                 self.shaping.check,
                 self.antispoof.check,
+                self.isolation.check,
                 self._engine_rules.check,
                 self.firewall.check,
                 self.reachability.check,
             ),
         )
         self._nft_monitor = NftMonitor(
-            self._resync_tables, self.vips.damaged, self._engine_rules.resync, self.firewall.resync
+            self._tables_changed, self.vips.damaged, self._engine_rules.resync, self.firewall.resync
         )
 
     async def start(self) -> None:
@@ -299,6 +304,7 @@ class OverlayParts:
         self.firewall.start()
         self.replication.start()
         self.shaping.start()
+        self.isolation.start()
         self.antispoof.start()
         self.vips.start()
         self.name_updates.start()
@@ -321,6 +327,7 @@ class OverlayParts:
         await self.vips.stop()
         await self.shaping.stop()
         await self.antispoof.stop()
+        await self.isolation.stop()
         await self._engine_rules.stop()
         await self.replication.stop()
         await self.firewall.stop()
@@ -378,9 +385,13 @@ class OverlayParts:
         """
         while True:
             await self._clock.sleep(self._resync_s)
-            for part in (self.vips, self.shaping, self._engine_rules, self.firewall):
+            for part in (self.vips, self.shaping, self.isolation, self._engine_rules, self.firewall):
                 part.resync()
             self._resync_tables()
+
+    def _tables_changed(self) -> None:
+        self.isolation.repair()
+        self._resync_tables()
 
     def _resync_tables(self) -> None:
         self.forwarding.resync()

@@ -37,6 +37,7 @@ from pyswarm.common.types.image_checks import TagLookup
 from pyswarm.common.types.netcheck import NodeReport
 from pyswarm.common.types.operation import JobOrder, NodeJobStatus
 from pyswarm.common.types.paths import ProbedPaths
+from pyswarm.common.types.refusals import HostRefusals, IsolationOrder
 from pyswarm.common.types.synchronous import SyncOrder
 from pyswarm.common.types.usage import Sample, SamplePage, SampleQuery
 from pyswarm.common.types.volume import ForeignUse, VolumeResize
@@ -127,6 +128,9 @@ REMOVE_IMAGES = Query("image.remove", list[str], _EMPTY)
 
 CHECK_NETWORKS = Query("network.check", NetworkCheckQuery, NodeReport)
 NETWORK_PATHS = Query("network.paths", _EMPTY, ProbedPaths)
+#: These two need ``features.ISOLATED_NETWORKS``. The second takes the IDs of networks.
+ISOLATE_NETWORK = Query("network.isolate", IsolationOrder, _EMPTY)
+LIST_REFUSALS = Query("network.refusals", list[str], list[HostRefusals])
 
 #: Takes a container's id.
 CONTAINER_LISTENERS = Query("container.listeners", str, list[ListeningPort])

@@ -3,7 +3,7 @@ service discovery, published ports and HTTPS proxy.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from typing import Protocol
 
 from msgspec.structs import replace
@@ -11,10 +11,12 @@ from msgspec.structs import replace
 from pyswarm.agent.engine import EngineError
 from pyswarm.agent.queryhandlers import QueryHandlers
 from pyswarm.common.types import Finding, Network, NodeReport
+from pyswarm.common.types.network import NetworkIsolation
 from pyswarm.common.types.paths import ProbedPaths
 from pyswarm.common.types.proxy import ProxySettings
+from pyswarm.common.types.refusals import HostRefusals
 from pyswarm.common.types.usage import RequestCounts
-from pyswarm.overlay.api import BandwidthLimits, LocalNetwork, Sender
+from pyswarm.overlay.api import BandwidthLimits, LocalIsolation, LocalNetwork, Sender
 from pyswarm.proto import queries
 
 #: How long ``network check`` waits for the engine, so that a host whose engine hangs still sends its report.
@@ -93,6 +95,24 @@ class DataPlane(Protocol):
         """
         ...
 
+    def set_isolation(self, networks: Mapping[str, LocalIsolation]) -> None:
+        """Sets all networks that the agent knows, by ID, with this host's containers on the isolated networks."""
+        ...
+
+    async def require_isolation(self, network_ids: Iterable[str]) -> None:
+        """Waits until this host keeps the projects apart on those of the networks that are isolated. Raises
+        OverlayError if it cannot.
+        """
+        ...
+
+    async def confirm_isolation(self, network_id: str, settings: NetworkIsolation) -> None:
+        """Waits until this host has received and applied these settings of a network. Raises OverlayError."""
+        ...
+
+    async def refusals(self, network_ids: Collection[str]) -> list[HostRefusals]:
+        """Returns which packets between projects this host has refused on these networks."""
+        ...
+
     async def check(self, network_ids: Iterable[str] = ()) -> NodeReport:
         """Checks and repairs this host's setup of the overlay networks, and tests whether the other hosts answer.
         Returns a report on the networks in ``network_ids``, or on all networks if that is empty, and on the parts
@@ -154,9 +174,8 @@ def local(network: Network) -> LocalNetwork:
 def register_network_queries(
     handlers: QueryHandlers, overlay: DataPlane, repair: Callable[[Sequence[str]], Awaitable[list[Finding]]]
 ) -> None:
-    """Registers the handlers of two queries of the leader: one checks and repairs this host's overlay networks,
-    and the other returns how the other hosts answered this host's last pings. ``repair`` makes the networks
-    with the given IDs again if the engine has lost them.
+    """Registers the handlers of the leader's queries about this host's overlay networks, such as ``network
+    check``. ``repair`` makes the networks with the given IDs again if the engine has lost them.
     """
 
     async def check(network_ids: Sequence[str]) -> NodeReport:
@@ -171,3 +190,7 @@ def register_network_queries(
 
     handlers.register(queries.CHECK_NETWORKS, lambda query: check(query.networks))
     handlers.register(queries.NETWORK_PATHS, lambda _: overlay.last_paths())
+    handlers.register(
+        queries.ISOLATE_NETWORK, lambda order: overlay.confirm_isolation(order.network_id, order.isolation)
+    )
+    handlers.register(queries.LIST_REFUSALS, overlay.refusals)

@@ -10,6 +10,7 @@ from functools import partial
 
 from pyswarm.agent.engine import Attachment, ContainerInfo, Engine, EngineError, EngineUnavailable
 from pyswarm.agent.network.dataplane import DataPlane, local
+from pyswarm.agent.network.isolation import NetworkMembers
 from pyswarm.agent.network.overlay_clients import ClientInfo, OverlayClients
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import PyswarmError
@@ -62,6 +63,7 @@ class JoinedNetworks:
         self._engine = engine
         self._overlay = overlay
         self._clients = OverlayClients(overlay)
+        self._members = NetworkMembers(overlay)
         self._clock = clock
         self._tasks = tasks
         self._routes = routes
@@ -79,12 +81,14 @@ class JoinedNetworks:
     def know(self, network: Network) -> None:
         """Records a cluster network that tasks may use. It is not set up until a task needs it."""
         self._known[network.id] = network
+        self._members.know(network)
 
     def forget(self, network_id: str) -> None:
         """Forgets a network that was removed or is no longer assigned to this node. Once no task uses it, it is
         taken down without a grace period.
         """
         self._known.pop(network_id, None)
+        self._members.forget(network_id)
         if network_id in self._begun and not self._users.get(network_id):
             self._start_leaving(network_id)
 
@@ -135,6 +139,13 @@ class JoinedNetworks:
         for wanted in task.networks:
             self._users.setdefault(wanted.network_id, set()).add(task.id)
 
+    def resume(self, task: Task, pid: int) -> None:
+        """Records that the task had a container with the process ``pid`` when the agent last ran. So its networks
+        stay, and it keeps its connections on isolated networks, before the engine has confirmed that.
+        """
+        self.use(task)
+        self._members.put(task, pid, {})
+
     async def bring_up(self, task: Task) -> None:
         """Sets up each of the task's overlay networks that this host lacks: creates its bridge in the engine, and
         connects the bridge to the other hosts. The engine is asked each time, because a prune removes every
@@ -180,6 +191,12 @@ class JoinedNetworks:
         if restricted_host_ports(task):
             await self._overlay.restrict_ports(task.id)
 
+    async def require_isolation(self, task: Task) -> None:
+        """Waits until the task's isolated networks keep their projects apart on this host. Call it after
+        ``introduce``, and before the container starts. Raises OverlayError if they cannot.
+        """
+        await self._overlay.require_isolation([attached.network_id for attached in task.networks])
+
     def _check_routes(self, network: LocalNetwork) -> None:
         """Raises RouteConflict if the network's subnet overlaps with a route of this host. Default routes and the
         cluster's own routes do not count.
@@ -195,9 +212,10 @@ class JoinedNetworks:
 
     def introduce(self, task: Task, container: ContainerInfo) -> None:
         """Tells the overlay about the task's container, with those of its addresses that are known so far. The
-        container is registered for service discovery if the task has overlay networks, and for anti-spoofing once
-        it is known whether the container has NET_ADMIN.
+        container is registered for service discovery and isolation if the task has overlay networks, and for
+        anti-spoofing once it is known whether the container has NET_ADMIN.
         """
+        self._members.put(task, container.pid if container.running else 0, self.macs(task, container))
         if container.net_admin is not None:
             self._overlay.set_sender(task.id, sender_of(task, container))
         if task.networks:
@@ -251,6 +269,7 @@ class JoinedNetworks:
         that is now unused is taken down after the grace period, or at once if it is no longer assigned.
         """
         self._clients.remove(task.id)
+        self._members.remove(task)
         for wanted in task.networks:
             users = self._users.get(wanted.network_id, set())
             users.discard(task.id)

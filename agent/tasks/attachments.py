@@ -166,6 +166,7 @@ class AttachmentManager(TaskDriver):
         elif self._awaited is not None:
             context.networks.introduce(task, self._placeholder(self._awaited))
         if self._awaited is not None and not self._ready.done():
+            await context.networks.require_isolation(task)
             self._ready.set_result(None)
         if self._recheck_delays_s:
             return self._recheck_delays_s.pop(0)

@@ -172,6 +172,7 @@ class ContainerSteps:
             await self._context.files.place(self._task, self._context.describe())
             await self._context.volumes.mount(self._task)
             await self._context.networks.restrict_ports(self._task)
+            await self._context.networks.require_isolation(self._task)
             self.is_starting = True
             try:
                 await self._request_start()

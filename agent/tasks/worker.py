@@ -179,7 +179,8 @@ class Worker:
         for record in contents.records:
             with Isolation("agent.stored-tasks", FailedObject("task", record.task.id)):
                 if record.status.container_status is not None and not record.status.state.ended:
-                    self._networks.use(record.task)  # Its networks stay even if it gets no manager.
+                    # Its networks stay even if it gets no manager.
+                    self._networks.resume(record.task, record.status.container_status.pid)
                 self._context.task_use.add(record.task)
         self._manage_stored(list(self._unmanaged))
 

@@ -192,3 +192,5 @@ INHERITED_PORTS: Final = 9
 REVOCATIONS: Final = 9
 #: The swarm remembers the digests of tags, and managers' nodes look them up.
 IMAGE_CHECKS: Final = 9
+#: Networks keep their projects apart. An earlier host would let every container reach every other.
+ISOLATED_NETWORKS: Final = 9

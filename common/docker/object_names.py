@@ -39,6 +39,11 @@ def check_network_name(name: str) -> None:
         )
 
 
+def is_container_name(name: str) -> bool:
+    """Returns whether a service or a standalone container could have this name."""
+    return len(name) <= MAX_COMPOSE_SERVICE_NAME_CHARS and _NETWORK_NAME.fullmatch(name) is not None
+
+
 def check_alias(alias: str) -> None:
     """Raises InvalidArgument unless the text is a valid DNS alias for a service on a network."""
     if rule := _broken_alias_rule(alias):

@@ -6,6 +6,7 @@ from functools import lru_cache
 from ipaddress import IPv4Network
 from typing import Annotated
 
+from pyswarm.common.network.isolation import IsolationMode
 from pyswarm.common.types.base import EPOCH, Object, Since, Version
 
 
@@ -17,6 +18,21 @@ class NetworkTransport(StrEnum):
     ROUTED = "routed"
     #: In VXLAN inside WireGuard.
     ENCRYPTED = "encrypted"
+
+
+class Party(Object, frozen=True):
+    """A service or a standalone container on an isolated network. ``stack`` is empty outside of any stack."""
+
+    name: str = ""
+    stack: str = ""
+
+
+class NetworkIsolation(Object, frozen=True):
+    """Whether a network keeps its projects apart, and which services all of them reach nevertheless."""
+
+    mode: IsolationMode = IsolationMode.OFF
+    #: Each entry has the service's stack too, so that another stack gains nothing by taking a freed name.
+    shared: tuple[Party, ...] = ()
 
 
 class IPAMConfig(Object, frozen=True):
@@ -59,6 +75,8 @@ class Network(Object, frozen=True):
     mtu: int = 1450
     #: Fixed when the network is created, by its options and by whether the swarm is encrypted.
     transport: Annotated[NetworkTransport, Since(3)] = NetworkTransport.VXLAN
+    #: The options ``isolate`` and ``shared`` of the spec are kept in agreement with it, for Docker's clients.
+    isolation: Annotated[NetworkIsolation, Since(9)] = NetworkIsolation()
 
 
 @lru_cache(maxsize=16_384)

@@ -85,6 +85,7 @@ class MemberServices:
             on_proxy_error=lambda reason: self.agent.set_proxy_error(reason),
             on_draining=lambda task_ids: self.agent.set_draining(task_ids),
             on_wireguard=lambda key, error: self.agent.set_wireguard(key, error),
+            on_filtering=lambda can_filter: self.agent.set_can_filter(can_filter),
             on_applied=lambda fence, asked: self.agent.applied(fence, asked=asked),
         )
         self.overlay = Overlay(parts)

@@ -10,7 +10,7 @@ container takes to start.
 import errno
 import socket
 import struct
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from ipaddress import ip_interface
 
 from pyswarm.overlay.antispoof import plan
@@ -19,7 +19,7 @@ from pyswarm.overlay.linux import nftmessages, rtnetlink
 from pyswarm.overlay.linux.links import nested
 from pyswarm.overlay.linux.rtnetlink import RouteSocket, attr
 
-_NFPROTO_BRIDGE = 7
+NFPROTO_BRIDGE = 7
 _IFNAME_BYTES = 16
 _INFO_DATA, _BOOLEAN_OPTIONS = 2, 46  # IFLA_INFO_DATA, IFLA_BR_MULTI_BOOLOPT
 _VALUES_AND_MASK = struct.Struct("=II")
@@ -100,7 +100,7 @@ def read_ports(
         # The index may be that of a device in a third namespace.
         if port is not None and (port.peer, port.peer_nsid) == (end.index, number) and port.master in bridges:
             has_addr = any(index == end.index for index, _, _ in held)
-            yield BridgePort(port.name, bridges[port.master].name, end.mac, addrs), has_addr
+            yield BridgePort(port.name, bridges[port.master].name, end.mac, addrs, number), has_addr
 
 
 def forget_neighbours(route: RouteSocket, bridge_index: int, port: BridgePort) -> None:
@@ -133,7 +133,7 @@ def element_changes(have: Elements, want: Elements) -> bytes:
         messages += nftmessages.put_elements(
             set_name, (_element(types, element) for element in want[name] - have[name])
         )
-    return nftmessages.packed(plan.TABLE, messages, _NFPROTO_BRIDGE)
+    return nftmessages.packed(plan.TABLE, messages, NFPROTO_BRIDGE)
 
 
 def lease_change(*, is_held: bool) -> bytes:
@@ -146,14 +146,19 @@ def lease_change(*, is_held: bool) -> bytes:
     set_name = nftmessages.name(plan.LEASE)
     held = [nftmessages.element(nftmessages.value(nftmessages.ELEMENT_KEY, _ETHERNET))] if is_held else []
     messages = [nftmessages.flush_set(set_name), *nftmessages.put_elements(set_name, held)]
-    return nftmessages.packed(plan.TABLE, messages, _NFPROTO_BRIDGE)
+    return nftmessages.packed(plan.TABLE, messages, NFPROTO_BRIDGE)
 
 
-def _element(types: tuple[str, ...], element: tuple[str, ...]) -> bytes:
+def _element(types: Sequence[str], element: Sequence[str]) -> bytes:
+    return nftmessages.element(element_key(types, element))
+
+
+def element_key(types: Sequence[str], element: Sequence[str]) -> bytes:
+    """Returns the netlink attribute for the key of a set's element, whose parts have these nftables types."""
     parts = [_packed(kind, part) for kind, part in zip(types, element, strict=True)]
     # In a concatenation, each part fills whole registers.
     key = parts[0] if len(parts) == 1 else b"".join(part + bytes(-len(part) % 4) for part in parts)
-    return nftmessages.element(nftmessages.value(nftmessages.ELEMENT_KEY, key))
+    return nftmessages.value(nftmessages.ELEMENT_KEY, key)
 
 
 def _packed(kind: str, text: str) -> bytes:

@@ -122,13 +122,15 @@ class BridgePort(msgspec.Struct, frozen=True):
     """A port of a bridge that is the host's end of a container's interface.
 
     ``mac`` is the MAC address of the container's end. ``addrs`` are the IPv4 addresses of all the container's
-    interfaces, except loopback addresses, as Linux may send from any of them on each interface.
+    interfaces, except loopback addresses, as Linux may send from any of them on each interface. ``nsid`` is the
+    ID of the container's network namespace.
     """
 
     name: str
     bridge: str
     mac: str
     addrs: frozenset[str]
+    nsid: int | None = None
 
 
 class Sender(msgspec.Struct, frozen=True):

@@ -21,12 +21,16 @@ from pyswarm.overlay.types.names import EGRESS_BRIDGES
 class PortReconciler:
     """Reads the ports of the tasks' bridges from the kernel, and updates the anti-spoofing table to match them.
 
-    ``senders`` returns what the agent currently knows of the containers. After a method has raised OverlayError,
-    the next `run` continues the work.
+    ``senders`` returns what the agent currently knows of the containers. ``on_ports`` is given all ports when
+    they have changed, before a new port may send. After a method has raised OverlayError, the next `run` continues
+    the work.
     """
 
-    def __init__(self, senders: Callable[[], Collection[Sender]]) -> None:
+    def __init__(
+        self, senders: Callable[[], Collection[Sender]], on_ports: Callable[[Collection[BridgePort]], None]
+    ) -> None:
         self._senders = senders
+        self._on_ports = on_ports
         self._lock = threading.Lock()
         self._table = TableReconciler(plan.TABLE, plan.FAMILY)
         #: The netlink socket for changing elements. It stays open, as closing it waits some 10 ms for the kernel.
@@ -162,6 +166,7 @@ class PortReconciler:
         if not compare and self._applied == (self._bridges, ports):
             return []
         self._applied = None
+        self._on_ports(tuple(ports))
         found = self._load(plan.elements(self._bridges.values(), ports), compare=compare)
         self._applied = self._bridges, ports
         return found

@@ -17,7 +17,7 @@ from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Finding
 from pyswarm.overlay.antispoof import kernel
-from pyswarm.overlay.antispoof.plan import LEASE_S, LinkReport, Sender
+from pyswarm.overlay.antispoof.plan import LEASE_S, BridgePort, LinkReport, Sender
 from pyswarm.overlay.antispoof.reconcile import PortReconciler
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux import rtnetlink
@@ -75,20 +75,24 @@ class AntiSpoofing:
     """Keeps this host's containers from sending with forged source addresses, by maintaining an nftables table for
     their bridge ports.
 
-    ``on_repaired`` receives the outside changes that were repaired. If the table cannot be loaded, containers run
-    without it.
+    ``on_repaired`` receives the outside changes that were repaired. ``on_ports`` is given the ports of the
+    tasks' bridges when they have changed, in any thread. If the table cannot be loaded, containers run without it,
+    and ``on_filtering`` is called with False. It is called with True once the table is loaded after all.
     """
 
     def __init__(
         self,
         clock: Clock,
         on_repaired: Callable[[Iterable[Finding]], None],
+        on_ports: Callable[[Collection[BridgePort]], None],
+        on_filtering: Callable[[bool], None],
     ) -> None:
         self._clock = clock
+        self._on_filtering = on_filtering
         self._on_repaired = on_repaired
         #: The known containers by ID. The dict is replaced and never mutated, as other threads read it.
         self._senders: dict[str, Sender] = {}
-        self._reconciler = PortReconciler(self._known)
+        self._reconciler = PortReconciler(self._known, on_ports)
         self._thread = KernelThread("overlay-antispoof")
         self._passes = PassLoop("antispoof", self._pass_and_pause, after_failure=self.resync)
         self._monitor = BridgeMonitor(self._passes.wake)
@@ -177,6 +181,8 @@ class AntiSpoofing:
                 self._failed(str(exc).splitlines()[0])
                 return
             FAILURES.succeeded(_PART)
+            if self._failures >= _FAILURES:
+                self._on_filtering(True)
             self._failures, self._last_error = 0, ""
             self._on_repaired(found)
 
@@ -192,6 +198,7 @@ class AntiSpoofing:
             self._passes.wake()
         elif self._failures == _FAILURES:
             log.warning(_UNCHECKED, reason=self._last_error)
+            self._on_filtering(False)
 
     def _known(self) -> Collection[Sender]:
         return self._senders.values()

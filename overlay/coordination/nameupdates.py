@@ -3,11 +3,12 @@ container learns of it. A failed update of a container's virtual IPs does not ho
 
 This runs beside the loop that keeps the forwarding entries (FDB and neighbours). A task's entries mostly exist
 long before it is ready. If they do not, they are made first. The entries of a task that has ended are removed
-last.
+last. On an isolated network, the filter knows a task before names lead to it.
 """
 
 from pyswarm.overlay.dns.service import NameService
 from pyswarm.overlay.forwarding.service import Forwarding
+from pyswarm.overlay.isolation.service import ProjectFilter
 from pyswarm.overlay.loops.passloop import PassLoop
 from pyswarm.overlay.state.applied import AppliedState
 from pyswarm.overlay.state.desired import DesiredState
@@ -25,6 +26,7 @@ class NameUpdates:
         order: UpdateOrder,
         applied_state: AppliedState,
         forwarding: Forwarding,
+        isolation: ProjectFilter,
         vips: VipService,
         names: NameService,
     ) -> None:
@@ -32,6 +34,7 @@ class NameUpdates:
         self._order = order
         self._applied_state = applied_state
         self._forwarding = forwarding
+        self._isolation = isolation
         self._vips = vips
         self._names = names
         self._passes = PassLoop("names", self._pass, after_failure=vips.resync)
@@ -52,6 +55,7 @@ class NameUpdates:
         if (state := self._desired.state) is None:
             return
         away = self._desired.away
+        await self._isolation.catch_up()
         await self._forwarding.make_entries(state)
         await self._vips.apply(state, away.values())
         self._names.update(state)

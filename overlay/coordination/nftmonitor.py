@@ -20,6 +20,7 @@ from pyswarm.overlay.antispoof.plan import TABLE as ANTISPOOF_TABLE
 from pyswarm.overlay.firewall import enginetable
 from pyswarm.overlay.firewall.host import is_firewall_table
 from pyswarm.overlay.firewall.iptables import CHAIN, ENTRANCE
+from pyswarm.overlay.isolation.plan import TABLE_PREFIX as ISOLATION_PREFIX
 from pyswarm.overlay.linux import nsid, rtnetlink
 from pyswarm.overlay.linux.notifications import KernelNotifications
 from pyswarm.overlay.reachability.plan import TABLE_PREFIX
@@ -205,7 +206,7 @@ def _touches_mesh(kind: int, attrs: rtnetlink.Attrs) -> bool:
     break the routing mesh, such as adding or deleting a rule in FORWARD or DOCKER-USER.
     """
     table = rtnetlink.text(attrs.get(_TABLE, b""))
-    if table in _OUR_TABLES or table.startswith(TABLE_PREFIX):
+    if table in _OUR_TABLES or table.startswith((TABLE_PREFIX, ISOLATION_PREFIX)):
         return True
     if table == enginetable.TABLE:
         # Its chains for networks and ports change all the time.

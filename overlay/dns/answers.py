@@ -8,6 +8,8 @@
   client's networks are returned. In a swarm without such users, all have the same rank.
 - A container's names and hostnames resolve to its address, but a service of the same rank with the same name on
   that network takes precedence.
+- On an isolated network, a client finds only what it may reach. If it finds a name there, the holders in its own
+  project come first.
 
 A name is resolved only when somebody asks for it, so that a new state needs little more than an update of the
 index of names.
@@ -20,16 +22,22 @@ from enum import IntEnum, auto
 
 import msgspec
 
+from pyswarm.common.network.isolation import IsolationMode
 from pyswarm.common.types import NetworkTransport
+from pyswarm.common.types.network import NetworkIsolation
 from pyswarm.overlay.etcd.model import EndpointEntry, EndpointKey, OverlayState, ServiceEntry, endpoint_name
 from pyswarm.overlay.state.index import TermIndex
 from pyswarm.overlay.state.peers import PeerAddrs, stack_of, starting_peers
+from pyswarm.overlay.state.projects import Standing, project_of, standing_of
 
 A, PTR, MX, AAAA, ANY = 1, 12, 15, 28, 255
 NOERROR, NXDOMAIN = 0, 3
 _REVERSE = ("in-addr", "arpa")
 _MAX_LABEL_BYTES, _MAX_NAME_BYTES = 63, 253
 _NOTHING = OverlayState()
+
+_Standings = tuple[tuple[str, Standing | None], ...]
+"""The ID of each of a client's isolated networks, with the client's standing there if the state lists it yet."""
 
 
 class Answer(msgspec.Struct, frozen=True):
@@ -109,11 +117,12 @@ class ClusterNames:
         self._endpoints = TermIndex[EndpointKey, EndpointEntry, str](_endpoint_names)
         self._services = TermIndex[str, ServiceEntry, str](_service_names)
         # Caches the results of `_ranked` for the current state, by its arguments.
-        self._cache: dict[tuple[str, str, str | None], dict[_Rank, _Records]] = {}
+        self._cache: dict[tuple[str, str, str | None, _Standings], dict[_Rank, _Records]] = {}
         self._peers: dict[str, PeerAddrs] = {}  # by stack
         self._subnets: list[ipaddress.IPv4Network | ipaddress.IPv6Network] = []
         self._network_ids: dict[str, set[str]] = {}  # by network name in lower case
         self._ranks: dict[str, int] = {}  # by network id
+        self._isolated: dict[str, NetworkIsolation] = {}  # by network id; only those in mode ``on``
         self.follow(state)
 
     def follow(self, state: OverlayState) -> None:
@@ -132,31 +141,89 @@ class ClusterNames:
             )
             self._ranks = {network.network_id: rank for rank, network in enumerate(networks)}
             self._subnets = [ipaddress.ip_network(network.subnet, strict=False) for network in networks]
+            self._isolated = {
+                network.network_id: network.isolation
+                for network in networks
+                if network.isolation and network.isolation.mode is IsolationMode.ON
+            }
             self._network_ids = {}
             for network in networks:
                 self._network_ids.setdefault(network.name.lower(), set()).add(network.network_id)
         self._cache.clear()
 
-    def _ranked(self, name: str, client_stack: str = "", peers_of: str | None = None) -> dict[_Rank, _Records]:
+    def _ranked(
+        self, name: str, client_stack: str = "", peers_of: str | None = None, standings: _Standings = ()
+    ) -> dict[_Rank, _Records]:
         """Returns the addresses of the services and containers that have the DNS name ``name``, grouped by their
         precedence (`_Rank`) for a client.
 
         ``client_stack`` is the client's stack if that is isolated (it belongs to a user who may manage only
         certain stacks), and otherwise empty. The client's own stack comes first, and aliases in other isolated
         stacks come last. ``peers_of`` is the client's stack if the client reaches starting tasks of that stack.
+        What the client's ``standings`` keep it from reaching is left out.
         """
-        ranked = self._cache.get((name, client_stack, peers_of))
+        ranked = self._cache.get((name, client_stack, peers_of, standings))
         if ranked is None:
             holders = defaultdict[_Rank, tuple[list[ServiceEntry], list[EndpointEntry]]](lambda: ([], []))
-            for service in self._services[name]:
-                holders[_rank(service, name, client_stack)][0].append(service)
-            for endpoint in self._endpoints[name]:
-                holders[_rank(endpoint, name, client_stack)][1].append(endpoint)
+            services, endpoints = self._reachable(name, standings)
+            preferred = _preferred_projects(services, endpoints, standings)
+
+            def rank_of(holder: ServiceEntry | EndpointEntry) -> _Rank:
+                is_preferred = bool(preferred) and project_of(self._state, holder) in preferred
+                return _Rank.OWN_STACK if is_preferred else _rank(holder, name, client_stack)
+
+            for service in services:
+                holders[rank_of(service)][0].append(service)
+            for endpoint in endpoints:
+                holders[rank_of(endpoint)][1].append(endpoint)
             peers = {} if peers_of is None else self._peers[peers_of]
             ranked = {rank: self._find(name, *of_rank, peers) for rank, of_rank in holders.items()}
             if ranked:  # Unknown names are not cached, as there is no limit to their number.
-                self._cache[name, client_stack, peers_of] = ranked
+                self._cache[name, client_stack, peers_of, standings] = ranked
         return ranked
+
+    def _reachable(
+        self, name: str, standings: _Standings
+    ) -> tuple[Collection[ServiceEntry], Collection[EndpointEntry]]:
+        """Returns the services and endpoints that have a DNS name, without their places on the isolated networks
+        on which a client with these ``standings`` does not reach them.
+        """
+        if not standings:
+            return self._services[name], self._endpoints[name]
+        services = []
+        for service in self._services[name]:
+            places = (place for place in service.networks if self._reaches(standings, service, place.network_id))
+            services.append(msgspec.structs.replace(service, networks=tuple(places)))
+        return services, [e for e in self._endpoints[name] if self._reaches(standings, e, e.network_id)]
+
+    def _reaches(self, standings: _Standings, holder: ServiceEntry | EndpointEntry, network_id: str) -> bool:
+        for isolated_id, standing in standings:
+            if isolated_id == network_id:
+                other = standing_of(self._state, holder, self._isolated[network_id])
+                return standing is not None and standing.reaches(other)
+        return True
+
+    def _standings(self, networks: frozenset[str], own_addrs: Collection[str]) -> _Standings:
+        if not self._isolated:
+            return ()
+        standings = []
+        for network_id in sorted(networks & self._isolated.keys()):
+            own = self._endpoint_at(own_addrs, frozenset({network_id}))
+            standing = None if own is None else standing_of(self._state, own, self._isolated[network_id])
+            standings.append((network_id, standing))
+        return tuple(standings)
+
+    def lacks_client(self, networks: frozenset[str], own_addrs: Collection[str]) -> bool:
+        """Returns whether a client is on an isolated network on which the state does not list it yet. Until the
+        state does, the client finds nothing on that network.
+        """
+        return any(standing is None for _, standing in self._standings(networks, own_addrs))
+
+    def hides(self, addr: str, networks: frozenset[str], own_addrs: Collection[str]) -> bool:
+        """Returns whether ``addr`` belongs to a container that isolation keeps a client from reaching."""
+        standings = self._standings(networks, own_addrs)
+        holders = self._endpoints[_reverse_name(addr)] if standings and addr not in own_addrs else ()
+        return any(not self._reaches(standings, endpoint, endpoint.network_id) for endpoint in holders)
 
     def _find(
         self, name: str, services: Sequence[ServiceEntry], endpoints: Sequence[EndpointEntry], peers: PeerAddrs
@@ -253,11 +320,12 @@ class ClusterNames:
         stack = (client.isolated_stack or "") if client is not None else ""
         own_stack = stack_of(self._state, client)
         peers_of = own_stack if own_stack in self._peers else None
+        standings = self._standings(networks, own_addrs)
         # The rank takes precedence over how the name is split, as an alias may be spelled like NAME.NETWORK.
         candidates: list[tuple[_Rank, _Records, frozenset[str]]] = []
         for name, named_networks in self._interpretations(labels):
             searched = networks if named_networks is None else networks & named_networks
-            for rank, records in self._ranked(name, stack, peers_of).items():
+            for rank, records in self._ranked(name, stack, peers_of, standings).items():
                 candidates.append((rank, records, searched))
         for _, records, searched in sorted(candidates, key=lambda candidate: candidate[0]):
             if (answer := self._addresses(records, searched, own_addrs)) is not None:
@@ -310,10 +378,11 @@ class ClusterNames:
         Returns an empty string if nothing has the address, or the name is not valid in DNS. A standalone container
         that is not ready is found only by itself, that is, if ``addr`` is among the client's ``own_addrs``.
         """
-        for service in self._services[_reverse_name(addr)]:
+        services, endpoints = self._reachable(_reverse_name(addr), self._standings(networks, own_addrs))
+        for service in services:
             if any(place.vip == addr and place.network_id in networks for place in service.networks):
                 return service.name.lower() if _is_valid(service.name) else ""
-        for endpoint in self._endpoints[_reverse_name(addr)]:
+        for endpoint in endpoints:
             network = self._state.networks.get(endpoint.network_id)
             runs = endpoint.service_name or endpoint.ready or addr in own_addrs
             if runs and endpoint.addr == addr and network is not None and network.network_id in networks:
@@ -329,6 +398,19 @@ def _rank(holder: ServiceEntry | EndpointEntry, name: str, client_stack: str) ->
         return _Rank.OWN_STACK
     own_names = (holder.name.lower(),) if isinstance(holder, ServiceEntry) else _task_names(holder)
     return _Rank.SERVICE_NAME if name in own_names else _Rank.ALIAS
+
+
+def _preferred_projects(
+    services: Iterable[ServiceEntry], endpoints: Iterable[EndpointEntry], standings: _Standings
+) -> set[str]:
+    """Returns the client's project on each isolated network on which one of these holders of a name is. So a name
+    that exists only on other networks is ranked as if no network were isolated.
+    """
+    if not standings:
+        return set()
+    network_ids = {place.network_id for service in services for place in service.networks}
+    network_ids.update(endpoint.network_id for endpoint in endpoints)
+    return {standing.project for id_, standing in standings if standing is not None and id_ in network_ids}
 
 
 def _endpoint_names(endpoint: EndpointEntry) -> Iterator[str]:

@@ -203,7 +203,7 @@ class Resolver:
         """
         packet, has_state = None, self._is_complete
         if engine is not None and self._answer(query, source) is None:
-            packet = await self._ask_engine(engine, query, tcp=tcp)
+            packet = await self._ask_engine(engine, query, source, tcp=tcp)
             may_forward = has_state or not self._ends_in_network_name(query)
             if packet is not None and may_forward and self._has_refused_to_forward(packet, source):
                 if query.labels == TEST_LABELS:
@@ -226,18 +226,25 @@ class Resolver:
             return packet
         return await self._forward(query, source, tcp=tcp)
 
-    async def _ask_engine(self, engine: Upstream, query: DnsQuery, *, tcp: bool) -> bytes | None:
+    async def _ask_engine(self, engine: Upstream, query: DnsQuery, source: str, *, tcp: bool) -> bytes | None:
         """Forwards a query to the Docker Engine's resolver and returns the response, or None if there is none.
 
         Also returns None for a reverse lookup of, or an answer with, a container's address on the egress bridge.
-        Containers of all networks are on that bridge, but cannot reach each other there.
+        Containers of all networks are on that bridge, but cannot reach each other there. The same holds for an
+        answer with another project's container on an isolated network, which the engine knows if it is local.
         """
         if ".".join(query.labels) in self._client_ids:
             return None
         packet = await engine.ask(query, tcp=tcp)
         addrs = messages.addresses_in(packet) if packet is not None else ()
         is_egress = any((client := self._client(addr)) and client.egress_addr == addr for addr in addrs)
-        return None if is_egress else packet
+        return None if is_egress or self._hides_any(addrs, source) else packet
+
+    def _hides_any(self, addrs: Iterable[str], source: str) -> bool:
+        names, client = self._current(), self._client(source)
+        if names is None or client is None:
+            return False
+        return any(names.hides(addr, client.networks, client.addrs) for addr in addrs)
 
     def _has_refused_to_forward(self, packet: bytes, source: str) -> bool:
         """Returns whether the engine's response ``packet`` is a failure for a client on internal networks only.
@@ -298,13 +305,16 @@ class Resolver:
 
     def _must_wait(self, query: DnsQuery, source: str) -> bool:
         """Returns whether the query should wait, because its answer may depend on something that is not known yet:
-        the cluster's state, which container asks, or whether that container's virtual IPs work.
+        the cluster's state, which container asks, its project, or whether its virtual IPs work.
         """
         names = self._current()
         if self._networks_of(source) is None and any(client.upstreams for client in self._clients.values()):
             return True  # it may have name servers of its own
         if names is None or not (self._is_complete or names.concerns(query.labels)):
             return may_be_ours(query.labels)
+        client = self._client(source)
+        if client and names.lacks_client(client.networks, client.addrs) and self._answer(query, source) is None:
+            return names.concerns(query.labels)
         if self._is_loading(source):
             answer = self._answer(query, source)
             return answer is not None and answer.virtual

@@ -8,6 +8,7 @@ import msgspec
 
 from pyswarm.common.network.fence import Fence
 from pyswarm.common.types import Domain, DomainOptions, DomainTarget, NetworkTransport
+from pyswarm.common.types.network import NetworkIsolation
 
 MAX_MESH_INDEX = 4094
 """The highest number of a host in the routing mesh. Numbers begin at 1, and take twelve bits of a packet mark."""
@@ -75,6 +76,8 @@ class NetworkEntry(msgspec.Struct, frozen=True):
     internal: bool | msgspec.UnsetType = msgspec.UNSET
     #: Written only if it is not VXLAN.
     transport: NetworkTransport | msgspec.UnsetType = msgspec.UNSET
+    #: Written only if its mode is not ``off``.
+    isolation: NetworkIsolation | msgspec.UnsetType = msgspec.UNSET
 
 
 class PublishedPort(msgspec.Struct, frozen=True):
@@ -131,6 +134,9 @@ class EndpointEntry(msgspec.Struct, frozen=True):
     #: How proxies reach the task, beyond ``http_port``. Written only with ``http_port``, and only if it is not the
     #: default.
     domain_target: DomainTarget | msgspec.UnsetType = msgspec.UNSET
+    #: The stack for which the task was made, whose containers it still reaches after its service is removed.
+    #: Written only on an isolated network.
+    stack: str | msgspec.UnsetType = msgspec.UNSET
 
     @property
     def http_ports(self) -> set[int]:

@@ -76,6 +76,12 @@ class OverlayMetrics:
         self.failures = Counter(
             "pyswarm_overlay_failures_total", "Reconciles of a network that did not succeed.", registry=collectors
         )
+        self.refused = Counter(
+            "pyswarm_overlay_refused_packets_total",
+            "Packets between the projects of a network, which mode on drops and mode report only counts.",
+            ["network", "mode"],
+            registry=collectors,
+        )
         self._published = Gauge(
             "pyswarm_mesh_published_ports", "Published ports applied on this host.", registry=collectors
         )

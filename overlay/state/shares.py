@@ -138,7 +138,7 @@ class StateSplitter(NamedTuple):
 
 def _protects(network: NetworkEntry, shares: Collection[StateShare]) -> bool:
     """Returns whether the network has containers whose isolation or encryption depends on its entry."""
-    has_rules = bool(network.internal or network.transport)
+    has_rules = bool(network.internal or network.transport or network.isolation)
     return has_rules and any(network_id == network.network_id for s in shares for network_id, _ in s.endpoints)
 
 

@@ -17,6 +17,7 @@ _SETS = ("set", "map")
 _OBJECT = re.compile(r"^\t(\S[^\n]*) \{\n.*?^\t\}$", re.MULTILINE | re.DOTALL)
 _ELEMENTS = re.compile(r"^\t\telements = \{(.*?)\}$", re.MULTILINE | re.DOTALL)
 _EXPIRING = re.compile(r"(\n\t\ttimeout \w+)\n\t\telements = \{[^}]*\}")
+_ELEMENT_COUNT = re.compile(r"\t# count \d+")
 
 
 class NftChain(msgspec.Struct, frozen=True):
@@ -94,9 +95,10 @@ def objects(table: NftTable) -> dict[str, NftChain | NftSet]:
 
 def listed(listing: str) -> dict[str, str]:
     """Splits nft's listing of a table into its chains and sets, and returns the text of each by a key such as
-    ``chain input``. The elements of sets with a timeout are left out.
+    ``chain input``. The elements of sets with a timeout are left out, and so is the number of elements that newer
+    releases of nft add to a set's size.
     """
-    parts = {found[1]: found[0] for found in _OBJECT.finditer(listing)}
+    parts = {found[1]: found[0] for found in _OBJECT.finditer(_ELEMENT_COUNT.sub("", listing))}
     return {name: _EXPIRING.sub(r"\1", lines) for name, lines in parts.items()}
 
 

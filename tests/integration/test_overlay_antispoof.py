@@ -426,5 +426,7 @@ def test_a_host_that_cannot_load_the_table_runs_tasks_and_says_so(host: Host) ->
         sender, neighbour = host.container(BRIDGE, 11), host.container(BRIDGE, 12)
         assert accepted(host, BRIDGE, sender, neighbour) >= OWN
         assert any("CONFIG_NF_TABLES_BRIDGE" in text for text in complaints(host.space))
+        wait_until(lambda: not host.space.tell("can filter"), 10, "the node says that it cannot isolate networks")
     assert not any("CONFIG_NF_TABLES_BRIDGE" in text for text in complaints(host.space))
+    assert host.space.tell("can filter")
     assert accepted(host, BRIDGE, sender, neighbour) == OWN

@@ -75,7 +75,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "bad-network-loses-its-protection",
         "a network on which encryption or isolation depends is not left out",
         "_protects",
-        "bool(network.internal or network.transport)",
+        "bool(network.internal or network.transport or network.isolation)",
         "False",
         _PLANS,
     ),

@@ -1,7 +1,7 @@
 """Tasks and networks for an agent, an overlay that only records calls, and whole agents for tests."""
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -37,10 +37,12 @@ from pyswarm.common.types import (
     TaskState,
     TaskStatus,
 )
+from pyswarm.common.types.network import NetworkIsolation
 from pyswarm.common.types.paths import ProbedPaths
 from pyswarm.common.types.proxy import ProxySettings
+from pyswarm.common.types.refusals import HostRefusals
 from pyswarm.common.types.usage import RequestCounts
-from pyswarm.overlay.api import BandwidthLimits, LocalNetwork, OverlayError, Sender
+from pyswarm.overlay.api import BandwidthLimits, LocalIsolation, LocalNetwork, OverlayError, Sender
 from support.deadline import Deadline
 
 #: A shell that ends at once when it is asked to.
@@ -160,6 +162,10 @@ class RememberingOverlay:
         self.on_let_in: Callable[[], None] = lambda: None
         self.clients: dict[str, tuple[list[str], list[str]]] = {}
         self.senders: dict[str, Sender] = {}
+        self.isolation: Mapping[str, LocalIsolation] = {}
+        #: Why no network can be isolated, if that is so.
+        self.isolation_error = ""
+        self.refused: list[HostRefusals] = []
         self.limits: dict[str, tuple[int, BandwidthLimits]] = {}
         self.on_forget_ended: Callable[[tuple[str, ...]], None] = lambda _addrs: None
         self.upstreams: dict[str, tuple[str, ...]] = {}
@@ -208,6 +214,19 @@ class RememberingOverlay:
 
     def set_sender(self, client_id: str, sender: Sender) -> None:
         self.senders[client_id] = sender
+
+    def set_isolation(self, networks: Mapping[str, LocalIsolation]) -> None:
+        self.isolation = networks
+
+    async def require_isolation(self, network_ids: Iterable[str]) -> None:
+        if self.isolation_error:
+            raise OverlayError(self.isolation_error)
+
+    async def confirm_isolation(self, network_id: str, settings: NetworkIsolation) -> None:
+        await self.require_isolation([network_id])
+
+    async def refusals(self, network_ids: Collection[str]) -> list[HostRefusals]:
+        return [record for record in self.refused if record.network_id in network_ids]
 
     def request_totals(self) -> Mapping[str, RequestCounts]:
         return {}

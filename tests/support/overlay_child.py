@@ -21,6 +21,7 @@ from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.runtime.log import configure_logging
 from pyswarm.overlay.api import (
     EngineView,
+    LocalIsolation,
     LocalNetwork,
     Overlay,
     OverlayError,
@@ -37,6 +38,8 @@ from pyswarm.overlay.mesh.plan import desired_mesh
 
 #: The leader's writes that this host has confirmed.
 _CONFIRMED = [(0, 0)]
+#: Whether this host has said that it can filter the frames of bridges.
+_CAN_FILTER = [True]
 
 
 def _state(raw: dict[str, Any]) -> OverlayState:
@@ -62,6 +65,8 @@ async def _obey(
             return sorted(failing_objects())
         case "confirmed":
             return _CONFIRMED[-1]
+        case "can filter":
+            return _CAN_FILTER[-1]
         case "move":
             await overlay.move(value)
         case "attach":
@@ -76,6 +81,11 @@ async def _obey(
             overlay.set_client(task_id, [addr], ["net1"], pid=pid)
         case "sender":
             overlay.set_sender(value[0], msgspec.convert(value[1], Sender))
+        case "isolate":
+            overlay.set_isolation({"net1": msgspec.convert(value, LocalIsolation)})
+            await parts.isolation.confirm("net1", msgspec.convert(value, LocalIsolation).settings)
+        case "refusals":
+            return msgspec.to_builtins(await overlay.refusals(["net1"]))
         case "forget":
             overlay.forget_client(value)
         case "forget ended":
@@ -128,6 +138,7 @@ async def main(node_id: str, underlay_addr: str, transport: str, directory: str 
         collectors=collectors,
         resync_s=3600,
         on_applied=lambda fence, _asked: _CONFIRMED.append(fence),
+        on_filtering=_CAN_FILTER.append,
         on_draining=lambda _task_ids: None,
         transport=transport,
         tunnel_paths=TunnelPaths(Path(directory, "key"), Path(directory)) if directory else None,

@@ -25,6 +25,9 @@ class Parts(VirtualClock):
     async def apply(self, state: OverlayState, _away: object) -> None:
         self.named.append(state)
 
+    async def catch_up(self) -> None:
+        """No network is isolated."""
+
     def resync(self) -> None:
         """No pass fails."""
 
@@ -39,6 +42,7 @@ async def test_names_follow_each_state_at_once_though_many_tasks_start() -> None
         order=UpdateOrder(),
         applied_state=AppliedState(lambda _fence, _asked: None),
         forwarding=parts,  # type: ignore[arg-type]
+        isolation=parts,  # type: ignore[arg-type]
         vips=parts,  # type: ignore[arg-type]
         names=parts,  # type: ignore[arg-type]
     )

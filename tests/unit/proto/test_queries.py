@@ -26,6 +26,8 @@ def test_the_names_are_those_of_release_0_3() -> None:
         queries.PURGE_TRASH,
         queries.SAVE_IMAGES,
         queries.KEEPER_FAULT,
+        queries.ISOLATE_NETWORK,
+        queries.LIST_REFUSALS,
     )
     assert sorted(query.name for query in QUERIES if query not in later) == [
         "bind.inspect", "container.listeners", "engine.link", "exec.signal", "image.find", "image.give",

@@ -1,0 +1,1 @@
+"""Keeps the projects on an isolated network from reaching each other."""
