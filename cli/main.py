@@ -88,7 +88,9 @@ _NETWORK = {
     ),
     "ls": LazyCommand("commands.network.commands", "ls", "List networks", "list"),
     "prune": LazyCommand("commands.network.commands", "prune", "Remove all unused networks"),
+    "refused": LazyCommand("commands.network.isolation", "refused", "List what an isolated network refuses"),
     "rm": LazyCommand("commands.network.commands", "rm", "Remove one or more networks", "remove"),
+    "update": LazyCommand("commands.network.isolation", "update", "Update the isolation of a network"),
 }
 _SECRET = {
     "create": LazyCommand(

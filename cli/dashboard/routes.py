@@ -42,6 +42,7 @@ PASSED_ON = (
     "GET /pyswarm/zones",
     "GET /pyswarm/notify",
     "GET /pyswarm/networks/paths",
+    "GET /pyswarm/networks/refused",
     "GET /pyswarm/projects/{name}/deployments",
     "POST /pyswarm/domains/renew",
 )

@@ -1,17 +1,28 @@
 """Miscellaneous endpoints below ``/pyswarm`` that Docker's API does not have: diagnosis of services and networks,
-domains, the caller's identity, and the readmission and address of nodes.
+the isolation of networks, domains, the caller's identity, and the readmission and address of nodes.
 """
 
 from aiohttp import web
 
-from pyswarm.common.types import NetworkCheck, ServiceDiagnosis
+from pyswarm.common.types import NetworkCheck, Object, ServiceDiagnosis
 from pyswarm.common.types.domain_status import DomainStatus
 from pyswarm.common.types.paths import SwarmPaths
+from pyswarm.common.types.refusals import RefusalReport
 from pyswarm.gateway.auth.rights import USER
 from pyswarm.gateway.backend import BACKEND, Route, flag, json_response
+from pyswarm.gateway.docker_json.fields import convert, decode_json
 from pyswarm.proto.control import calls
 from pyswarm.proto.control.base_client import decode, decode_list
 from pyswarm.proto.v1 import control_pb2 as pb
+
+
+class _NetworkUpdateBody(Object, frozen=True):
+    """The body of a network's update. ``shared``, if given, replaces all shared services."""
+
+    isolate: str = ""
+    shared: tuple[str, ...] | None = None
+    shared_add: tuple[str, ...] = ()
+    shared_rm: tuple[str, ...] = ()
 
 
 async def why(request: web.Request) -> web.Response:
@@ -37,6 +48,31 @@ async def network_paths(request: web.Request) -> web.Response:
     control = await request.app[BACKEND].control()
     reply = await control.call(calls.GET_NETWORK_PATHS, pb.Empty())
     return json_response(decode(reply, SwarmPaths))
+
+
+async def update_network(request: web.Request) -> web.Response:
+    """Changes an overlay network's mode of isolation or its shared services, and waits until that is in effect."""
+    control = await request.app[BACKEND].control()
+    body = convert(decode_json(await request.read()), _NetworkUpdateBody, "network update")
+    asked = pb.UpdateNetworkRequest(
+        ref=request.match_info["ref"],
+        isolate=body.isolate,
+        replaces_shared=body.shared is not None,
+        shared=body.shared,
+        shared_add=body.shared_add,
+        shared_rm=body.shared_rm,
+    )
+    reply = await control.call(calls.UPDATE_NETWORK, asked)
+    return json_response({"Warnings": list(reply.warnings)})
+
+
+async def network_refusals(request: web.Request) -> web.Response:
+    """Lists what the hosts have refused on the isolated networks. The query's ``network``, which may be repeated,
+    limits the list to those networks.
+    """
+    control = await request.app[BACKEND].control()
+    asked = pb.CheckNetworksRequest(networks=request.query.getall("network", []))
+    return json_response(decode(await control.call(calls.LIST_REFUSALS, asked), RefusalReport))
 
 
 async def network_map(request: web.Request) -> web.Response:
@@ -122,6 +158,8 @@ ROUTES = (
     Route("GET", "/pyswarm/services/{ref}/why", why, "viewer"),
     Route("GET", "/pyswarm/networks/check", network_check),
     Route("GET", "/pyswarm/networks/paths", network_paths, "viewer"),
+    Route("GET", "/pyswarm/networks/refused", network_refusals, "viewer"),
+    Route("POST", "/pyswarm/networks/{ref}/update", update_network, "operator"),
     Route("GET", "/pyswarm/networks/{ref}/map", network_map),
     Route("GET", "/pyswarm/domains", list_domains, "viewer"),
     Route("GET", "/pyswarm/domains/ca", domains_ca, "viewer"),

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+from pyswarm.common.docker.isolation_options import asked_mode, asked_shared
 from pyswarm.common.errors import AlreadyExists, InUse, StillStopping
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.clock import Clock
@@ -17,6 +18,7 @@ from pyswarm.manager.control.services import REMOVED_TIMEOUT_S
 from pyswarm.manager.control.validate import specs
 from pyswarm.manager.control.validate.thread import run_check
 from pyswarm.manager.resources.allocator.ingress import ingress_network
+from pyswarm.manager.resources.allocator.isolation import with_isolation
 from pyswarm.manager.resources.allocator.subnets import allocate_network
 from pyswarm.manager.resources.allocator.transports import require_support
 from pyswarm.proto.control import calls
@@ -38,8 +40,11 @@ def add_network(tx: Transaction, spec: NetworkSpec, network_id: str) -> Network:
         raise AlreadyExists(f"network with name {spec.name} already exists")
     if spec.ingress and (present := ingress_network(tx.view)) is not None:
         raise AlreadyExists(f"ingress network ({present.id}) is already present")
-    network = allocate_network(tx.view, Network(id=network_id, spec=spec), callers_view(tx.view))
+    visible = callers_view(tx.view)
+    network = allocate_network(tx.view, Network(id=network_id, spec=spec), visible)
     require_support(tx.view, network.transport)
+    mode, shared = asked_mode(spec.options), asked_shared(spec.options)
+    network = with_isolation(tx.view, visible, network, mode=mode, shared=shared)
     tx.create(network)
     return network
 

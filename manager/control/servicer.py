@@ -39,6 +39,7 @@ from pyswarm.manager.control.handler_table import HANDLERS, Handler, HandlerCont
 from pyswarm.manager.control.host_loss import HostLossControl
 from pyswarm.manager.control.images import ImageControl
 from pyswarm.manager.control.network_check import NetworkCheckControl
+from pyswarm.manager.control.network_isolation import NetworkIsolationControl
 from pyswarm.manager.control.network_paths import NetworkPaths
 from pyswarm.manager.control.networks import NetworkControl
 from pyswarm.manager.control.newer_images import NewerImageControl
@@ -165,6 +166,7 @@ class ControlServicer:
             ImageControl(store, raft, queries, image_copies),
             NetworkCheckControl(store, raft, queries),
             NetworkControl(store, raft, clock),
+            NetworkIsolationControl(store, raft, queries, clock),
             NetworkPaths(store, raft, queries, clock),
             NewerImageControl(store, raft, clock, queries),
             PathHandlers(store, raft, queries),

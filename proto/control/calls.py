@@ -121,6 +121,9 @@ PULL_SERVICE = Call("PullService", pb.PullServiceRequest, pb.Empty, IDEMPOTENT, 
 PLAN_REBALANCE = Call("PlanRebalance", pb.Empty, pb.ListReply, READ, "admin", large_reply=True)
 MOVE_TASK = Call("MoveTask", pb.MoveTaskRequest, pb.ObjectReply, WRITE, "admin")
 CREATE_NETWORK = Call("CreateNetwork", pb.CreateRequest, pb.ObjectReply, WRITE, "operator")
+UPDATE_NETWORK = Call(
+    "UpdateNetwork", pb.UpdateNetworkRequest, pb.WarningsReply, WRITE, "operator", _ALL_NODES_TIMEOUT_S
+)
 REMOVE_NETWORK = Call("RemoveNetwork", pb.RemoveRequest, pb.Empty, WRITE, "operator", _REMOVE_TIMEOUT_S)
 UPDATE_NODE = Call("UpdateNode", pb.UpdateRequest, pb.ObjectReply, IDEMPOTENT, "admin")
 REMOVE_NODE = Call("RemoveNode", pb.RemoveRequest, pb.WarningsReply, WRITE, "admin")
@@ -191,6 +194,9 @@ CANCEL_OPERATION = Call("CancelOperation", pb.OperationRequest, pb.ObjectReply, 
 MOVE_VOLUME = Call("MoveVolume", pb.MoveVolumeRequest, pb.ObjectReply, WRITE, "admin", _ALL_NODES_TIMEOUT_S)
 DRAIN_NODE = Call("DrainNode", pb.OperationRequest, pb.ObjectReply, WRITE, "admin")
 CHECK_NETWORKS = Call("CheckNetworks", pb.CheckNetworksRequest, pb.ObjectReply, READ, None, _ALL_NODES_TIMEOUT_S)
+LIST_REFUSALS = Call(
+    "ListRefusals", pb.CheckNetworksRequest, pb.ObjectReply, READ, None, _ALL_NODES_TIMEOUT_S, large_reply=True
+)
 GET_USAGE = Call("GetUsage", pb.Empty, pb.ObjectReply, READ, None, large_reply=True)
 GET_USAGE_HISTORY = Call("GetUsageHistory", pb.UsageHistoryRequest, pb.ObjectReply, READ, None)
 GET_METRICS = Call("GetMetrics", pb.Empty, pb.MetricsReply, READ, None, large_reply=True)

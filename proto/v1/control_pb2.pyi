@@ -278,6 +278,22 @@ class HostReport(_message.Message):
     report: bytes
     def __init__(self, report: _Optional[bytes] = ...) -> None: ...
 
+class UpdateNetworkRequest(_message.Message):
+    __slots__ = ("ref", "isolate", "replaces_shared", "shared", "shared_add", "shared_rm")
+    REF_FIELD_NUMBER: _ClassVar[int]
+    ISOLATE_FIELD_NUMBER: _ClassVar[int]
+    REPLACES_SHARED_FIELD_NUMBER: _ClassVar[int]
+    SHARED_FIELD_NUMBER: _ClassVar[int]
+    SHARED_ADD_FIELD_NUMBER: _ClassVar[int]
+    SHARED_RM_FIELD_NUMBER: _ClassVar[int]
+    ref: str
+    isolate: str
+    replaces_shared: bool
+    shared: _containers.RepeatedScalarFieldContainer[str]
+    shared_add: _containers.RepeatedScalarFieldContainer[str]
+    shared_rm: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, ref: _Optional[str] = ..., isolate: _Optional[str] = ..., replaces_shared: _Optional[bool] = ..., shared: _Optional[_Iterable[str]] = ..., shared_add: _Optional[_Iterable[str]] = ..., shared_rm: _Optional[_Iterable[str]] = ...) -> None: ...
+
 class CheckNetworksRequest(_message.Message):
     __slots__ = ("networks",)
     NETWORKS_FIELD_NUMBER: _ClassVar[int]

@@ -38,6 +38,7 @@ import of_identity
 import of_image_updates
 import of_image_volumes
 import of_images
+import of_isolated_networks
 import of_isolation
 import of_large_backups
 import of_limits
@@ -120,6 +121,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_image_updates.MUTANTS,
     *of_users.MUTANTS,
     *of_identity.MUTANTS,
+    *of_isolated_networks.MUTANTS,
     *of_isolation.MUTANTS,
     *of_revocation.MUTANTS,
     *of_images.MUTANTS,

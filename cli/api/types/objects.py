@@ -399,6 +399,28 @@ class NetworkSpec(TypedDict, total=False):
     Labels: dict[str, str]
 
 
+class NetworkUpdate(TypedDict, total=False):
+    """The body of ``POST /pyswarm/networks/{ref}/update``. ``Shared`` replaces all shared services."""
+
+    Isolate: str
+    Shared: list[str]
+    SharedAdd: list[str]
+    SharedRm: list[str]
+
+
+class Refusal(TypedDict, total=False):
+    """A line of ``GET /pyswarm/networks/refused``."""
+
+    Network: str
+    Mode: str
+    Source: str
+    Target: str
+    Protocol: str
+    Port: int
+    Count: int
+    Last: str
+
+
 class IPAM(TypedDict, total=False):
     Driver: str
     Options: dict[str, str] | None

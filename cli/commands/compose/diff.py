@@ -66,6 +66,7 @@ def _lines(plan: "ProjectPlan") -> Iterator[str]:
     yield from (f"~ {change}" for change in plan.volumes)
     yield from (line for edits in plan.edits for line in edits.lines())
     yield from (f"+ network {spec['Name']}" for spec in steps.networks)
+    yield from (f"~ {change}" for change in steps.isolations)
     yield from (f"+ {file.kind} {file.spec['Name']}" for file in steps.new_files)
     yield from (f"~ {file.kind} {file.spec['Name']}" for file in steps.present_files)
     yield from (

@@ -130,7 +130,9 @@ def create(
     }
     emit(client.post("/networks/create", body)["Id"])
     warn_of_labels(pairs(label), "network")
-    if driver == "bridge" and (ignored := sorted(pairs(opt).keys() & {"encrypted", "transport"})):
+    if driver == "bridge" and (
+        ignored := sorted(pairs(opt).keys() & {"encrypted", "transport", "isolate", "shared"})
+    ):
         warn(
             None, [f"{name} is a local bridge, which ignores --opt {' and '.join(ignored)}: use --driver overlay"]
         )

@@ -25,7 +25,7 @@ _DEPRECATED = {
     "any port.",
 }
 #: The ``driver_opts`` of overlay networks.
-NETWORK_OPTIONS = ("com.docker.network.driver.mtu", "encrypted", "transport")
+NETWORK_OPTIONS = ("com.docker.network.driver.mtu", "encrypted", "transport", "isolate", "shared")
 Accepts = Callable[[Any], bool]
 
 

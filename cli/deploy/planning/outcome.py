@@ -18,6 +18,8 @@ def changed_line(project: str, plan: ProjectPlan, started: Collection[str], *, h
         "removed": {service["Spec"]["Name"] for service in plan.steps.gone} - plan.services.keys(),
     }
     changes = [f"{verb} {_named(project, names)}" for verb, names in services.items() if names]
+    if plan.steps.isolations:
+        changes.append(f"updated network {', '.join(change.network for change in plan.steps.isolations)}")
     if plan.edited_paths:
         changes.append(f"sent the edits in {', '.join(plan.edited_paths)}")
     state = "is up" if has_waited else "is deployed"

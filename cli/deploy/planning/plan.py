@@ -30,6 +30,7 @@ from pyswarm.cli.deploy.planning.protection import left_unprotected
 from pyswarm.cli.deploy.planning.spec_diff import Difference, differences
 from pyswarm.cli.deploy.planning.unapplied import changed_networks
 from pyswarm.cli.deploy.stack.deployment import DeploymentSteps, StackDeployer, StackFile, allowed_by_policy
+from pyswarm.cli.deploy.stack.isolation import isolation_changes
 from pyswarm.cli.deploy.stack.service_request import ServiceRequest, image_of
 from pyswarm.cli.deploy.stack.takeover import Takeover
 from pyswarm.cli.deploy.storage.data_guard.facts import DataChoice
@@ -249,7 +250,7 @@ class Planner:
         volumes, unchangeable = volume_changes(self._client, [request.spec for request in self._requests.values()])
         try:
             steps = self._steps(
-                services, gone + (orphaned if self._choices.remove_orphans else []), contents, volumes
+                services, gone + (orphaned if self._choices.remove_orphans else []), contents, volumes, networks
             )
         except StackRefused as exc:
             # A service that was renamed in the files still holds its ports.
@@ -386,15 +387,19 @@ class Planner:
         gone: list[Service],
         contents: ContentChanges,
         volumes: list[VolumeChange],
+        networks: list[Network],
     ) -> DeploymentSteps:
-        """Returns the steps that deploy the changed ``services``, secrets and configs, and remove the services
-        ``gone``.
+        """Returns the steps that deploy the changed ``services``, secrets, configs and networks, and remove the
+        services ``gone``. ``networks`` are all networks of the swarm.
 
         Raises CliError if the deployment is refused, for example because the services need a permission that the
         swarm does not allow, because an external network is missing, or because a secret or config that would be
         updated exists outside the project and ``--take-over`` is not given.
         """
-        if not (services or gone or volumes) and all(file.key in contents.same for file in self._files):
+        isolations = isolation_changes(self._stack.networks, networks)
+        if not (services or gone or volumes or isolations) and all(
+            file.key in contents.same for file in self._files
+        ):
             return DeploymentSteps([], [], [], [], [])
         needs = [need for need in self._needs if service_name(self._project.name, need.service) in services]
         if needs and (allowed := allowed_by_policy(self._client)) is not None:

@@ -12,6 +12,7 @@ from pyswarm.cli.parsing.typed_command import typed_compose
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.encrypted_option import ENCRYPTED_OPTION, asks_encryption
+from pyswarm.common.docker.isolation_options import ISOLATION_OPTIONS
 from pyswarm.common.errors import InvalidArgument
 
 if TYPE_CHECKING:
@@ -22,7 +23,7 @@ def changed_networks(
     project: Project, wanted: Iterable[NetworkSpec], networks: Iterable[Network]
 ) -> Iterator[str]:
     """Yields a message for each existing network that differs from the files in a setting that
-    ``network_differences`` compares. Networks cannot be updated.
+    ``network_differences`` compares. These settings cannot be updated.
     """
     present = {network["Name"]: network for network in networks}
     written = {
@@ -50,19 +51,20 @@ def network_differences(present: Network, wanted: NetworkSpec) -> list[str]:
 
     Only ``internal``, ``attachable``, the address pools, the labels, the encryption and the options in
     ``NETWORK_OPTIONS`` are compared. Subnets that only the existing network has are no difference, and neither is
-    its encryption if the spec says nothing about that.
+    its encryption if the spec says nothing about that. The isolation is left out, as a deployment updates it.
     """
     options, asked = present.get("Options") or {}, wanted["Options"]
     try:
         encrypted = asks_encryption(asked)
     except InvalidArgument as exc:
         raise CliError(f"network {wanted['Name']}: {exc}") from exc
+    fixed = [option for option in NETWORK_OPTIONS if option not in ISOLATION_OPTIONS]
     matches = {
         "internal": present["Internal"] == wanted["Internal"],
         "attachable": present["Attachable"] == wanted["Attachable"],
         "ipam": all(_has_pool(present, pool) for pool in wanted["IPAM"].get("Config") or ()),
         "labels": (present["Labels"] or {}) == wanted["Labels"],
-        **{option: options.get(option) == asked.get(option) for option in NETWORK_OPTIONS},
+        **{option: options.get(option) == asked.get(option) for option in fixed},
         ENCRYPTED_OPTION: encrypted in (None, bool(asks_encryption(options))),
     }
     return [key for key, is_equal in matches.items() if not is_equal]

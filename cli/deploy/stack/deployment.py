@@ -10,6 +10,7 @@ from urllib.parse import quote
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import failed, listed, remove_services, swarm_if_admin
+from pyswarm.cli.deploy.stack.isolation import IsolationChange, isolation_changes, require_full_names
 from pyswarm.cli.deploy.stack.leader_check import StackPart, first_refused
 from pyswarm.cli.deploy.stack.order import in_order
 from pyswarm.cli.deploy.stack.service_request import ServiceRequest
@@ -64,7 +65,8 @@ class StackFile(NamedTuple):
 
 class DeploymentSteps(NamedTuple):
     """The objects that a deployment changes: the secrets and configs to update and to create, the services to
-    remove (``gone``, as the daemon lists them), the networks to create, and the specs of the services to send.
+    remove (``gone``, as the daemon lists them), the networks to create, the specs of the services to send, and
+    the existing networks whose isolation changes.
     """
 
     present_files: list[StackFile]
@@ -72,6 +74,7 @@ class DeploymentSteps(NamedTuple):
     gone: list[Service]
     networks: list[NetworkSpec]
     services: list[ServiceSpec]
+    isolations: tuple[IsolationChange, ...] = ()
 
 
 def allowed_by_policy(client: Client) -> list[str] | None:
@@ -124,19 +127,27 @@ class StackDeployer:
         require_schedules(self._client, wanted.services)
         _check_domain_secrets(missing, files, wanted.services)
         updated = [file for file in files if file.key in self._files and file.key not in kept]
-        steps = DeploymentSteps(updated, missing, gone, self._missing_networks(wanted.networks), wanted.services)
+        require_full_names(wanted.networks, self._stack, {*self.services, *(s["Name"] for s in wanted.services)})
+        present = listed(self._client, "networks", self._stack)
+        created, isolations = (
+            _missing_networks(wanted.networks, present),
+            isolation_changes(wanted.networks, present),
+        )
+        steps = DeploymentSteps(updated, missing, gone, created, wanted.services, isolations)
         networks, services = self._before_takeover(steps.networks, steps.services)
         self._ask_leader(steps._replace(networks=networks, services=services), volumes)
         return steps
 
     def apply(self, steps: DeploymentSteps, request_of: RequestOf) -> list[str]:
-        """Carries out a deployment's ``steps``: updates and creates secrets and configs, removes services, creates
-        networks, and creates or updates services. Returns the ids of the created and updated services.
+        """Carries out a deployment's ``steps``: updates the isolation of networks, updates and creates secrets
+        and configs, removes services, creates networks, and creates or updates services. Returns the ids of the
+        created and updated services.
 
         ``request_of`` makes the request for a service from its new and its present spec.
         """
         if self._before_takeover(steps.networks, steps.services) != (steps.networks, steps.services):
             self._await_takeover(steps)
+        self._update_networks(steps.isolations)
         self._update_files(steps.present_files)
         # Templated files are created first, as managers of an earlier release may refuse them; then nothing else
         # was created.
@@ -222,16 +233,6 @@ class StackDeployer:
                 self._file_ids[kind, spec["Name"]] = found["ID"]
         return [file for file in files if file.key not in self._files]
 
-    def _missing_networks(self, networks: list[NetworkSpec]) -> list[NetworkSpec]:
-        """Returns those of the networks that the stack does not have in the swarm yet. Raises CliError for a
-        network that is to be encrypted, and that the stack has without encryption.
-        """
-        present = {network["Name"]: network for network in listed(self._client, "networks", self._stack)}
-        for spec in networks:
-            if spec["Name"] in present:
-                _require_encryption(spec, present[spec["Name"]])
-        return [spec for spec in networks if spec["Name"] not in present]
-
     def _ask_leader(self, steps: DeploymentSteps, volumes: Iterable[StackPart] = ()) -> None:
         """Has the leader check the steps without making them, and raises CliError for a part that it would
         refuse.
@@ -253,7 +254,7 @@ class StackDeployer:
             raise StackRefused(f"failed to {'update' if exists else 'create'} {kind} {name}: {reason}", holder)
 
     def _update_files(self, files: list[StackFile]) -> None:
-        """Updates existing secrets and configs. ``apply`` does this before its other changes, as managers of an
+        """Updates existing secrets and configs. ``apply`` does this early, as managers of an
         earlier pyswarm release refuse changed content, and no service has changed then.
         """
         # The files of other stacks come first: they may be refused, and then nothing has changed yet.
@@ -271,6 +272,17 @@ class StackDeployer:
             number = newest_version(updated)
             if number != newest_version(found):
                 emit(f"Updating {kind} {spec['Name']} (version {number})")
+
+    def _update_networks(self, changes: Iterable[IsolationChange]) -> None:
+        """Changes the isolation of existing networks. That comes first, as the leader has not checked it."""
+        for change in changes:
+            emit(f"Updating {change}")
+            try:
+                warn(
+                    self._client.post(f"/pyswarm/networks/{quote(change.network, safe='')}/update", change.request)
+                )
+            except DaemonError as exc:
+                raise failed(f"failed to update network {change.network}", exc) from exc
 
     def _create_networks(self, networks: list[NetworkSpec]) -> None:
         for spec in networks:
@@ -382,6 +394,17 @@ def _kept_content_warning(file: StackFile, stored: FileSpec) -> str:
         f"{file.kind} {name} and its file differ. The {file.kind} was updated after the file was deployed, "
         f"and stays as it is. To apply the file: {apply}"
     )
+
+
+def _missing_networks(networks: list[NetworkSpec], existing: list[Network]) -> list[NetworkSpec]:
+    """Returns those of the networks that are not among the stack's ``existing`` networks. Raises CliError for a
+    network that is to be encrypted, and that the stack has without encryption.
+    """
+    present = {network["Name"]: network for network in existing}
+    for spec in networks:
+        if spec["Name"] in present:
+            _require_encryption(spec, present[spec["Name"]])
+    return [spec for spec in networks if spec["Name"] not in present]
 
 
 def _require_encryption(spec: NetworkSpec, stored: Network) -> None:

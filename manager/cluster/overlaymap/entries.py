@@ -10,6 +10,7 @@ from pyswarm.common.docker.hostname import MAX_BYTES
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.name_templates import expand_names
 from pyswarm.common.docker.templates import has_template, template_values
+from pyswarm.common.network.isolation import IsolationMode
 from pyswarm.common.services.port_families import PortFamilies
 from pyswarm.common.services.published_ports import allowed_at_creation, restricted_host_ports
 from pyswarm.common.types import (
@@ -217,6 +218,7 @@ def network_entry(network: Network) -> NetworkEntry:
         mtu=network.mtu,
         internal=True if network.spec.internal else msgspec.UNSET,
         transport=msgspec.UNSET if network.transport is NetworkTransport.VXLAN else network.transport,
+        isolation=msgspec.UNSET if network.isolation.mode is IsolationMode.OFF else network.isolation,
     )
 
 
@@ -289,6 +291,7 @@ def endpoints_of(
         return {}
     own_names, hostnames = task.own_names, _hostnames(task, node)
     ready = is_ready(task) and not is_spared
+    stack = task.service_labels.get(STACK_LABEL) or msgspec.UNSET
     found = {
         (attached.network_id, task.id): EndpointEntry(
             endpoint_id=task.id,
@@ -309,6 +312,7 @@ def endpoints_of(
             started=True if not ready and _has_started(task) else msgspec.UNSET,
             open_to_peers=open_to_peers or msgspec.UNSET,
             isolated_stack=service.isolated_stack if service else _stack_among(isolated, task.service_labels),
+            stack=stack if networks[attached.network_id].isolation else msgspec.UNSET,
         )
         for attached in task.networks
         if attached.network_id in networks and attached.addr

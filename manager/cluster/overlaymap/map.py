@@ -47,6 +47,7 @@ from pyswarm.manager.resources.domains.protection import has_name_among, names_w
 from pyswarm.overlay.etcd.model import (
     EndpointEntry,
     EntryKey,
+    NetworkEntry,
     OverlayState,
     ReplicatedPort,
     RestrictedPort,
@@ -242,7 +243,7 @@ class OverlayMap:
                 self._on_error(FailedObject("network", object_id), exc)
                 return []
             old_network = _put(state.networks, "networks", object_id, new_network, changed)
-            return view.tasks.by_network(object_id) if (new_network is None) != (old_network is None) else []
+            return view.tasks.by_network(object_id) if _isolates(new_network) != _isolates(old_network) else []
         node = view.nodes.get(object_id)
         self._put_node(object_id, changed)
         self._suspect_ids.discard(object_id)
@@ -410,6 +411,11 @@ def _inherited(service: ServiceEntry | None) -> Hashable:
     those parts can be detected. Returns None for no service.
     """
     return None if service is None else (bool(service.ports), service.isolated_stack or "", service.ports_allow)
+
+
+def _isolates(network: NetworkEntry | None) -> bool | None:
+    """Returns whether a network is isolated, or None for no network. Its tasks' entries depend on nothing else."""
+    return None if network is None else bool(network.isolation)
 
 
 def _ids(table: Table[Any], known: Iterable[str]) -> Iterable[str]:

@@ -11,6 +11,7 @@ import msgspec
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker import templates
 from pyswarm.common.docker.encrypted_option import ENCRYPTED_OPTION
+from pyswarm.common.docker.isolation_options import ISOLATION_OPTIONS, asked_mode, asked_shared
 from pyswarm.common.docker.labels import (
     DNS_LABEL,
     DRILL_SKIP_LABEL,
@@ -173,12 +174,15 @@ def check_network(spec: NetworkSpec) -> None:
     if spec.driver != "overlay":
         raise unsupported(f'the network driver "{spec.driver}" is')
     choose_transport(spec)
+    asked_mode(spec.options)
+    asked_shared(spec.options)
     for key, value in spec.options.items():
-        if key in (ENCRYPTED_OPTION, TRANSPORT_OPTION):
+        if key in (ENCRYPTED_OPTION, TRANSPORT_OPTION, *ISOLATION_OPTIONS):
             continue
         if key not in MTU_OPTIONS:
             raise unsupported(
-                f"the network option {excerpt(key)} is", f": encrypted, transport and {MTU_OPTION} are"
+                f"the network option {excerpt(key)} is",
+                f": encrypted, transport, isolate, shared and {MTU_OPTION} are",
             )
         if not is_number(value) or len(value) > 5 or not MIN_MTU <= int(value) <= MAX_MTU:
             raise InvalidArgument(

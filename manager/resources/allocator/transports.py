@@ -9,6 +9,8 @@ from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by, require_format
 from pyswarm.common.docker.encrypted_option import asks_encryption
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
+from pyswarm.common.network.isolation import IsolationMode
+from pyswarm.common.nodes.isolation_support import why_no_isolation
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Network, NetworkSpec, NetworkTransport, Node
 from pyswarm.manager.consensus.state.view import View
@@ -112,9 +114,11 @@ def why_no_wireguard(node: Node) -> str:
 
 
 def require_capable(node: Node, network: Network) -> None:
-    """Raises FailedPrecondition if the node cannot run an encrypted or routed overlay network, because its release
-    is too old, or because it lacks WireGuard for the encryption. Every node can run a plain VXLAN network.
+    """Raises FailedPrecondition if the node cannot run an isolated, encrypted or routed overlay network, because
+    its release is too old, or because its host lacks something. Every node can run a plain VXLAN network.
     """
+    if network.isolation.mode is not IsolationMode.OFF and (why := why_no_isolation(node.description)):
+        raise FailedPrecondition(f"{node.display_name} cannot run the isolated network {network.spec.name}: {why}")
     if network.transport is NetworkTransport.VXLAN:
         return
     why = why_no_wireguard(node) if network.transport is NetworkTransport.ENCRYPTED else ""

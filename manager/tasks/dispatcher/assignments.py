@@ -57,7 +57,7 @@ def _has_newer_login(sent: Task, task: Task) -> bool:
 
 def _network_fields(network: Network) -> tuple[object, ...]:
     """Returns the fields of a network whose change makes it necessary to send the network again."""
-    return (network.subnet, network.gateway, network.vni, network.mtu, network.spec)
+    return (network.subnet, network.gateway, network.vni, network.mtu, network.spec, network.isolation)
 
 
 @dataclass

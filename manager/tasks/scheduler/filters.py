@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.drbd.support import why_no_synchronous_volumes
 from pyswarm.common.nodes.engine_support import EngineNeeds, refusal
+from pyswarm.common.nodes.isolation_support import why_no_isolation
 from pyswarm.common.types import Node, NodeAvailability, NodeState
 from pyswarm.common.types.cluster import Policy
 from pyswarm.common.types.network import network_of
@@ -170,6 +171,22 @@ class EncryptionFilter(Filter):
 
     def explain(self, nodes: int) -> str:
         return f"encrypted networks not available on {count(nodes)}"
+
+
+class IsolationFilter(Filter):
+    """Accepts only the nodes that can keep projects apart, if the task is on an isolated network."""
+
+    name = "isolation"
+
+    @property
+    def applies(self) -> bool:
+        return self.requirements.isolated
+
+    def check(self, load: NodeLoad) -> bool:
+        return not why_no_isolation(load.node.description)
+
+    def explain(self, nodes: int) -> str:
+        return f"isolated networks not available on {count(nodes)}"
 
 
 class ConstraintFilter(Filter):
@@ -427,6 +444,7 @@ class NodeFilters:
             PluginFilter(requirements),
             AgentFilter(requirements),
             EncryptionFilter(requirements),
+            IsolationFilter(requirements),
             ConstraintFilter(requirements),
             PlatformFilter(requirements),
             HostPortFilter(requirements),

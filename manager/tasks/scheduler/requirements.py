@@ -12,6 +12,7 @@ from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import format_for
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL
 from pyswarm.common.docker.secrets_configs import FileKey
+from pyswarm.common.network.isolation import IsolationMode
 from pyswarm.common.nodes.engine_support import EngineNeeds, needs_of
 from pyswarm.common.services.published_ports import restricted_host_ports
 from pyswarm.common.types import NetworkTransport, Task
@@ -65,6 +66,8 @@ class TaskRequirements(msgspec.Struct, frozen=True):
     #: The ID and the subnet of each of its overlay networks that a route of some node overlaps. The other
     #: networks are left out, so that services on different networks can share one cached ranking of nodes.
     subnets: tuple[tuple[str, str], ...] = ()
+    #: Whether it is on an isolated network.
+    isolated: bool = False
 
     def of_no_service(self) -> "TaskRequirements":
         """Returns a copy of these requirements without the service's ID and its maximum of replicas per node, so
@@ -119,13 +122,15 @@ def on_networks(
     found: TaskRequirements, task: Task, networks: Mapping[str, Network], has_route_into: Callable[[str], bool]
 ) -> TaskRequirements:
     """Returns the requirements ``found``, extended by what the task's overlay networks need: subnets that no
-    route of the host overlaps, a pyswarm release that supports encrypted or routed networks, and WireGuard for an
-    encrypted network. ``networks`` are the swarm's networks by ID, and ``has_route_into`` tells whether a route
-    of any node overlaps a subnet.
+    route of the host overlaps, a pyswarm release that supports encrypted or routed networks, WireGuard for an
+    encrypted network, and a filter for an isolated network. ``networks`` are the swarm's networks by ID, and
+    ``has_route_into`` tells whether a route of any node overlaps a subnet.
     """
     joined = [networks[network_id] for network_id in task.network_ids if network_id in networks]
     if subnets := tuple((network.id, network.subnet) for network in joined if has_route_into(network.subnet)):
         found = msgspec.structs.replace(found, subnets=subnets)
+    if any(network.isolation.mode is not IsolationMode.OFF for network in joined):
+        found = msgspec.structs.replace(found, isolated=True)
     used = {network.transport for network in joined} - {NetworkTransport.VXLAN}
     if not used:
         return found

@@ -130,6 +130,8 @@ class Scheduler(StoreLoop):
             self._plan_waiting()
         elif isinstance(event.obj, Network):
             self._snapshot.networks = {network.id: network for network in self.store.view.networks.values()}
+            if isinstance(old, Network) and isinstance(new, Network) and old.isolation != new.isolation:
+                self._plan_waiting()
         elif isinstance(event.obj, Operation | Backup):
             self._plan_waiting()
         elif isinstance(event.obj, Secret | Config):

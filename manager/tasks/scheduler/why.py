@@ -8,6 +8,7 @@ from pyswarm.common.causes import TaskCause
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.drbd.support import why_no_synchronous_volumes
 from pyswarm.common.nodes.engine_support import refusal
+from pyswarm.common.nodes.isolation_support import why_no_isolation
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Rejection, Task, TaskDiagnosis, TaskState
 from pyswarm.common.values.sizes import human_bytes
 from pyswarm.common.volumes.names import on_host
@@ -23,6 +24,7 @@ from pyswarm.manager.tasks.scheduler.filters import (
     FileSystemFilter,
     Filter,
     HostPortFilter,
+    IsolationFilter,
     MaxReplicasFilter,
     NodeFilters,
     OptionsFilter,
@@ -332,6 +334,10 @@ def _options_hint(condition: Filter, nodes: Sequence[NodeLoad], _: SchedulerSnap
     return "; ".join(f"{_list(names)}: {reason}" for reason, names in list(reasons.items())[:MAX_NAMED])
 
 
+def _isolation_hint(_: Filter, nodes: Sequence[NodeLoad], __: SchedulerSnapshot) -> str:
+    return f"{_name(nodes[0].node)}: {why_no_isolation(nodes[0].node.description)}"
+
+
 def _encryption_hint(_: Filter, nodes: Sequence[NodeLoad], __: SchedulerSnapshot) -> str:
     return f"{_name(nodes[0].node)}: {why_no_wireguard(nodes[0].node)}"
 
@@ -404,6 +410,7 @@ _HINTS: dict[type[Filter], Callable[[Filter, Sequence[NodeLoad], SchedulerSnapsh
     AgentFilter: _agent_hint,
     OptionsFilter: _options_hint,
     EncryptionFilter: _encryption_hint,
+    IsolationFilter: _isolation_hint,
     ConstraintFilter: _constraint_hint,
     PlatformFilter: _platform_hint,
     HostPortFilter: _host_port_hint,

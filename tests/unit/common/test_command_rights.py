@@ -52,6 +52,7 @@ CALLS = {
     "service rm": calls.REMOVE_SERVICE,
     "service rollback": calls.UPDATE_SERVICE,
     "service scale": calls.UPDATE_SERVICE,
+    "network update": calls.UPDATE_NETWORK,
     "service update": calls.UPDATE_SERVICE,
     "swarm": calls.UPDATE_CLUSTER,
     "user": calls.UPDATE_USER,

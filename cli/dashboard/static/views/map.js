@@ -1,7 +1,8 @@
 // Shows the network path between each pair of hosts: as a graph for a few hosts or a matrix for more, and as a table.
+// Below that, it lists what isolated networks have refused.
 
 import { Card, Empty, Loaded, Page } from "../components/page.js";
-import { Badge, Command } from "../components/parts.js";
+import { Ago, Badge, Command } from "../components/parts.js";
 import { compare, Table } from "../components/table.js";
 import { useApi } from "../lib/api.js";
 import { capitalized, count, plural } from "../lib/format.js";
@@ -198,6 +199,27 @@ function Paths({ model, chosen }) {
     ${chosen ? html`<${Peers} key=${chosen.id} model=${model} host=${chosen} />` : html`<${Hosts} model=${model} />`}`;
 }
 
+/** Renders the packets between projects that isolated networks have refused, or nothing if there are none. */
+function Refusals() {
+  const { data } = useApi("/pyswarm/networks/refused", { everyMs: 10000 });
+  if (!data?.Refusals.length) return null;
+  const party = (name) => name || html`<span class="muted">another project</span>`;
+  const columns = [
+    { title: "Network", sort: (row) => row.Network, cell: (row) => html`${row.Network} ${row.Mode === "report" && html`<${Badge}>only reported<//>`}` },
+    { title: "Source", sort: (row) => row.Source, cell: (row) => party(row.Source) },
+    { title: "Target", sort: (row) => row.Target, cell: (row) => party(row.Target) },
+    { title: "Port", sort: (row) => row.Port, cell: (row) => (row.Port ? `${row.Port}/${row.Protocol}` : row.Protocol) },
+    { title: "Packets", numeric: true, sort: (row) => row.Count, cell: (row) => count(row.Count) },
+    { title: "Last", sort: (row) => Date.parse(row.Last), cell: (row) => html`<${Ago} time=${row.Last} />` },
+  ];
+  return html`
+    <${Card} flush title="Refused between projects">
+      ${data.Warnings.map((warning) => html`<p class="notice">${capitalized(warning)}.</p>`)}
+      <${Table} label="refusals" rows=${data.Refusals} columns=${columns}
+        rowKey=${(row) => [row.Network, row.Source, row.Target, row.Protocol, row.Port].join()} />
+    <//>`;
+}
+
 export function HostMap({ query }) {
   useStylesheet("views/map.css");
   const result = useApi("/pyswarm/networks/paths", { everyMs: 10000 });
@@ -208,5 +230,6 @@ export function HostMap({ query }) {
         ? html`<${Paths} model=${model} chosen=${model.hosts.find((host) => host.id === query.from)} />`
         : html`<${Card}><${Empty} title="This swarm has one host" command="pyswarm node add USER@HOST">Add another, and this map shows how they reach each other.<//><//>`)}
       <//>
+      <${Refusals} />
     <//>`;
 }

@@ -20,12 +20,15 @@ from pyswarm.common.compatibility.node_formats import PLUGIN_TYPE
 from pyswarm.common.docker.labels import PUBLIC_ADDR_LABEL, STACK_LABEL
 from pyswarm.common.docker.secret_versions import version_id
 from pyswarm.common.types.copies import TrashEntry
+from pyswarm.common.types.refusals import Refusal
 from pyswarm.common.types.volume import VolumeInfo
 from pyswarm.common.values.plain_options import PLAIN_OPTIONS
 from pyswarm.gateway.docker_json import service_views, views
 from pyswarm.gateway.docker_json.certificates import _tls_info
+from pyswarm.gateway.docker_json.fields import convert
 from pyswarm.gateway.docker_json.specs import network_spec, new_root
 from pyswarm.gateway.docker_json.volumes import trash_json, volume_json
+from pyswarm.gateway.routes.extensions import _NetworkUpdateBody
 from pyswarm.gateway.routes.system import _swarm_info
 
 SCALARS = {
@@ -110,6 +113,9 @@ def accepted() -> Iterator[tuple[type, views.Json]]:
     }  # fmt: skip
     assert network_spec(network).name == "x"
     yield objects.NetworkSpec, network
+    update = {"Isolate": "on", "Shared": ["x"], "SharedAdd": ["x"], "SharedRm": ["x"]}
+    assert convert(update, _NetworkUpdateBody, "network update").shared == ("x",)
+    yield objects.NetworkUpdate, update
     swarm = {"CAConfig": {"SigningCACert": "x", "SigningCAKey": "y"}}
     assert new_root(swarm) == (b"x", b"y")
     yield objects.SwarmSpec, swarm
@@ -125,6 +131,7 @@ def shown() -> Iterator[tuple[type, views.Json]]:
     yield objects.Swarm, views.swarm(filled(stored.Cluster), {})
     yield objects.SwarmInfo, swarm_info()
     yield objects.Network, views.network(network, {}, [])
+    yield objects.Refusal, msgspec.to_builtins(filled(Refusal))
     yield objects.VolumeList, {"Volumes": [volume_json(filled(VolumeInfo, display_name="y"))], "Warnings": []}
     yield objects.TrashEntry, trash_json(filled(TrashEntry))
     yield objects.SecretOrConfig, views.secret(secret, history)

@@ -28,7 +28,7 @@ def test_operators_change_only_services_networks_secrets_and_configs() -> None:
     projects |= {"CreateDeployment", "UpdateDeployment", "RollbackProject"}
     domains = {"RenewDomain", "ReleaseDomain"}
     others = backups | volumes | projects | domains | {"StopService", "StartService", "PullService", "CheckImages"}
-    assert free - others == {verb + kind for kind in kinds for verb in verbs} - {"UpdateNetwork"}
+    assert free - others == {verb + kind for kind in kinds for verb in verbs}
 
 
 def test_only_calls_that_store_nothing_of_the_callers_go_unchecked() -> None:

@@ -221,7 +221,7 @@ NETWORKS: list[tuple[NetworkSpec, str]] = [
     (
         network(options={"parent": ""}),
         "the network option parent is not supported by this version of pyswarm: "
-        "encrypted, transport and com.docker.network.driver.mtu are",
+        "encrypted, transport, isolate, shared and com.docker.network.driver.mtu are",
     ),
     (
         network(options={"com.docker.network.driver.mtu": "\u0661\u0664\u0660\u0660"}),
