@@ -14,6 +14,7 @@ sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "deploy"), str(ROOT / "benchmark
 
 from netbench.found import bench_found  # noqa: E402 - the folders above are not packages
 from netbench.ipv6 import bench_ipv6  # noqa: E402
+from netbench.isolation import bench_isolation  # noqa: E402
 from netbench.paths import bench_paths  # noqa: E402
 from netbench.plain import bench_plain  # noqa: E402
 from netbench.programming import bench_programming, bench_published  # noqa: E402
@@ -33,6 +34,7 @@ ON_RIG: dict[str, Callable[[TwoHosts, int], Figures]] = {
     "rates": bench_rates,
     "programming": bench_programming,
     "published": bench_published,
+    "isolation": bench_isolation,
 }
 ON_LABS: dict[str, Callable[[Systems, int], Figures]] = {
     # First: once a host has had routing rules, its kernel takes the slower way to every route.

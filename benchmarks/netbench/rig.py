@@ -21,6 +21,7 @@ class TwoHosts:
     """Two hosts with a container each: ``a`` on ``one`` and ``b`` on ``two``. ``pid`` is a process in ``a``."""
 
     def __init__(self, net: Net, pid: int, a: Space, b: Space) -> None:
+        self.net = net
         self.one, self.two, self.bare = net.hosts
         self.pid = pid
         self.a, self.b = a, b
