@@ -5,10 +5,10 @@
 from typing import Final
 
 from pyswarm.common.runtime.log import get_logger
-from pyswarm.overlay.enginerules import closing
+from pyswarm.overlay.enginerules import closing, plan
 from pyswarm.overlay.errors import OverlayError
-from pyswarm.overlay.firewall.iptables import restore_rules, saved_rules
-from pyswarm.overlay.firewall.iptables_text import SavedTable, tables_in
+from pyswarm.overlay.firewall.iptables import filter_table, restore_rules
+from pyswarm.overlay.firewall.iptables_text import SavedTable
 
 log = get_logger("overlay")
 
@@ -24,7 +24,7 @@ class ClosedBridges:
     """
 
     def __init__(self, program: str) -> None:
-        self._program = program
+        self.program = program
         self._closed: frozenset[str] = frozenset()
         self._opened_at_s: float | None = None
         #: Set by a flush, until the engine's rules are back and the chain is as it should be.
@@ -58,7 +58,7 @@ class ClosedBridges:
     def remove(self) -> None:
         """Removes the chain, and forgets the bridges. Raises OverlayError."""
         if batch := closing.changes(self._read(), frozenset()):
-            restore_rules(batch, self._program)
+            restore_rules(batch, self.program)
         self._closed, self.error = frozenset(), ""
 
     def _keep(self, now_s: float) -> bool:
@@ -73,10 +73,10 @@ class ClosedBridges:
         elif self._opened_at_s is None and not is_flushed:
             self._opened_at_s = now_s
         if batch := closing.changes(table, bridges):
-            restore_rules(batch, self._program)
+            restore_rules(batch, self.program)
         elif not is_flushed:
             self._is_recovering = False
         return bool(batch)
 
     def _read(self) -> SavedTable:
-        return tables_in(saved_rules(self._program)).get("filter", SavedTable({}, {}))
+        return filter_table((closing.CHAIN, *plan.ENGINE_CHAINS), self.program)

@@ -11,6 +11,7 @@
 """
 
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from typing import Generic, TypeVar
 
 import msgspec
@@ -197,7 +198,7 @@ class EngineRules:
                 await self._thread.run(remove_copies)
             if engine is None or not engine.iptables:
                 self._forget(None)
-                await self._close_bridges_without_rules(has_engine=engine is not None)
+                await self._close_bridges(engine)
                 return True
             if engine != self._engine:
                 await self._ask()  # once it answers, its rules are made
@@ -205,7 +206,7 @@ class EngineRules:
                 for bridges in self._bridges:
                     bridges.expect_flush()
             seen, known = await self._read(), self._known
-            if await self._close_bridges(self._bridges):
+            if await self._close_bridges(engine):
                 seen = await self._read()
             due = bool(self._put_back) and self._clock.monotonic() >= self._review_at_s
             if known is not None and not due and not _damage(known, seen):
@@ -226,21 +227,19 @@ class EngineRules:
                 self._set_problem(f"the engine's rules were removed before this daemon had seen them; {_REMEDY}")
             return settled
 
-    async def _close_bridges(self, kinds: Sequence[ClosedBridges]) -> bool:
-        """Keeps the engine's bridges closed, and returns whether that has changed a rule."""
-        now_s = self._clock.monotonic()
-        return any(await self._thread.run(lambda: [bridges.keep(now_s) for bridges in kinds]))
-
-    async def _close_bridges_without_rules(self, *, has_engine: bool) -> None:
-        """Keeps the bridges of a stopped engine closed, as its containers may still run. An engine that has given
-        up iptables gets its bridges back.
+    async def _close_bridges(self, engine: EngineProcess | None) -> bool:
+        """Keeps the engine's bridges closed, and returns whether that has changed a rule. That includes a stopped
+        engine, as its containers may still run. An engine that has given up iptables or ip6tables gets its bridges
+        back there.
         """
-        remembering = [bridges for bridges in self._bridges if bridges.has_any]
-        if has_engine:
-            for bridges in remembering:
-                await self._thread.run(bridges.remove)
-        else:
-            await self._close_bridges(remembering)
+        now_s, has_changed = self._clock.monotonic(), False
+        for bridges in self._bridges:
+            if engine is not None and not (engine.iptables if bridges.program == "iptables" else engine.ip6tables):
+                if bridges.has_any:
+                    await self._thread.run(bridges.remove)
+            elif engine is not None or bridges.has_any:
+                has_changed |= await self._thread.run(partial(bridges.keep, now_s))
+        return has_changed
 
     def _forget(self, engine: EngineProcess | None) -> None:
         """Discards the remembered iptables rules and pending repairs, and records ``engine`` as the dockerd

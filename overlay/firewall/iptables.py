@@ -21,12 +21,12 @@ host uses.
 import re
 import shutil
 import subprocess
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from pyswarm.common.system.programs import run_blocking
 from pyswarm.common.text import one_line
 from pyswarm.overlay.errors import OverlayError
-from pyswarm.overlay.firewall.iptables_text import lines_of
+from pyswarm.overlay.firewall.iptables_text import SavedTable, lines_of, listed_table, tables_in
 from pyswarm.overlay.firewall.rules import MESH_ENTRY_RULE
 from pyswarm.overlay.types.names import DEVICE, ENCRYPTED_DEVICE
 
@@ -138,6 +138,23 @@ def saved_rules(program: str = _PROGRAM) -> str:
     return done.stdout
 
 
+def filter_table(chains: Iterable[str], program: str) -> SavedTable:
+    """Returns the table ``filter``. If iptables cannot read all of that table, the result has only FORWARD and
+    those of ``chains`` that iptables can read. Blocking. Raises OverlayError, also if FORWARD cannot be read.
+    """
+    saved = saved_rules(program)
+    if _incompatible("filter") not in saved:
+        return tables_in(saved).get("filter", SavedTable({}, {}))
+    if not (forward := _listed("-S", ENTRANCE, program=program)):
+        raise OverlayError(f"{program} cannot read the rules that nft has added to the chain {ENTRANCE}")
+    return listed_table([*forward, *(line for chain in chains for line in _listed("-S", chain, program=program))])
+
+
+def _incompatible(table: str) -> str:
+    """Returns what ``iptables-save`` prints in place of a table that it cannot read. It still exits with 0."""
+    return f"# Table `{table}' is incompatible"
+
+
 def is_unreadable(table: str, program: str = _PROGRAM) -> bool:
     """Returns whether a table has rules that nft has made and iptables cannot read. Blocking. Raises
     OverlayError.
@@ -145,7 +162,7 @@ def is_unreadable(table: str, program: str = _PROGRAM) -> bool:
     if shutil.which(f"{program}-save") is None:
         return False
     done = _run(f"{program}-save", "-t", table)
-    return f"# Table `{table}' is incompatible" in done.stdout or "Parsing nftables rule failed" in done.stderr
+    return _incompatible(table) in done.stdout or "Parsing nftables rule failed" in done.stderr
 
 
 def restore_rules(batch: str, program: str = _PROGRAM) -> None:
@@ -173,14 +190,14 @@ def leaving_masqueraded(listing: Sequence[str]) -> frozenset[str]:
     return frozenset(found[1] for line in listing if (found := _MASQUERADE_RULE.fullmatch(line)))
 
 
-def _listed(*arguments: str) -> list[str]:
-    """Runs ``iptables`` with ``arguments`` and returns the lines of its output, which are none for a chain that
+def _listed(*arguments: str, program: str = _PROGRAM) -> list[str]:
+    """Runs ``program`` with ``arguments`` and returns the lines of its output, which are none for a chain that
     does not exist.
 
     Raises OverlayError if the program cannot be run, times out or is killed. Also raises it while another program
     keeps the rules locked, as an unread chain must not be taken for an empty one.
     """
-    done = _run(_PROGRAM, *arguments)
+    done = _run(program, *arguments)
     if done.returncode == _LOCKED or done.returncode < 0:
         raise OverlayError(f"the host's rules cannot be read: {_reason(done)}")
     return lines_of(done.stdout)

@@ -6,6 +6,7 @@ as they are, and may have any character but a space.
 """
 
 import re
+from collections.abc import Iterable
 from typing import NamedTuple
 
 #: A quoted text is always the value of a long option. A quote in any other place is a part of a name.
@@ -45,6 +46,19 @@ def tables_in(saved: str) -> dict[str, SavedTable]:
             chain, _, rule = line.removeprefix("-A ").partition(" ")
             table.rules.setdefault(chain, []).append(rule)
     return tables
+
+
+def listed_table(lines: Iterable[str]) -> SavedTable:
+    """Returns the chains in the lines that ``iptables -S`` has printed for one table."""
+    table = SavedTable({}, {})
+    for line in lines:
+        command, _, rest = line.partition(" ")
+        chain, _, rest = rest.partition(" ")
+        if command == "-A":
+            table.rules.setdefault(chain, []).append(rest)
+        elif command in ("-P", "-N"):
+            table.policies[chain], table.rules[chain] = rest or "-", []
+    return table
 
 
 def words_of(rule: str) -> list[str]:

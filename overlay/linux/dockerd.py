@@ -24,12 +24,13 @@ _STARTED_FIELD = 19  # of /proc/PID/stat, behind the program's name
 
 class EngineProcess(msgspec.Struct, frozen=True):
     """The running dockerd process. ``started`` is its start time, which distinguishes it from a later process with
-    the same ``pid``. ``iptables`` tells whether it makes iptables rules.
+    the same ``pid``. ``iptables`` and ``ip6tables`` tell whether it may make rules with these programs.
     """
 
     pid: int
     started: str
     iptables: bool
+    ip6tables: bool
 
 
 def engine_process(known: EngineProcess | None = None) -> EngineProcess | None:
@@ -51,9 +52,11 @@ def engine_process(known: EngineProcess | None = None) -> EngineProcess | None:
             started = _started(folder)
             arguments = os.fsdecode((folder / "cmdline").read_bytes()).split("\0")[1:]
             environment = (folder / "environ").read_bytes().split(b"\0")
-            allowed = makes_rules(arguments, _configuration(folder, arguments))
+            configuration = _configuration(folder, arguments)
+            allowed = makes_rules(arguments, configuration)
             allowed &= b"DOCKER_FIREWALL_BACKEND=nftables" not in environment
-            return EngineProcess(int(folder.name), started, allowed)
+            for_ipv6 = allowed and not _is_off("ip6tables", arguments, configuration)
+            return EngineProcess(int(folder.name), started, allowed, for_ipv6)
         except OSError:
             continue  # the process has ended
     return None
@@ -79,10 +82,12 @@ def makes_rules(arguments: Sequence[str], configuration: Mapping[str, Any]) -> b
     """Returns whether dockerd makes iptables rules, given its arguments and the content of its ``daemon.json``.
     Pure.
     """
-    options = _options(arguments)
-    backend = options.get("firewall-backend") or configuration.get("firewall-backend", "")
-    refused = options.get("iptables") in _FALSE or configuration.get("iptables") is False
-    return not refused and backend != "nftables"
+    backend = _options(arguments).get("firewall-backend") or configuration.get("firewall-backend", "")
+    return not _is_off("iptables", arguments, configuration) and backend != "nftables"
+
+
+def _is_off(option: str, arguments: Sequence[str], configuration: Mapping[str, Any]) -> bool:
+    return _options(arguments).get(option) in _FALSE or configuration.get(option) is False
 
 
 def _options(arguments: Sequence[str]) -> dict[str, str]:

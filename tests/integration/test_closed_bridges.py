@@ -143,3 +143,25 @@ def test_a_saved_copy_of_the_chain_is_removed_and_not_taken_for_the_admins(host:
     assert closing.CHAIN not in host.run("nft list ruleset")
     host.keep()
     assert "private" not in host.reached()
+
+
+def native_ruleset(chain: str) -> str:
+    """Returns the command that reloads the firewall with a rule in ``chain`` that iptables cannot read."""
+    rules = f"type filter hook {chain.lower()} priority 0; ct state established accept;"
+    return f"nft 'flush ruleset; table ip filter {{ chain {chain} {{ {rules} }}; }}'"
+
+
+def test_a_table_that_iptables_cannot_list_gets_one_jump(host: Host) -> None:
+    host.run(native_ruleset("INPUT"))
+    assert "is incompatible" in host.run("iptables-save")
+    assert [host.keep(), host.keep()] == [True, False]
+    assert host.run("iptables -S FORWARD").count(closing.JUMP) == 1
+    assert "private" not in host.reached()
+
+
+def test_an_unreadable_forward_chain_is_reported_and_left_alone(host: Host) -> None:
+    host.run(native_ruleset("FORWARD"))
+    with entered(f"/run/netns/{host.space.name}"):
+        assert not host.bridges.keep(0.0)
+    assert "FORWARD" in host.bridges.error
+    assert closing.CHAIN not in host.run("nft list ruleset")

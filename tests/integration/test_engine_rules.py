@@ -15,6 +15,7 @@ from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import Finding
 from pyswarm.overlay.enginerules import closing, service
 from pyswarm.overlay.enginerules.service import AskEngine, EngineRules, EngineView
+from pyswarm.overlay.linux.dockerd import EngineProcess
 from pyswarm.overlay.linux.netns import entered
 from pyswarm.overlay.loops.kernelthread import KernelThread
 
@@ -109,6 +110,22 @@ async def test_the_engines_bridges_are_closed_before_its_rules_are_restored_and_
     await reconciler.check()
     assert f"-o br-{network_id[:12]} -j DROP" in dockerd.sh("iptables", "-S", closing.CHAIN)
     assert dockerd.sh("iptables", "-S", "FORWARD").endswith(closing.JUMP)
+
+
+async def test_the_bridges_are_closed_over_ipv6_until_the_engine_gives_up_ip6tables(
+    dockerd: Dockerd, reconciler: RulesRig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    process = EngineProcess(pid=1, started="1", iptables=True, ip6tables=True)
+    monkeypatch.setattr(service, "engine_process", lambda _known: process)
+    of_engine_27 = "ip6tables -P FORWARD DROP; ip6tables -N DOCKER; ip6tables -A FORWARD -o br-six -j DOCKER"
+    dockerd.sh("sh", "-ec", of_engine_27)
+    await reconciler.reconcile()
+    dockerd.sh("nft", "delete", "table", "ip6", "filter")
+    await reconciler.reconcile()
+    assert "-o br-six -j DROP" in dockerd.sh("ip6tables", "-S", closing.CHAIN)
+    process = EngineProcess(pid=2, started="2", iptables=True, ip6tables=False)
+    await reconciler.reconcile()
+    assert closing.CHAIN not in dockerd.sh("ip6tables-save")
 
 
 async def test_a_port_works_if_its_container_started_just_before_the_rules_were_flushed(

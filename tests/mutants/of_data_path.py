@@ -96,6 +96,14 @@ MUTANTS: tuple[Mutant, ...] = (
         "integration/test_closed_bridges.py::test_the_next_daemon_makes_up_for_two_flushes_in_a_row",
     ),
     safeguard(
+        "unreadable-table-taken-for-flushed",
+        "a table that iptables cannot list does not get another jump at each comparison",
+        "filter_table",
+        '_incompatible("filter") not in saved',
+        "True",
+        "integration/test_closed_bridges.py::test_a_table_that_iptables_cannot_list_gets_one_jump",
+    ),
+    safeguard(
         "host-port-open-without-its-table",
         "a restricted port in mode host is closed while its allowlist is missing",
         "HostPortPolicies.around_table",
