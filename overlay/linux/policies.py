@@ -27,6 +27,7 @@ _SELECTOR = struct.Struct("=16s16s8xHBB12x")  # destination, source, family, the
 _WITHOUT_ANY_MARK = struct.pack("=II", 0, MARK_MASK)
 #: Destination, its port and that port's mask in network order, family, the destination's prefix length, protocol.
 _PORT_SELECTOR = struct.Struct("=16s16x2s2s4xHBxB11x")
+_PORT_COUNT = 0x10000
 _PROTOCOLS = {"tcp": socket.IPPROTO_TCP, "udp": socket.IPPROTO_UDP, "sctp": socket.IPPROTO_SCTP}
 _INFO = struct.Struct("=56s32s64xI4xBB6x")  # selector, limits, priority, direction, action
 _ID = struct.Struct("=56s4xB3x")  # selector, direction
@@ -92,10 +93,12 @@ def port_policies() -> frozenset[PortPolicy] | None:
     for data in listed:
         selector, _, priority, direction, action = _INFO.unpack_from(data)
         mark = rtnetlink.parse_attrs(data, _INFO.size, len(data)).get(_XFRMA_MARK)
-        dst, port, _, family, bits, protocol = _PORT_SELECTOR.unpack(selector)
+        dst, port, port_mask, family, bits, protocol = _PORT_SELECTOR.unpack(selector)
         if (priority, action, mark) == (_PRIORITY, _BLOCK, _WITHOUT_ANY_MARK) and protocol in protocols:
             subnet = f"{ipaddress.ip_address(dst[: 4 if family == socket.AF_INET else 16])}/{bits}"
-            found.add(PortPolicy(protocols[protocol], int.from_bytes(port), subnet, direction == _FORWARD))
+            first = int.from_bytes(port)
+            ports = range(first, first + _PORT_COUNT - int.from_bytes(port_mask))
+            found.add(PortPolicy(protocols[protocol], ports, subnet, direction == _FORWARD))
     return frozenset(found)
 
 
@@ -112,12 +115,13 @@ def change_port_policies(*, put: Collection[PortPolicy] = (), delete: Collection
     for at, code in refused:
         policy, is_put = changes[at]
         if is_put or code not in rtnetlink.GONE:
-            raise OverlayError(f"cannot change the XFRM policy for port {policy.port}: {os.strerror(code)}")
+            raise OverlayError(f"cannot change the XFRM policy for port {policy.ports[0]}: {os.strerror(code)}")
 
 
 def _port_message(policy: PortPolicy, *, put: bool) -> bytes:
     dst = ipaddress.ip_network(policy.dst)
     family = socket.AF_INET if dst.version == 4 else socket.AF_INET6
-    port, protocol = policy.port.to_bytes(2), _PROTOCOLS[policy.protocol]
-    selector = _PORT_SELECTOR.pack(dst.network_address.packed, port, b"\xff\xff", family, dst.prefixlen, protocol)
+    port, mask = policy.ports[0].to_bytes(2), (_PORT_COUNT - len(policy.ports)).to_bytes(2)
+    protocol = _PROTOCOLS[policy.protocol]
+    selector = _PORT_SELECTOR.pack(dst.network_address.packed, port, mask, family, dst.prefixlen, protocol)
     return _request(selector, _FORWARD if policy.is_forwarded else _INPUT, _WITHOUT_ANY_MARK, put=put)

@@ -100,14 +100,31 @@ def host_port_policies(ports: Iterable[RestrictedPort], host_addrs: Collection[s
     ``host_addrs`` are the host's IPv4 addresses. The policies for packets that the engine forwards name these
     addresses, as the host may forward connections to the same port of other machines.
     """
-    policies = set()
+    numbers: dict[tuple[str, str], set[int]] = {}
     for port in restricted_host_ports(ports):
-        addr = ip_address(port.host_ip or "::")
-        local = ["0.0.0.0/0", "::/0"] if addr.is_unspecified else [str(addr)]
-        forwarded = host_addrs if addr.is_unspecified else local
-        for subnets, is_forwarded in ((local, False), (forwarded, True)):
-            policies |= {PortPolicy(port.protocol, port.port, str(ip_network(s)), is_forwarded) for s in subnets}
+        numbers.setdefault((port.protocol, port.host_ip or "::"), set()).add(port.port)
+    policies = set()
+    for (protocol, host_ip), of_addr in numbers.items():
+        is_on_all = ip_address(host_ip).is_unspecified
+        local = ["0.0.0.0/0", "::/0"] if is_on_all else [host_ip]
+        forwarded = host_addrs if is_on_all else local
+        for block in _blocks(of_addr):
+            for subnets, is_forwarded in ((local, False), (forwarded, True)):
+                policies |= {PortPolicy(protocol, block, str(ip_network(s)), is_forwarded) for s in subnets}
     return frozenset(policies)
+
+
+def _blocks(numbers: Iterable[int]) -> list[range]:
+    """Returns the fewest ranges with exactly these port numbers that a port and a mask can express. The kernel
+    compares each packet to the host with every policy, so a long range must not take a policy for each port.
+    """
+    blocks: list[range] = []
+    for number in sorted(numbers):
+        block = range(number, number + 1)
+        while blocks and block.start & len(block) and blocks[-1] == range(block.start - len(block), block.start):
+            block = range(blocks.pop().start, block.stop)
+        blocks.append(block)
+    return blocks
 
 
 def allow_table(ports: Collection[RestrictedPort]) -> NftTable | None:

@@ -116,13 +116,14 @@ class BlockPolicy(msgspec.Struct, frozen=True, order=True):
 
 
 class PortPolicy(msgspec.Struct, frozen=True):
-    """An XFRM policy that blocks the packets to a port in the subnet ``dst``, unless they have a mark of pyswarm.
-    It applies either to forwarded packets or to those for the host's own sockets. The kernel compares the address
-    and the port that a packet had before they were translated.
+    """An XFRM policy that blocks the packets to ``ports`` in the subnet ``dst``, unless they have a mark of
+    pyswarm. It applies either to forwarded packets or to those for the host's own sockets. The kernel compares the
+    address and the port that a packet had before they were translated.
     """
 
     protocol: str
-    port: int
+    #: A policy has a port and a mask. So the range's length is a power of two, which divides its first port.
+    ports: range
     dst: str
     is_forwarded: bool
 

@@ -240,6 +240,7 @@ def test_a_port_in_mode_host_is_closed_while_its_allowlist_is_missing(world: Wor
         host.sh("iptables", "-A", *accept)
         try:
             restrict_host_ports(world, 9000, 9001)
+            assert "dport 9001" not in host.ip("xfrm", "policy"), "the two ports share their policies"
             assert all(reached(ALLOWED))
             with without_repairs(world):
                 host.sh("nft", "delete", "table", "inet", ALLOW_TABLE)

@@ -27,3 +27,12 @@ def test_a_port_on_one_address_leaves_the_others_alone() -> None:
 def test_ports_of_the_mesh_and_lifted_allowlists_get_no_policy() -> None:
     assert not destinations(RestrictedPort("tcp", 443, ALLOW))
     assert not destinations(RestrictedPort("tcp", 443, (), "task"))
+
+
+def test_a_range_takes_few_policies_which_cover_no_other_port() -> None:
+    numbers = [9998, *range(10_001, 11_000), 65_535]
+    ports = [RestrictedPort("udp", number, ALLOW, "task", "192.0.2.1") for number in numbers]
+    blocks = [policy.ports for policy in host_port_policies(ports, HOST_ADDRS) if policy.is_forwarded]
+    assert sorted(number for block in blocks for number in block) == numbers
+    assert all(len(block).bit_count() == 1 and block.start % len(block) == 0 for block in blocks)
+    assert len(blocks) < 20
