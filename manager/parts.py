@@ -38,7 +38,7 @@ from pyswarm.manager.tasks.dispatcher.withdrawals import Withdrawals
 from pyswarm.manager.tasks.image_checks.loop import ImageCheckLoop
 from pyswarm.manager.tasks.images import ImageLoop, ImageSupply, LayerCache
 from pyswarm.manager.tasks.orchestrator import Orchestrator, TaskReaper, VersionFollower
-from pyswarm.manager.tasks.scheduler import Scheduler
+from pyswarm.manager.tasks.scheduler.scheduler import Scheduler
 from pyswarm.manager.volume_data.backups.keeping.catalog import BackupCatalog
 from pyswarm.manager.volume_data.backups.scheduling.copy_loop import CopyLoop
 from pyswarm.manager.volume_data.backups.scheduling.loop import BackupLoop

@@ -35,7 +35,7 @@ from pyswarm.manager.consensus.raft import Member, RaftConfig, RaftNode
 from pyswarm.manager.consensus.state import Store, StoreLoop, Transaction
 from pyswarm.manager.resources.allocator import Allocator
 from pyswarm.manager.tasks.orchestrator import Orchestrator, TaskReaper
-from pyswarm.manager.tasks.scheduler import Scheduler
+from pyswarm.manager.tasks.scheduler.scheduler import Scheduler
 from schedbench.cluster import Stopwatch, fill, make_nodes, spec_of
 
 PER_TRANSACTION = 200

@@ -10,7 +10,7 @@ from storebench.member import be_like_a_manager
 
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import Task
-from pyswarm.manager.tasks.scheduler import Scheduler
+from pyswarm.manager.tasks.scheduler.scheduler import Scheduler
 from schedbench.cluster import Memory, Stopwatch, fill, make_nodes, make_tasks
 
 

@@ -15,7 +15,7 @@ from pyswarm.manager.control.handler_table import COMMIT_RESERVE_S, HandlerConte
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.control.services import REMOVED_TIMEOUT_S
-from pyswarm.manager.control.validate import specs
+from pyswarm.manager.control.validate.networks import check_network
 from pyswarm.manager.control.validate.thread import run_check
 from pyswarm.manager.resources.allocator.ingress import ingress_network
 from pyswarm.manager.resources.allocator.isolation import with_isolation
@@ -61,7 +61,7 @@ class NetworkControl:
     async def create(self, request: pb.CreateRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Validates and stores a new network, with its subnet and its VXLAN ID allocated, and returns it."""
         spec = decoded(request.spec, NetworkSpec)
-        await run_check(specs.check_network, spec)
+        await run_check(check_network, spec)
         network_id = new_id()
 
         built = await self._store.update(lambda tx: add_network(tx, spec, network_id), reason="network create")

@@ -34,6 +34,7 @@ from pyswarm.manager.control.services import (
 from pyswarm.manager.control.stack_trial import TrialDeployment
 from pyswarm.manager.control.stack_uploads import StackUploads
 from pyswarm.manager.control.validate import specs
+from pyswarm.manager.control.validate.networks import check_network
 from pyswarm.manager.control.validate.thread import first_failure
 from pyswarm.manager.control.volumes.existing import first_beside_compose
 from pyswarm.manager.control.volumes.mounted import MountedVolumes
@@ -231,7 +232,7 @@ def _spec_checks(
     """Returns a function for each network and then for each service, which validates its spec without looking at
     the cluster.
     """
-    checks: list[Callable[[], None]] = [partial(specs.check_network, spec) for spec in networks]
+    checks: list[Callable[[], None]] = [partial(check_network, spec) for spec in networks]
     for spec in services:
         present = view.services.by_name(spec.name)
         checks.append(partial(specs.check_service, spec, present.spec if present is not None else None))

@@ -31,6 +31,7 @@ from pyswarm.daemon.configfile import read_config
 from pyswarm.gateway.docker_json import fields, filters, specs
 from pyswarm.gateway.docker_json import service_views as views
 from pyswarm.manager.control.validate import specs as validate
+from pyswarm.manager.control.validate.networks import check_network
 from pyswarm.manager.control.validate.secrets_configs import check_file_spec
 from pyswarm.manager.tasks.scheduler import constraints
 
@@ -48,7 +49,7 @@ def create_others(body: bytes) -> None:
     raw = fields.decode_json(body)
     refused = 0
     steps: tuple[Callable[[], object], ...] = (
-        lambda: validate.check_network(specs.network_spec(raw)),
+        lambda: check_network(specs.network_spec(raw)),
         lambda: check_file_spec(specs.secret_spec(raw)),
         lambda: check_file_spec(specs.config_spec(raw)),
         lambda: validate.check_node(specs.node_spec(raw)),

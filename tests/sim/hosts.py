@@ -27,7 +27,7 @@ from pyswarm.manager.resources.allocator import Allocator
 from pyswarm.manager.tasks.dispatcher.dispatcher import Dispatcher
 from pyswarm.manager.tasks.dispatcher.withdrawals import Withdrawals
 from pyswarm.manager.tasks.orchestrator import Orchestrator
-from pyswarm.manager.tasks.scheduler import Scheduler
+from pyswarm.manager.tasks.scheduler.scheduler import Scheduler
 from pyswarm.proto.v1 import dispatcher_pb2 as pb
 from sim.cluster import WallClock
 from sim.loop import Process, SimLoop

@@ -21,7 +21,7 @@ from pyswarm.common.types import NodeState, NodeStatus, Service
 from pyswarm.manager.consensus.state import StoreLoop
 from pyswarm.manager.resources.allocator import Allocator
 from pyswarm.manager.tasks.orchestrator import Orchestrator, TaskReaper
-from pyswarm.manager.tasks.scheduler import Scheduler
+from pyswarm.manager.tasks.scheduler.scheduler import Scheduler
 from support.fake_agents import FakeAgents
 from support.user_api import UserApi, serving_users
 

@@ -28,7 +28,7 @@ from pyswarm.manager.resources.allocator import Allocator
 from pyswarm.manager.resources.allocator.attachments import AttachmentRequest, attachment
 from pyswarm.manager.resources.allocator.subnets import allocate_network
 from pyswarm.manager.tasks.orchestrator import Orchestrator, TaskReaper, VersionFollower
-from pyswarm.manager.tasks.scheduler import Scheduler
+from pyswarm.manager.tasks.scheduler.scheduler import Scheduler
 from support.auditor import Auditor
 from support.fake_agents import FakeAgents
 from support.store import local_store

@@ -8,7 +8,8 @@ from pyswarm.cli.composefile.project.load import load_project
 from pyswarm.cli.composefile.project.model import Project, ProjectOptions
 from pyswarm.common.types import ServiceSpec
 from pyswarm.gateway.docker_json.specs import network_spec, service_spec
-from pyswarm.manager.control.validate.specs import check_network, check_service
+from pyswarm.manager.control.validate.networks import check_network
+from pyswarm.manager.control.validate.specs import check_service
 
 
 def project_of(text: str, *services: str, **environment: str) -> Project:

@@ -6,43 +6,24 @@ An automatic rollback skips these checks, and needs only what ``allocator.domain
 from collections.abc import Iterable, Iterator
 
 from pyswarm.common.command_lines import option, quoted_command
-from pyswarm.common.docker.labels import DOMAIN_LABEL, PROTECTION_LABELS
+from pyswarm.common.docker.labels import DOMAIN_LABEL
 from pyswarm.common.domains.labels import (
     PROXY_LABEL,
     PROXY_PORTS,
-    labels_of,
     may_run_proxy,
     names_of,
     protection_of,
-    read_spec,
 )
-from pyswarm.common.domains.options import empty_protection
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.security.htpasswd import read_htpasswd
 from pyswarm.common.security.own_certificate import read_own_certificate
-from pyswarm.common.services.known_labels import refuse_misspelt_protection
 from pyswarm.common.text import abridged
-from pyswarm.common.types import Endpoint, Node, Service, ServiceSpec
+from pyswarm.common.types import Endpoint, Node, Service
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.consensus.state.domains import port_conflicts, proxy_ports, sharing_names
 from pyswarm.manager.resources.allocator.domains import port_refusal
 from pyswarm.manager.resources.domains.protection import unreachable_proxies, wildcard_warnings
 from pyswarm.manager.tasks.scheduler import constraints
-
-
-def check_domains(spec: ServiceSpec) -> None:
-    """Raises InvalidArgument if a spec's labels for domains are invalid, or if a job has a domain. This does not
-    look at the cluster.
-    """
-    if read_spec(spec).domains and spec.mode.is_job:
-        raise InvalidArgument("a job cannot have a domain, as its tasks end: use a replicated or global service")
-    labels = labels_of(spec)
-    refuse_misspelt_protection(labels)
-    for label in PROTECTION_LABELS:
-        # An empty label of the service is allowed if it overrides the same label of its containers.
-        overridden = spec.task_template.container_spec.labels.get(label, "")
-        if label in labels and not (labels[label] + overridden).strip():
-            raise InvalidArgument(empty_protection(label))
 
 
 def require_proxy_ports(view: View, service: Service, visible: View) -> None:

@@ -10,8 +10,6 @@ import msgspec
 
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker import templates
-from pyswarm.common.docker.encrypted_option import ENCRYPTED_OPTION
-from pyswarm.common.docker.isolation_options import ISOLATION_OPTIONS, asked_mode, asked_shared
 from pyswarm.common.docker.labels import (
     DNS_LABEL,
     DRILL_SKIP_LABEL,
@@ -19,13 +17,13 @@ from pyswarm.common.docker.labels import (
     PUBLIC_ADDR_LABEL,
     REACH_STARTING_LABEL,
 )
-from pyswarm.common.docker.object_names import check_alias, check_network_name, max_service_name_chars
+from pyswarm.common.docker.object_names import check_alias, max_service_name_chars
 from pyswarm.common.domains.labels import PROXY_LABEL, labels_of
 from pyswarm.common.errors import InvalidArgument, PermissionDenied
 from pyswarm.common.nodes.public_addrs import check_public_addr_label
 from pyswarm.common.security.https_settings import check_https
 from pyswarm.common.services.drill_labels import drill_interval_s
-from pyswarm.common.text import excerpt, is_number
+from pyswarm.common.text import excerpt
 from pyswarm.common.types import (
     PERMISSIONS,
     PREFER_LOCAL_LABEL,
@@ -33,7 +31,6 @@ from pyswarm.common.types import (
     ClusterSpec,
     ContainerSpec,
     EndpointSpec,
-    NetworkSpec,
     NodeSpec,
     Policy,
     ServiceSpec,
@@ -42,7 +39,7 @@ from pyswarm.common.types.base import docker_name
 from pyswarm.common.volumes.settings import parse_interval, parse_trash_duration
 from pyswarm.manager.access import policy
 from pyswarm.manager.control.validate.container import check_container
-from pyswarm.manager.control.validate.domains import check_domains
+from pyswarm.manager.control.validate.domain_labels import check_domains
 from pyswarm.manager.control.validate.host import check_host_options, check_networks
 from pyswarm.manager.control.validate.labels import check_labels, check_switch_label
 from pyswarm.manager.control.validate.mode import (
@@ -62,15 +59,11 @@ from pyswarm.manager.control.validate.ports import check_ports
 from pyswarm.manager.control.validate.ports_allow import check_ports_allow
 from pyswarm.manager.control.validate.refusals import unsupported
 from pyswarm.manager.control.validate.size import check_amounts
-from pyswarm.manager.resources.allocator.subnets import MAX_MTU, MIN_MTU, MTU_OPTION, MTU_OPTIONS
-from pyswarm.manager.resources.allocator.transports import TRANSPORT_OPTION, choose_transport
 from pyswarm.manager.tasks.scheduler import constraints
 
 # Matches the same as Docker's ^[a-zA-Z0-9](?:[-_]*[A-Za-z0-9]+)*$, but not in exponential time for a long wrong
 # name.
 _SERVICE_NAME = re.compile(r"[a-zA-Z0-9](?:[-_a-zA-Z0-9]*[a-zA-Z0-9])?")
-# ``docker_gwbridge`` is the engines' own bridge, through which containers of tasks reach other networks.
-_PREDEFINED_NETWORKS = ("bridge", "host", "none", "default", "ingress", "docker_gwbridge")
 
 
 def check_service(spec: ServiceSpec, present: ServiceSpec | None = None) -> None:
@@ -159,35 +152,6 @@ def _check_endpoint(spec: EndpointSpec) -> None:
     check_ports(spec.ports, spec.mode)
     if spec.mode not in ("", "vip", "dnsrr"):
         raise InvalidArgument(f"unrecognized endpoint mode {excerpt(spec.mode)}")
-
-
-def check_network(spec: NetworkSpec) -> None:
-    """Checks a network's spec except for its subnet, which the allocator checks."""
-    if not spec.name:
-        raise InvalidArgument("meta: name must be provided")
-    if spec.name in _PREDEFINED_NETWORKS and not (spec.ingress and spec.name == "ingress"):
-        raise PermissionDenied(f"operation is not permitted on predefined {spec.name} network")
-    check_network_name(spec.name)
-    if spec.ingress and (spec.attachable or spec.internal):
-        raise InvalidArgument("the ingress network is neither attachable nor internal")
-    check_labels(spec.labels)
-    if spec.driver != "overlay":
-        raise unsupported(f'the network driver "{spec.driver}" is')
-    choose_transport(spec)
-    asked_mode(spec.options)
-    asked_shared(spec.options)
-    for key, value in spec.options.items():
-        if key in (ENCRYPTED_OPTION, TRANSPORT_OPTION, *ISOLATION_OPTIONS):
-            continue
-        if key not in MTU_OPTIONS:
-            raise unsupported(
-                f"the network option {excerpt(key)} is",
-                f": encrypted, transport, isolate, shared and {MTU_OPTION} are",
-            )
-        if not is_number(value) or len(value) > 5 or not MIN_MTU <= int(value) <= MAX_MTU:
-            raise InvalidArgument(
-                f"invalid {key} {excerpt(value)}: it must be a number from {MIN_MTU} to {MAX_MTU}"
-            )
 
 
 def check_node(spec: NodeSpec) -> None:

@@ -58,7 +58,7 @@ from pyswarm.manager.resources.volume_records.presence import PresenceWatcher
 from pyswarm.manager.resources.volume_records.rejoin import RejoinWatcher
 from pyswarm.manager.tasks.deployments.loop import DeploymentLoop
 from pyswarm.manager.tasks.orchestrator import Orchestrator, TaskReaper, VersionFollower
-from pyswarm.manager.tasks.scheduler import Scheduler
+from pyswarm.manager.tasks.scheduler.scheduler import Scheduler
 from pyswarm.manager.volume_data.backups.keeping.catalog import BackupCatalog
 from pyswarm.manager.volume_data.backups.scheduling.copy_loop import CopyLoop
 from pyswarm.manager.volume_data.backups.scheduling.loop import BackupLoop

@@ -27,6 +27,7 @@ from pyswarm.common.types import (
     UpdateConfig,
 )
 from pyswarm.manager.control.validate import specs
+from pyswarm.manager.control.validate.networks import check_network
 
 MIB = 1024 * 1024
 GOOD = ServiceSpec(name="web", task_template=TaskSpec(container_spec=ContainerSpec(image="busybox:latest")))
@@ -207,7 +208,7 @@ def test_valid_networks_are_accepted() -> None:
         network(options={"com.docker.network.driver.mtu": "1400"}),
         network(options={"mtu": "1400"}),
     ):
-        specs.check_network(spec)
+        check_network(spec)
 
 
 NETWORKS: list[tuple[NetworkSpec, str]] = [
@@ -237,7 +238,7 @@ NETWORKS: list[tuple[NetworkSpec, str]] = [
 @pytest.mark.parametrize(("spec", "text"), NETWORKS)
 def test_invalid_networks_are_refused(spec: NetworkSpec, text: str) -> None:
     with pytest.raises(PyswarmError) as caught:
-        specs.check_network(spec)
+        check_network(spec)
     assert str(caught.value) == text
     assert caught.value.http_status in (400, 403)
 
@@ -332,9 +333,9 @@ def test_bad_ports_are_refused_in_one_line(spec: ServiceSpec, text: str) -> None
 
 
 def test_only_an_ingress_network_can_be_called_ingress() -> None:
-    specs.check_network(NetworkSpec(name="ingress", ingress=True))
-    specs.check_network(NetworkSpec(name="mine", ingress=True))
+    check_network(NetworkSpec(name="ingress", ingress=True))
+    check_network(NetworkSpec(name="mine", ingress=True))
     with pytest.raises(PyswarmError, match="predefined ingress network"):
-        specs.check_network(NetworkSpec(name="ingress"))
+        check_network(NetworkSpec(name="ingress"))
     with pytest.raises(InvalidArgument, match="neither attachable nor internal"):
-        specs.check_network(NetworkSpec(name="mine", ingress=True, attachable=True))
+        check_network(NetworkSpec(name="mine", ingress=True, attachable=True))

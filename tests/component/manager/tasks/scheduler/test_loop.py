@@ -30,7 +30,7 @@ from pyswarm.common.types.node import DiscreteGenericResource, GenericResource
 from pyswarm.common.types.task import TaskEvent
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.consensus.state.taskhistory import MAX_EVENTS
-from pyswarm.manager.tasks.scheduler import Scheduler
+from pyswarm.manager.tasks.scheduler.scheduler import Scheduler
 
 
 @pytest.fixture

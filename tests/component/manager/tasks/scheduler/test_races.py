@@ -28,8 +28,7 @@ from pyswarm.common.types import (
 from pyswarm.common.types.service import ResourceRequirements
 from pyswarm.manager.consensus.state import MAX_CHANGES, StoreLoop, Transaction
 from pyswarm.manager.tasks.orchestrator import Orchestrator
-from pyswarm.manager.tasks.scheduler import Scheduler
-from pyswarm.manager.tasks.scheduler.scheduler import MAX_DEBOUNCE_S
+from pyswarm.manager.tasks.scheduler.scheduler import MAX_DEBOUNCE_S, Scheduler
 
 PENDING = TaskStatus(state=TaskState.PENDING)
 
