@@ -27,3 +27,8 @@ def new_id() -> str:
 def id_of(data: bytes) -> str:
     """Returns an ID that is derived from a hash of ``data``, so that the same data always gives the same ID."""
     return base36(int.from_bytes(hashlib.sha256(data).digest()[:16], "big"), ID_LENGTH)
+
+
+def is_id(text: str) -> bool:
+    """Returns whether the text has the form of an ID."""
+    return len(text) == ID_LENGTH and set(text) <= set(_ALPHABET)

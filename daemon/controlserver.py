@@ -14,6 +14,7 @@ from pyswarm.common.errors import Unavailable
 from pyswarm.common.nodes.control import AttachOptions, HostRemovals, InitOptions, JoinOptions, NodeMembership
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.types import ClusterSpec, ImageFilter, VolumePrune
+from pyswarm.common.types.move_in import FormerSwarm
 from pyswarm.proto.errors import errors_to_caller
 from pyswarm.proto.v1 import node_pb2, node_pb2_grpc
 
@@ -58,6 +59,7 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
 
         async def call() -> node_pb2.InitReply:
             spec = msgspec.msgpack.decode(request.spec, type=ClusterSpec) if request.spec else ClusterSpec()
+            former = request.former_swarm
             options = InitOptions(
                 advertise_addr=request.advertise_addr,
                 listen_addr=request.listen_addr,
@@ -70,6 +72,7 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
                 spec=spec,
                 given_settings=tuple(request.given_settings),
                 etcd_endpoints=tuple(request.etcd_endpoints),
+                former_swarm=msgspec.msgpack.decode(former, type=FormerSwarm) if former else None,
             )
             return node_pb2.InitReply(node_id=await self._node.init(options))
 
@@ -105,6 +108,7 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
                     listen_addr=request.listen_addr,
                     data_path_addr=request.data_path_addr,
                     availability=request.availability,
+                    moves_in=request.moves_in,
                 )
             )
             return node_pb2.JoinReply(node_id=info.node_id, role=info.role)

@@ -80,6 +80,7 @@ class NodeClient:
             spec=msgspec.msgpack.encode(options.spec),
             given_settings=options.given_settings,
             etcd_endpoints=options.etcd_endpoints,
+            former_swarm=msgspec.msgpack.encode(options.former_swarm) if options.former_swarm else b"",
         )
         try:
             reply = await self._stub.Init(request, timeout=CHANGE_TIMEOUT_S)
@@ -116,6 +117,7 @@ class NodeClient:
             listen_addr=options.listen_addr,
             data_path_addr=options.data_path_addr,
             availability=options.availability,
+            moves_in=options.moves_in,
         )
         try:
             await self._stub.Join(request, timeout=CHANGE_TIMEOUT_S)

@@ -17,6 +17,7 @@ from pyswarm.agent.engine.hostconfig import (
     resource_env,
 )
 from pyswarm.agent.engine.mounts import file_mount, tmpfs_text, user_mount
+from pyswarm.common.docker.image_volumes import effective_mounts
 from pyswarm.common.docker.labels import (
     EXPOSE_LABEL,
     OURS_LABEL,
@@ -130,7 +131,10 @@ def _host_config(
     if spec.init is not None:
         host["Init"] = spec.init
     for key, value in (
-        ("Mounts", [*map(file_mount, mounts), *(user_mount(m) for m in spec.mounts if not tmpfs_text(m))]),
+        (
+            "Mounts",
+            [*map(file_mount, mounts), *(user_mount(m) for m in effective_mounts(spec) if not tmpfs_text(m))],
+        ),
         ("Tmpfs", {mount.target: text for mount in spec.mounts if (text := tmpfs_text(mount))}),
         ("GroupAdd", list(spec.groups)),
         ("ExtraHosts", extra_hosts(spec.hosts)),

@@ -64,11 +64,11 @@ from pyswarm.agent.engine.pulls import PULL_TIMEOUTS, PullTimeouts
 from pyswarm.agent.engine.support import lacking_options
 from pyswarm.agent.engine.versions import check_engine
 from pyswarm.agent.engine.volumes import EngineVolumes
-from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.image import with_tag
 from pyswarm.common.docker.labels import OURS_LABEL, VOLUME_LABEL
 from pyswarm.common.docker.ownership import task_of_container
 from pyswarm.common.docker.registry_refusals import RegistryRefusal, refusal_in
+from pyswarm.common.docker.swarm_mode import MOVE_IN_ADVICE
 from pyswarm.common.nodes.engine_support import unsupported_message, with_lacking
 from pyswarm.common.system.data_dirs import engine_dirs
 from pyswarm.common.types import NodeDescription, RegistryAuth, Task, VolumeInfo
@@ -149,9 +149,7 @@ class DockerEngine:
         state = (info.get("Swarm") or {}).get("LocalNodeState", "inactive")
         if state not in ("", "inactive"):
             raise NativeSwarmActive(
-                f"the engine on this host is part of Docker's own swarm (state {state}); leave it first with "
-                f"{quoted_command('docker', option('--host', self._client.url), 'swarm', 'leave')}, then try "
-                "again"
+                f"the engine on this host is part of Docker's own swarm (state {state}); {MOVE_IN_ADVICE}"
             )
 
     async def info(self) -> Mapping[str, Any]:

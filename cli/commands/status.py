@@ -182,6 +182,14 @@ def _notice_lines(found: Any, rights: Rights) -> list[str]:
         lines += _wrapped("NOTICE", notice["Title"])
         lines += _wrapped("  Since:", ago(notice["Since"], parse_time(found["Time"])))
         lines += _command_lines(notice["Command"], rights)
+    if day := found.get("UndoUntil"):
+        undo = in_quotes(command_line("pyswarm swarm move-in undo"))
+        lines += _wrapped(
+            "NOTICE",
+            f"Until {day}, {undo} returns to Docker Swarm. Once you know that you stay, delete the hosts' copies "
+            "of its state, which have its secrets",
+        )
+        lines += _command_lines(command_line("pyswarm swarm move-in finish"), rights)
     if found.get("CanRebalance") and not found["Problems"]:
         rebalance = command_line("pyswarm swarm rebalance")
         who = "" if rights.may_run(rebalance) else "an admin has to "

@@ -130,6 +130,17 @@ def mounted_paths(container: ContainerSpec) -> set[str]:
     return set(map(clean_path, paths))
 
 
+def anonymous_paths(container: ContainerSpec) -> set[str]:
+    """Returns the paths at which a container's spec asks for an anonymous volume."""
+    return {clean_path(unescaped(m.target)) for m in container.mounts if m.type == "volume" and not m.source}
+
+
+def effective_mounts(container: ContainerSpec) -> list[Mount]:
+    """Returns a container's mounts without the anonymous volumes whose place an added volume takes."""
+    added = {mount.target for mount in container.mounts if _is_added(mount)}
+    return [mount for mount in container.mounts if mount.source or clean_path(mount.target) not in added]
+
+
 def new_name(task: Task, path: str) -> str:
     """Returns the name for a task's new volume at a ``VOLUME`` of its image, such as
     ``shop_db-var-lib-mysql.1.3f9a1c07``.

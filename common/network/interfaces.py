@@ -5,7 +5,8 @@ would choose a random order at each start.
 """
 
 import itertools
-from collections.abc import Mapping
+import re
+from collections.abc import Iterable, Mapping
 
 #: The driver option of an attachment that names its interface.
 INTERFACE_OPTION = "com.docker.network.endpoint.ifname"
@@ -38,3 +39,8 @@ def standalone_egress_interface(options: Mapping[str, Mapping[str, str]]) -> str
     """
     name = interface_names(options, egress=True)[EGRESS_KEY]
     return "" if name == "eth0" else name
+
+
+def mentions_eth0(texts: Iterable[str]) -> bool:
+    """Returns whether one of the texts, such as a container's arguments, has the word ``eth0``."""
+    return any(re.search(r"(?<![A-Za-z0-9])eth0(?![A-Za-z0-9])", text) for text in texts)

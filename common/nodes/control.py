@@ -8,6 +8,7 @@ import msgspec
 
 from pyswarm.common.types import ClusterSpec, NetworkMap, VolumeInfo, VolumePrune
 from pyswarm.common.types.image import ImageFilter, ImagesPruned, RemovalCheck
+from pyswarm.common.types.move_in import FormerSwarm
 
 
 class NodeInfo(msgspec.Struct, frozen=True, kw_only=True):
@@ -56,6 +57,8 @@ class InitOptions(msgspec.Struct, frozen=True, kw_only=True):
     etcd_endpoints: tuple[str, ...] = ()
     #: For a restore: the workers are lost too, so new hosts may have their addresses.
     hosts_lost: bool = False
+    #: The Docker Swarm that the new swarm is to take over. The host may still be in it.
+    former_swarm: FormerSwarm | None = None
 
 
 class JoinOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -67,6 +70,8 @@ class JoinOptions(msgspec.Struct, frozen=True, kw_only=True):
     listen_addr: str = "0.0.0.0:2377"
     data_path_addr: str = ""
     availability: str = "active"
+    #: Whether the host may still be in the Docker Swarm that this swarm is to take over.
+    moves_in: bool = False
 
     def __repr__(self) -> str:
         return f"JoinOptions(remote_addrs={self.remote_addrs!r})"

@@ -57,3 +57,13 @@ def same_token(given: str, expected: str) -> bool:
     constant time, so that it does not reveal how much was right.
     """
     return bool(expected) and hmac.compare_digest(given.encode(), expected.encode())
+
+
+def with_secret(token: str, secret: str) -> str:
+    """Returns a token for the same cluster as ``token``, with another secret of 25 characters."""
+    return f"{token.rpartition('-')[0]}-{secret}"
+
+
+def secret_digest(token: str) -> str:
+    """Returns the SHA-256 of a token's secret. The secret may also be given alone."""
+    return hashlib.sha256(token.rpartition("-")[2].encode(errors="replace")).hexdigest()

@@ -11,6 +11,7 @@ from pyswarm.common.types.copies import DEFAULT_TRASH_S
 from pyswarm.common.types.domain import ClosedPath, HttpsSettings
 from pyswarm.common.types.domain_certificate import HttpsKeys
 from pyswarm.common.types.large_data import LARGE_DATA_BYTES, LargeBackups
+from pyswarm.common.types.node import NodeRole
 from pyswarm.common.types.notify import Notifications
 from pyswarm.common.types.registry import RegistryLogin
 from pyswarm.common.types.service import SECOND_NS
@@ -111,6 +112,15 @@ class JoinTokens(Object, frozen=True):
         return "JoinTokens(...)"
 
 
+class ReservedNode(Object, frozen=True):
+    """Lets one host join with the ID that it had in Docker Swarm, and only with a token of its own."""
+
+    id: str = ""
+    role: NodeRole = NodeRole.WORKER
+    #: The ``secret_digest`` of that token.
+    token_digest: str = ""
+
+
 class Cluster(Object, frozen=True):
     """The stored record of the swarm as a whole, with its settings, keys and users. There is exactly one.
 
@@ -184,6 +194,8 @@ class Cluster(Object, frozen=True):
     #: Whether the records of the copies that earlier releases have set aside say so. From then on, the name of a
     #: record means nothing.
     has_marked_copies: Annotated[bool, Since(7)] = False
+    #: The nodes of the former Docker Swarm that have yet to join.
+    reserved_nodes: Annotated[tuple[ReservedNode, ...], Since(9)] = ()
 
     def __repr__(self) -> str:
         return f"Cluster(id={self.id!r}, version={self.version.index})"

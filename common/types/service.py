@@ -1,6 +1,7 @@
 """Services: the spec that users write, named as in Docker's API, and what the cluster adds to it."""
 
 from datetime import datetime
+from enum import Enum
 from typing import Annotated
 
 import msgspec
@@ -420,6 +421,16 @@ class ServiceRecovery(Object, frozen=True):
     is_waiting: bool = False
 
 
+class MoveIn(Enum):
+    """How far a service has moved in from Docker Swarm."""
+
+    #: The service was created in this swarm.
+    NONE = ""
+    #: Docker Swarm still runs the service. Here it has neither tasks nor ports.
+    PREPARED = "prepared"
+    STARTED = "started"
+
+
 class Service(Object, frozen=True):
     """The stored record of a service: the user's spec, and the state that the cluster keeps for it."""
 
@@ -455,6 +466,7 @@ class Service(Object, frozen=True):
     #: volumes.
     paths: Annotated[tuple[str, ...], Since(5)] = ()
     recovery: Annotated[ServiceRecovery | None, Since(7)] = None
+    move_in: Annotated[MoveIn, Since(9)] = MoveIn.NONE
 
     @property
     def schedule(self) -> ScheduleStatus | None:

@@ -38,6 +38,8 @@ class ImageMount(Object, frozen=True):
     service_name: str = ""
     slot: int = 0
     target: str = ""
+    #: Set for an anonymous volume that the service has brought from Docker Swarm. No later service gets it.
+    service_id: Annotated[str, Since(9)] = ""
 
 
 class VolumeSpec(Object, frozen=True):

@@ -18,6 +18,7 @@ from pyswarm.daemon.managerlock import ManagerLock
 from pyswarm.daemon.membership.init_options import (
     check_availability,
     check_etcd_endpoints,
+    check_former_swarm,
     check_init_data_path_port,
     check_pools,
 )
@@ -59,12 +60,13 @@ async def prepare_first_node(
     check_local_address(listen.rpartition(":")[0], "--listen-addr")
     availability = check_availability(options.availability)
     check_cluster(options.spec)
+    check_former_swarm(options.former_swarm)
     check_init_data_path_port(options.data_path_port)
     host = await describe_host(clock, data_path_addr or addr, settings.mtu)
     pools, subnet_size = check_pools(options.default_addr_pool, options.subnet_size, host.routes)
     data_path_port = options.data_path_port or 4789
     await check_manager_ports(engine, port_of(listen), own_etcd=own_etcd)
-    await clean_host(engine, folders.run)
+    await clean_host(engine, folders.run, moves_in=options.former_swarm is not None)
     check_data_path_port(data_path_port)
     if options.spec.encrypted:
         check_encryption(settings.transport, data_path_port)

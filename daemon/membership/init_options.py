@@ -7,7 +7,9 @@ from ipaddress import IPv4Network
 from urllib.parse import urlsplit
 
 from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.ids import is_id
 from pyswarm.common.types import HostRoute, NodeAvailability
+from pyswarm.common.types.move_in import FormerSwarm
 from pyswarm.manager.resources.allocator.subnets import parse_subnet
 
 DEFAULT_POOL = ("10.0.0.0/8",)
@@ -43,6 +45,15 @@ def check_etcd_endpoints(endpoints: Sequence[str]) -> tuple[str, ...]:
                 f'invalid --etcd-endpoints "{endpoint}": it must look like https://192.0.2.1:2379'
             )
     return tuple(endpoints)
+
+
+def check_former_swarm(former: FormerSwarm | None) -> None:
+    """Checks the IDs that a new swarm is to take from a Docker Swarm. Raises InvalidArgument."""
+    if former is None:
+        return
+    ids = [former.cluster_id, former.node_id, *(node.id for node in former.other_nodes)]
+    if not all(map(is_id, ids)) or len(set(ids)) < len(ids):
+        raise InvalidArgument("invalid FormerSwarm: its IDs must differ, and have 25 lower-case letters or digits")
 
 
 def check_init_data_path_port(port: int) -> None:

@@ -9,7 +9,7 @@ from pyswarm.common.nodes.control import InitOptions
 from pyswarm.common.security.csr import new_key_and_request
 from pyswarm.common.security.join_token import new_join_token
 from pyswarm.common.security.tls import TLSIdentity
-from pyswarm.common.security.unlock_key import new_unlock_key
+from pyswarm.common.security.unlock_key import new_unlock_key, parse_unlock_key
 from pyswarm.common.types import (
     Cluster,
     JoinTokens,
@@ -22,6 +22,7 @@ from pyswarm.common.types import (
     NodeStatus,
 )
 from pyswarm.common.types.backup_store import BackupStores
+from pyswarm.common.types.move_in import FormerSwarm
 from pyswarm.daemon.addresses import check_listen_addr, choose_manager_addrs, host_addresses, port_of
 from pyswarm.daemon.hostsettings import DOCKERS_SUBNET_SIZE
 from pyswarm.daemon.membership.preflight import check_local_address, local_data_path_addr
@@ -40,6 +41,7 @@ def refuse_settings(options: InitOptions) -> None:
         ("--availability", options.availability not in ("", NodeAvailability.ACTIVE.value)),
         ("--data-path-port", options.data_path_port),
         ("--etcd-endpoints", options.etcd_endpoints),
+        ("FormerSwarm", options.former_swarm),
         *((setting, True) for setting in options.given_settings),
     ):
         if given:
@@ -91,7 +93,9 @@ def new_cluster(
 
     Writes nothing.
     """
-    cluster_id, node_id = new_id(), new_id()
+    former = options.former_swarm or FormerSwarm()
+    cluster_id, node_id = former.cluster_id or new_id(), former.node_id or new_id()
+    unlock_key = parse_unlock_key(former.unlock_key) if former.unlock_key else new_unlock_key()
     root_pem, root_key = create_root(cluster_id)
     key_pem, csr_pem = new_key_and_request()
     certificate = sign_node_certificate(
@@ -123,7 +127,8 @@ def new_cluster(
         subnet_size=subnet_size,
         data_path_port=data_path_port,
         etcd_endpoints=options.etcd_endpoints,
-        unlock_key=new_unlock_key() if options.spec.auto_lock_managers else b"",
+        unlock_key=unlock_key if options.spec.auto_lock_managers else b"",
+        reserved_nodes=former.other_nodes,
         backup_stores=BackupStores(recovery_key=new_recovery_key()),
     )
     node = Node(

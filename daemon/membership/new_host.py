@@ -3,7 +3,7 @@
 import socket
 from pathlib import Path
 
-from pyswarm.agent.engine import DockerEngine
+from pyswarm.agent.engine import DockerEngine, NativeSwarmActive
 from pyswarm.agent.host.facts import HostFacts
 from pyswarm.agent.leftovers import remove_leftovers
 from pyswarm.common.runtime.clock import Clock
@@ -14,11 +14,15 @@ from pyswarm.overlay.api import OverlayError, give_back_host, remove_leftover_pr
 log = get_logger("node")
 
 
-async def clean_host(engine: DockerEngine, run: Path) -> None:
+async def clean_host(engine: DockerEngine, run: Path, *, moves_in: bool = False) -> None:
     """Checks that the engine is usable, and removes the containers and networks that an earlier swarm membership
-    left on this host.
+    left on this host. With ``moves_in``, the engine may be in Docker Swarm.
     """
-    await engine.check_usable()
+    try:
+        await engine.check_usable()
+    except NativeSwarmActive:
+        if not moves_in:
+            raise
     await remove_leftovers(engine, run)
 
 

@@ -24,6 +24,7 @@ from pyswarm.common.types import (
 from pyswarm.common.types.base import Object
 from pyswarm.common.types.cluster import ALLOWED_AT_INIT, Policy
 from pyswarm.common.types.large_data import LargeBackups
+from pyswarm.common.types.move_in import FormerSwarm
 from pyswarm.common.types.network import IPAMConfig
 from pyswarm.gateway.docker_json.fields import Harmless, convert, is_empty, not_supported
 
@@ -424,7 +425,7 @@ def given_settings(given: SwarmSpec) -> tuple[str, ...]:
 
 
 class SwarmInitRequest(Object, frozen=True):
-    """The body of ``POST /swarm/init``; ``etcd_endpoints`` is pyswarm's own."""
+    """The body of ``POST /swarm/init``; ``etcd_endpoints`` and ``former_swarm`` are pyswarm's own."""
 
     listen_addr: str = ""
     advertise_addr: str = ""
@@ -437,10 +438,11 @@ class SwarmInitRequest(Object, frozen=True):
     auto_lock_managers: bool = False
     spec: SwarmSpec = SwarmSpec()
     etcd_endpoints: tuple[str, ...] = ()
+    former_swarm: FormerSwarm | None = None
 
 
 class SwarmJoinRequest(Object, frozen=True):
-    """The body of ``POST /swarm/join``."""
+    """The body of ``POST /swarm/join``; ``moves_in`` is pyswarm's own."""
 
     listen_addr: str = ""
     advertise_addr: str = ""
@@ -448,6 +450,7 @@ class SwarmJoinRequest(Object, frozen=True):
     remote_addrs: tuple[str, ...] = ()
     join_token: str = ""
     availability: str = ""
+    moves_in: bool = False
 
 
 class SwarmUnlockRequest(Object, frozen=True):

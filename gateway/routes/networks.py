@@ -172,9 +172,10 @@ async def _last_known(control: ControlClient, ref: str) -> Network | None:
 async def conflicts_with_engine_network(backend: Backend, spec: NetworkSpec) -> bool:
     """Returns whether this host's engine has a network of its own with the name of the overlay network in
     ``spec``. A network that Docker Compose has created for the project with the name of the spec's stack is no
-    conflict, as the node's agent replaces it.
+    conflict, as the node's agent replaces it. Neither is a network of the Docker Swarm that is being taken over.
     """
-    named = (n for n in await _local_if_any(backend) if n["Name"] == spec.name and not cluster_network_id(n))
+    own = (n for n in await _local_if_any(backend) if n.get("Scope") != "swarm" and not cluster_network_id(n))
+    named = (network for network in own if network["Name"] == spec.name)
     stack = spec.labels.get(STACK_LABEL, "")
     return any(not is_network_of_project(n.get("Labels") or {}, stack) for n in named)
 

@@ -61,6 +61,7 @@ async def init(request: web.Request) -> web.Response:
         spec=spec,
         given_settings=given_settings(given.spec),
         etcd_endpoints=given.etcd_endpoints,
+        former_swarm=given.former_swarm,
     )
 
     async def run() -> str:
@@ -84,6 +85,7 @@ async def join(request: web.Request) -> web.Response:
         listen_addr=given.listen_addr or _LISTEN_ADDR,
         data_path_addr=given.data_path_addr,
         availability=given.availability or "active",
+        moves_in=given.moves_in,
     )
 
     async def run() -> None:

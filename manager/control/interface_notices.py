@@ -1,12 +1,14 @@
 """Warns about a service that relies on the name of an interface which its tasks do not get. Pure."""
 
-import re
-
-from pyswarm.common.network.interfaces import EGRESS_KEY, FIRST_NAMING_ENGINE, INTERFACE_OPTION, interface_names
+from pyswarm.common.network.interfaces import (
+    EGRESS_KEY,
+    FIRST_NAMING_ENGINE,
+    INTERFACE_OPTION,
+    interface_names,
+    mentions_eth0,
+)
 from pyswarm.common.types import Network, Service
 from pyswarm.manager.consensus.state import View
-
-_ETH0 = re.compile(r"(?<![A-Za-z0-9])eth0(?![A-Za-z0-9])")
 
 
 def interface_warnings(view: View, service: Service, before: Service | None) -> list[str]:
@@ -47,4 +49,4 @@ def _has_older_engine(view: View) -> bool:
 
 def _mentions_eth0(service: Service) -> bool:
     container = service.spec.task_template.container_spec
-    return any(_ETH0.search(text) for text in (*container.command, *container.args, *container.env))
+    return mentions_eth0((*container.command, *container.args, *container.env))

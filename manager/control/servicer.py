@@ -38,6 +38,7 @@ from pyswarm.manager.control.engine_reach import EngineReach
 from pyswarm.manager.control.handler_table import HANDLERS, Handler, HandlerContext
 from pyswarm.manager.control.host_loss import HostLossControl
 from pyswarm.manager.control.images import ImageControl
+from pyswarm.manager.control.move_in import MoveInControl
 from pyswarm.manager.control.network_check import NetworkCheckControl
 from pyswarm.manager.control.network_isolation import NetworkIsolationControl
 from pyswarm.manager.control.network_paths import NetworkPaths
@@ -164,6 +165,7 @@ class ControlServicer:
             HostSearch(store, raft, clock, queries, image_copies),
             HostLossControl(store, raft, status.losses, stores_read),
             ImageControl(store, raft, queries, image_copies),
+            MoveInControl(store, raft, queries, image_copies),
             NetworkCheckControl(store, raft, queries),
             NetworkControl(store, raft, clock),
             NetworkIsolationControl(store, raft, queries, clock),

@@ -212,6 +212,9 @@ FIND_HOSTS = Call("FindHosts", pb.FindHostsRequest, pb.ListReply, READ, None, _A
 RECORD_PATHS = Call(
     "RecordPaths", pb.RecordPathsRequest, pb.WarningsReply, WRITE, "operator", _ALL_NODES_TIMEOUT_S
 )
+ADOPT_SERVICE = Call(
+    "AdoptService", pb.AdoptServiceRequest, pb.WarningsReply, IDEMPOTENT, "admin", _ALL_NODES_TIMEOUT_S
+)
 COMPARE_STACK = Call(
     "CompareStack", pb.CompareStackRequest, pb.CompareStackReply, READ, None, _ALL_NODES_TIMEOUT_S
 )

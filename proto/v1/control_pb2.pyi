@@ -362,6 +362,14 @@ class RecordPathsRequest(_message.Message):
     record: bytes
     def __init__(self, record: _Optional[bytes] = ...) -> None: ...
 
+class AdoptServiceRequest(_message.Message):
+    __slots__ = ("service", "registry_auth")
+    SERVICE_FIELD_NUMBER: _ClassVar[int]
+    REGISTRY_AUTH_FIELD_NUMBER: _ClassVar[int]
+    service: bytes
+    registry_auth: str
+    def __init__(self, service: _Optional[bytes] = ..., registry_auth: _Optional[str] = ...) -> None: ...
+
 class CompareStackRequest(_message.Message):
     __slots__ = ("secrets", "configs", "services")
     SECRETS_FIELD_NUMBER: _ClassVar[int]

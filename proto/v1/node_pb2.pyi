@@ -39,7 +39,7 @@ class NodeInfo(_message.Message):
     def __init__(self, local_state: _Optional[str] = ..., node_id: _Optional[str] = ..., cluster_id: _Optional[str] = ..., role: _Optional[str] = ..., addr: _Optional[str] = ..., error: _Optional[str] = ..., manager_addrs: _Optional[_Iterable[str]] = ..., engine: _Optional[str] = ..., certs_dir: _Optional[str] = ..., version: _Optional[str] = ..., manager_addr: _Optional[str] = ..., has_session: _Optional[bool] = ...) -> None: ...
 
 class InitRequest(_message.Message):
-    __slots__ = ("advertise_addr", "listen_addr", "default_addr_pool", "subnet_size", "data_path_port", "availability", "force_new_cluster", "spec", "etcd_endpoints", "given_settings", "data_path_addr")
+    __slots__ = ("advertise_addr", "listen_addr", "default_addr_pool", "subnet_size", "data_path_port", "availability", "force_new_cluster", "spec", "etcd_endpoints", "given_settings", "data_path_addr", "former_swarm")
     ADVERTISE_ADDR_FIELD_NUMBER: _ClassVar[int]
     LISTEN_ADDR_FIELD_NUMBER: _ClassVar[int]
     DEFAULT_ADDR_POOL_FIELD_NUMBER: _ClassVar[int]
@@ -51,6 +51,7 @@ class InitRequest(_message.Message):
     ETCD_ENDPOINTS_FIELD_NUMBER: _ClassVar[int]
     GIVEN_SETTINGS_FIELD_NUMBER: _ClassVar[int]
     DATA_PATH_ADDR_FIELD_NUMBER: _ClassVar[int]
+    FORMER_SWARM_FIELD_NUMBER: _ClassVar[int]
     advertise_addr: str
     listen_addr: str
     default_addr_pool: _containers.RepeatedScalarFieldContainer[str]
@@ -62,7 +63,8 @@ class InitRequest(_message.Message):
     etcd_endpoints: _containers.RepeatedScalarFieldContainer[str]
     given_settings: _containers.RepeatedScalarFieldContainer[str]
     data_path_addr: str
-    def __init__(self, advertise_addr: _Optional[str] = ..., listen_addr: _Optional[str] = ..., default_addr_pool: _Optional[_Iterable[str]] = ..., subnet_size: _Optional[int] = ..., data_path_port: _Optional[int] = ..., availability: _Optional[str] = ..., force_new_cluster: _Optional[bool] = ..., spec: _Optional[bytes] = ..., etcd_endpoints: _Optional[_Iterable[str]] = ..., given_settings: _Optional[_Iterable[str]] = ..., data_path_addr: _Optional[str] = ...) -> None: ...
+    former_swarm: bytes
+    def __init__(self, advertise_addr: _Optional[str] = ..., listen_addr: _Optional[str] = ..., default_addr_pool: _Optional[_Iterable[str]] = ..., subnet_size: _Optional[int] = ..., data_path_port: _Optional[int] = ..., availability: _Optional[str] = ..., force_new_cluster: _Optional[bool] = ..., spec: _Optional[bytes] = ..., etcd_endpoints: _Optional[_Iterable[str]] = ..., given_settings: _Optional[_Iterable[str]] = ..., data_path_addr: _Optional[str] = ..., former_swarm: _Optional[bytes] = ...) -> None: ...
 
 class InitReply(_message.Message):
     __slots__ = ("node_id",)
@@ -87,20 +89,22 @@ class RestoreRequest(_message.Message):
     def __init__(self, piece: _Optional[bytes] = ..., advertise_addr: _Optional[str] = ..., listen_addr: _Optional[str] = ..., force: _Optional[bool] = ..., hosts_lost: _Optional[bool] = ..., data_path_addr: _Optional[str] = ...) -> None: ...
 
 class JoinRequest(_message.Message):
-    __slots__ = ("remote_addrs", "token", "advertise_addr", "listen_addr", "availability", "data_path_addr")
+    __slots__ = ("remote_addrs", "token", "advertise_addr", "listen_addr", "availability", "data_path_addr", "moves_in")
     REMOTE_ADDRS_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     ADVERTISE_ADDR_FIELD_NUMBER: _ClassVar[int]
     LISTEN_ADDR_FIELD_NUMBER: _ClassVar[int]
     AVAILABILITY_FIELD_NUMBER: _ClassVar[int]
     DATA_PATH_ADDR_FIELD_NUMBER: _ClassVar[int]
+    MOVES_IN_FIELD_NUMBER: _ClassVar[int]
     remote_addrs: _containers.RepeatedScalarFieldContainer[str]
     token: str
     advertise_addr: str
     listen_addr: str
     availability: str
     data_path_addr: str
-    def __init__(self, remote_addrs: _Optional[_Iterable[str]] = ..., token: _Optional[str] = ..., advertise_addr: _Optional[str] = ..., listen_addr: _Optional[str] = ..., availability: _Optional[str] = ..., data_path_addr: _Optional[str] = ...) -> None: ...
+    moves_in: bool
+    def __init__(self, remote_addrs: _Optional[_Iterable[str]] = ..., token: _Optional[str] = ..., advertise_addr: _Optional[str] = ..., listen_addr: _Optional[str] = ..., availability: _Optional[str] = ..., data_path_addr: _Optional[str] = ..., moves_in: _Optional[bool] = ...) -> None: ...
 
 class JoinReply(_message.Message):
     __slots__ = ("node_id", "role")

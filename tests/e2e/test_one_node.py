@@ -411,7 +411,8 @@ def test_dockers_own_swarm_is_left_alone_and_named(pair: Cluster, native: str) -
     for command in ("swarm init", f"swarm join --token {token} {lab.ip('h1')}"):
         code, error, _ = run(lab, "h2", f"pyswarm {command}")
         assert (code, len(error.splitlines())) == (1, 1)
-        assert f"part of Docker's own swarm (state active); leave it first with 'docker --host {native}" in error
+        assert "part of Docker's own swarm (state active)" in error
+        assert "'pyswarm swarm create --move-in root@HOST...'" in error
     for command in (
         "swarm init",
         "service create -d --name stray busybox",

@@ -23,7 +23,7 @@ from pyswarm.common.ids import id_of
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.http_runner import HttpRunner
 from pyswarm.common.runtime.log import get_logger
-from pyswarm.common.security.join_token import same_token
+from pyswarm.common.security.join_token import same_token, secret_digest
 from pyswarm.common.security.joining import (
     CERTIFICATE_PATH,
     DATA_PATH_CERTIFICATE_PATH,
@@ -51,6 +51,7 @@ from pyswarm.common.types import (
     NodeStatus,
     timestamp,
 )
+from pyswarm.common.types.cluster import ReservedNode
 from pyswarm.manager.access.audit import AuditedRequest
 from pyswarm.manager.ca.returning import proven_certificate, returning_node
 from pyswarm.manager.ca.rotation import all_roots
@@ -196,8 +197,9 @@ class JoinServer:
         cluster, client = self._cluster_if_leader(), request.remote or ""
         if not self._guesses.may_try(client):
             return _reply(ErrorReply("unavailable", "too many wrong tokens from this address; wait a moment"), 429)
+        reserved = reservation_for(cluster, wanted.token)
         try:
-            role = role_of_token(cluster, wanted.token)
+            role = reserved.role if reserved is not None else role_of_token(cluster, wanted.token)
         except PermissionDenied:
             self._guesses.count_wrong(client)
             raise
@@ -260,6 +262,8 @@ class JoinServer:
     ) -> CertificateReply:
         """Signs a joining host's certificate, stores its node, and returns the reply for the host."""
         node, public = new_member(wanted, role), translated_addr(client, wanted.local_addrs)
+        if (reserved := reservation_for(cluster, wanted.token)) is not None:
+            node = msgspec.structs.replace(node, id=reserved.id)
         if role is NodeRole.MANAGER:
             await require_reachable(
                 wanted.hostname, wanted.addr, wanted.port, public, encrypted=cluster.spec.encrypted
@@ -277,6 +281,8 @@ class JoinServer:
         def add(tx: Transaction) -> None:
             if tx.view.cluster is not None and node.id in tx.view.cluster.removed_nodes:
                 raise PermissionDenied("the node of this request was removed from the swarm; join again")
+            if reserved is not None:
+                _use_up(tx, reserved)
             # The node exists already if its host did not get the first answer and asks again.
             if tx.view.nodes.get(node.id) is None:
                 require_unpublished(tx.view, wanted.port)
@@ -330,6 +336,21 @@ def check_reachable(managers: Sequence[ManagerAddress], client: str) -> None:
 
 def _is_loopback(addr: str) -> bool:
     return addr.startswith("127.")
+
+
+def reservation_for(cluster: Cluster, token: str) -> ReservedNode | None:
+    """Returns the node of the former Docker Swarm for which the token was made, or None."""
+    digest = secret_digest(token)
+    return next((node for node in cluster.reserved_nodes if same_token(digest, node.token_digest)), None)
+
+
+def _use_up(tx: Transaction, reserved: ReservedNode) -> None:
+    """Removes a reservation. Raises PermissionDenied if another request has just used it."""
+    cluster = tx.view.cluster
+    if cluster is None or reserved not in cluster.reserved_nodes:
+        raise PermissionDenied("this join token was valid for one node, and has been used")
+    others = tuple(node for node in cluster.reserved_nodes if node != reserved)
+    tx.update(msgspec.structs.replace(cluster, reserved_nodes=others))
 
 
 def role_of_token(cluster: Cluster, token: str) -> NodeRole:

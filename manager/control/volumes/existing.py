@@ -113,7 +113,7 @@ async def find_existing(
     if (is_validated or not is_templated) and not any(new_replicas(view, service)):
         return None
     query = VolumeQuery(name=min(sources) if len(sources) == 1 and not is_templated else "")
-    return await _ask_nodes(view, queries, query)
+    return await ask_for_volumes(view, queries, query)
 
 
 async def first_beside_compose(
@@ -128,7 +128,7 @@ async def first_beside_compose(
         present = view.services.by_name(spec.name)
         if PROJECT_LABEL in spec.labels or not _takes_volumes(spec) or not _has_new_source(spec, present):
             continue
-        existing = existing or await _ask_nodes(view, queries, VolumeQuery())
+        existing = existing or await ask_for_volumes(view, queries, VolumeQuery())
         service = replace(present, spec=spec) if present is not None else Service(id="", spec=spec)
         try:
             for replica in islice(new_replicas(view, service), _MAX_REPLICAS):
@@ -144,7 +144,8 @@ def _takes_volumes(spec: ServiceSpec) -> bool:
     return bool(_sources(spec)) and not spec.mode.is_global and follows(spec.pyswarm)
 
 
-async def _ask_nodes(view: View, queries: QueryBroker, query: VolumeQuery) -> ExistingVolumes:
+async def ask_for_volumes(view: View, queries: QueryBroker, query: VolumeQuery) -> ExistingVolumes:
+    """Asks all nodes for the volumes that keep data on them."""
     answers = await queries.ask_all(LIST_VOLUMES, {node.id: query for node in view.nodes.values()})
     listed: dict[str, dict[str, VolumeInfo]] = defaultdict(dict)
     for node_id, infos in answers.replies.items():

@@ -27,6 +27,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
+from pyswarm.common.docker.labels import UNDO_UNTIL_LABEL
 from pyswarm.common.nodes.reboots import is_rebooting, requires_reboot
 from pyswarm.common.types import (
     EPOCH,
@@ -202,6 +203,7 @@ def swarm_status(view: View, facts: StatusFacts, checks: Checks) -> SwarmStatus:
         omitted=len(problems) - len(listed),
         subjects={problem.id: subjects[problem.id] for problem in listed if problem.id in subjects},
         reboot_required=tuple(sorted(node.display_name for node in view.nodes.values() if _awaits_reboot(node))),
+        undo_until=view.cluster.spec.labels.get(UNDO_UNTIL_LABEL, "") if view.cluster is not None else "",
         unprotected=hints.unprotected,
         open_ports=hints.open_ports,
         host_loss=hints.host_loss,

@@ -4,7 +4,13 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from pyswarm.common.docker.image_volumes import is_cache, keeps_image_volumes, mounted_paths, with_volumes
+from pyswarm.common.docker.image_volumes import (
+    anonymous_paths,
+    is_cache,
+    keeps_image_volumes,
+    mounted_paths,
+    with_volumes,
+)
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.types import Service, Task, Volume, VolumeSpec
 from pyswarm.common.types.backup import BackupSpec
@@ -13,12 +19,19 @@ from pyswarm.common.types.backup import BackupSpec
 def with_image_volumes(volumes: Iterable[Volume], task: Task) -> Task:
     """Returns the task with mounts for those of the ``volumes`` that were made for ``VOLUME`` paths of its image,
     for the same slot of its service. A path at which the task mounts something else is left out. The task is
-    unchanged outside Compose projects, and if its service has declared such volumes disposable.
+    unchanged if its service has declared such volumes disposable.
+
+    Outside Compose projects, a task gets only the volumes that its service has brought from Docker Swarm.
     """
     container = task.spec.container_spec
-    if not keeps_image_volumes(task.service_labels, container) or not (names := recorded_volumes(volumes, task)):
+    if keeps_image_volumes(task.service_labels, container):
+        names, taken = recorded_volumes(volumes, task), mounted_paths(container)
+    else:
+        brought = (v for v in volumes if v.spec.image_mount and v.spec.image_mount.service_id == task.service_id)
+        names = recorded_volumes(brought, task) if task.service_id else {}
+        taken = mounted_paths(container) - anonymous_paths(container) if names else set()
+    if not names or is_cache(task.service_labels, container):
         return task
-    taken = mounted_paths(container)
     return with_volumes(task, {path: name for path, name in names.items() if path not in taken})
 
 

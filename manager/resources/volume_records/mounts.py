@@ -15,7 +15,7 @@ from functools import lru_cache
 from msgspec.structs import replace
 
 from pyswarm.common.docker.escaped_braces import unescaped
-from pyswarm.common.docker.image_volumes import added_volumes, keeps_image_volumes
+from pyswarm.common.docker.image_volumes import added_volumes, is_cache
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.name_templates import expand_names
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, decode_paths, is_within, source_of
@@ -50,7 +50,7 @@ def finds_data(service: ServiceSpec, former: Task) -> bool:
     """
     spec = service.task_template
     names = {volume.name for volume in named_volumes(former)} if follows(service.pyswarm) else set()
-    if names and added_volumes(former.spec) and keeps_image_volumes(service.labels, spec.container_spec):
+    if names and added_volumes(former.spec) and not is_cache(service.labels, spec.container_spec):
         return True
     return bool(names) and any(volume.name in names for volume in named_volumes(replace(former, spec=spec)))
 

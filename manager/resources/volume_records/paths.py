@@ -30,6 +30,7 @@ from pyswarm.common.ids import new_id
 from pyswarm.common.services.colocation import follows_by_name
 from pyswarm.common.types import Service, ServiceSpec, Task, Volume, VolumeClaim, VolumeSpec
 from pyswarm.common.types.copies import SetAsideReason
+from pyswarm.common.types.service import MoveIn
 from pyswarm.common.types.volume import Obstacle, VolumeSettings
 from pyswarm.common.volumes.names import is_path
 from pyswarm.common.volumes.settings import with_options
@@ -82,8 +83,14 @@ def with_paths(tx: Transaction, service: Service) -> Service:
 
     A path stays listed for as long as its record names the service as a user, so that a rollback finds it. But
     ``paths`` is empty until all managers can store it, and for a service that is in no Compose project, is global,
-    has ``--volume-placement free``, or has more replicas than one host may run.
+    has ``--volume-placement free``, or has more replicas than one host may run. A service from Docker Swarm keeps
+    the paths that it has brought.
     """
+    if service.move_in is MoveIn.STARTED and PROJECT_LABEL not in service.spec.labels:
+        claimed = (v.spec.name for v in tx.view.volumes.values() if _is_claimed(v, service.spec.name))
+        brought = list(filter(is_path, claimed))
+        used = {innermost(brought, source) for source in _sources(service.spec)}
+        return replace(service, paths=tuple(sorted(used - {""})))
     is_named = PATHS_LABEL in service.spec.labels or bool(service.paths)
     if not (is_named and follows_by_name(service) and tx.can_store(features.HOST_PATHS)):
         return replace(service, paths=())

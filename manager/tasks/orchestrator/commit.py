@@ -141,12 +141,19 @@ def carry_out(tx: Transaction, step: Step) -> bool:
         elif service is None:
             continue
         elif isinstance(action, CreateTask):
-            tx.create(with_image_volumes(tx.view.volumes.values(), _new_task(tx, service, action)))
+            create_task(tx, service, action)
         else:
             service = _changed_service(tx, service, action)
             tx.update(service)
     _end_demands_for_ports(tx, step)
     return True
+
+
+def create_task(tx: Transaction, service: Service, action: CreateTask) -> Task:
+    """Creates a task of the service, and returns it as it is stored."""
+    task = with_image_volumes(tx.view.volumes.values(), _new_task(tx, service, action))
+    tx.create(task)
+    return tx.view.tasks.get(task.id) or task
 
 
 def _end_demands_for_ports(tx: Transaction, step: Step) -> None:

@@ -108,7 +108,7 @@ async def test_the_doctor_notes_dockers_own_swarm_and_goes_on(fake: FakeHttpEngi
 async def test_dockers_own_swarm_is_noticed(engine: DockerEngine, fake: FakeHttpEngine) -> None:
     await engine.check_usable()
     fake.swarm = "active"
-    with pytest.raises(NativeSwarmActive, match=r"'docker --host unix://.*/engine\.sock swarm leave'"):
+    with pytest.raises(NativeSwarmActive, match="pyswarm swarm create --move-in"):
         await engine.check_usable()
 
 

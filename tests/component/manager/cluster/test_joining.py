@@ -11,9 +11,11 @@ from support.etcd_lab import free_port
 from support.store import local_store
 
 from pyswarm.common.errors import FailedPrecondition, OutcomeUnknown, PermissionDenied, Unavailable
+from pyswarm.common.ids import new_id
 from pyswarm.common.nodes.control import InitOptions
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.security.csr import new_key_and_request
+from pyswarm.common.security.join_token import secret_digest, with_secret
 from pyswarm.common.types import (
     ClusterEvent,
     Config,
@@ -23,6 +25,7 @@ from pyswarm.common.types import (
     NodeDescription,
     RootRotation,
 )
+from pyswarm.common.types.cluster import ReservedNode
 from pyswarm.daemon.certificates import join_port
 from pyswarm.daemon.membership import join_client
 from pyswarm.daemon.membership.join_client import JoinResult
@@ -83,6 +86,19 @@ async def swarm() -> AsyncIterator[Swarm]:
     await server.start("127.0.0.1", swarm.port)
     yield swarm
     await server.stop()
+
+
+async def test_a_reserved_id_goes_once_to_the_host_that_has_its_token(swarm: Swarm) -> None:
+    cluster, secret = swarm.store.view.cluster, new_id()
+    reserved = ReservedNode(id=new_id(), token_digest=secret_digest(secret))
+    await swarm.store.update(lambda tx: tx.update(msgspec.structs.replace(cluster, reserved_nodes=(reserved,))))
+    token = with_secret(cluster.join_tokens.worker, secret)
+    assert (await swarm.join(1)).reply.node_id != reserved.id
+    with pytest.raises(PermissionDenied):
+        await swarm.join(2, with_secret(token, new_id()))
+    assert (await swarm.join(3, token)).reply.node_id == reserved.id
+    with pytest.raises(PermissionDenied):
+        await swarm.join(4, token)
 
 
 async def test_many_hosts_behind_one_address_join_at_once(swarm: Swarm, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -54,7 +54,7 @@ def test_a_supported_host_can_join(changes: dict[str, Any]) -> None:
         ({"release": "0.10.0"}, "upgrade the client"),
         ({"config": b"mtu = "}, "pyswarmd.toml is invalid"),
         ({"config": b"\xff"}, "pyswarmd.toml is invalid"),
-        ({"docker_swarm_state": "active"}, "docker swarm leave"),
+        ({"docker_swarm_state": "active"}, "swarm create --move-in"),
         ({"addresses": ()}, "no IPv4 address"),
         ({"hostname": "(none)"}, "is invalid"),
         ({"hostname": "h2"}, "root@h2 has the same hostname"),

@@ -1,0 +1,31 @@
+"""The endpoint with which a client hands over the services of a Docker Swarm."""
+
+import msgspec
+from aiohttp import web
+
+from pyswarm.common.security.registry_auth import AUTH_HEADER
+from pyswarm.common.types.move_in import FormerService, ServiceStart
+from pyswarm.gateway.backend import BACKEND, Route, json_response
+from pyswarm.gateway.docker_json.fields import convert, decode_json
+from pyswarm.gateway.docker_json.specs import member, service_spec
+from pyswarm.proto.control import calls
+from pyswarm.proto.v1 import control_pb2 as pb
+
+
+async def adopt(request: web.Request) -> web.Response:
+    """Prepares the service with the body's ``Spec`` and the ID in the path. With ``Start``, starts it instead."""
+    control = await request.app[BACKEND].control()
+    raw = decode_json(await request.read())
+    start = member(raw, "Start")
+    former = FormerService(
+        id=request.match_info["id"],
+        spec=service_spec(member(raw, "Spec")),
+        start=None if start is None else convert(start, ServiceStart, "start of a service"),
+    )
+    auth = request.headers.get(AUTH_HEADER, "")
+    asked = pb.AdoptServiceRequest(service=msgspec.msgpack.encode(former), registry_auth=auth)
+    reply = await control.call(calls.ADOPT_SERVICE, asked)
+    return json_response({"Warnings": list(reply.warnings)})
+
+
+ROUTES = (Route("POST", "/pyswarm/move-in/services/{id}", adopt),)
