@@ -16,7 +16,7 @@ E2E_FILES = $(shell grep -rL --include='test_*.py' mark.main_job tests/e2e)
 # The other files that run in `test-e2e`. They are chosen by name, so that neither target collects those of the other.
 SLOW_FILES = $(sort $(shell grep -rlFw --include='test_*.py' mark.slow tests))
 COMPONENTS := cli gateway manager agent overlay daemon proto common
-.PHONY: help demo demo-down box test test-e2e test-long test-long-status test-quick test-explore coverage test-project test-systemd test-ssh test-vagrant test-arm test-failover test-names test-upgrade test-upkeep fuzz sim mutants chaos inject soak check bench bench-compose bench-growth bench-https bench-monitoring bench-move-in bench-network bench-scheduler bench-services bench-store bench-volumes proto docs site screenshot setup venv constraints format
+.PHONY: help demo demo-down box test test-e2e test-long test-long-status test-quick test-explore coverage test-project test-systemd test-ssh test-vagrant test-arm test-failover test-names test-upgrade test-upkeep fuzz sim mutants chaos inject soak check bench bench-compose bench-growth bench-https bench-monitoring bench-move-in bench-network bench-scheduler bench-services bench-store bench-takeover bench-volumes proto docs site screenshot setup venv constraints format
 
 ##@ Getting started
 
@@ -196,6 +196,9 @@ bench-compose: setup ## Measure `compose config` beside Docker Compose's, and `c
 bench-move-in: ## Measure PostgreSQL's downtime in `compose up --move-in`, beside Docker Compose's `down` and `up`
 	@deploy/setup.sh debian
 	@$(PY) benchmarks/move_in.py
+
+bench-takeover: ## Measure the downtime in `swarm create --move-in`, beside Docker Swarm's `stack rm` and `stack deploy`
+	@$(PY) benchmarks/takeover.py
 
 bench-monitoring: ## Measure the dashboard, status and metrics with 1,000 simulated nodes
 	@deploy/setup.sh browser

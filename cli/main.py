@@ -31,6 +31,9 @@ _SWARM = {
     "join": LazyCommand("commands.swarm.commands", "join", "Join a swarm as a node and/or manager"),
     "join-token": LazyCommand("commands.swarm.commands", "join_token", "Manage join tokens"),
     "leave": LazyCommand("commands.swarm.commands", "leave", "Leave the swarm"),
+    "move-in": LazyCommand(
+        "provision.takeover.commands", "group", "Undo or finish the takeover of a Docker Swarm"
+    ),
     "rebalance": LazyCommand("commands.swarm.rebalance", "rebalance", "Even out the tasks on the hosts"),
     "restore": LazyCommand("commands.swarm.backup", "restore", "Restore a swarm from a backup"),
     "unlock": LazyCommand("commands.swarm.lock", "unlock", "Unlock this host's manager"),

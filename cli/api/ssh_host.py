@@ -26,6 +26,7 @@ from pyswarm.common.text import escaped, one_line
 
 #: How long a script may be silent. apt waits ten minutes for its lock, and a slow host needs as long to install.
 _SILENCE_TIMEOUT_S = 1800.0
+ENGINE_SOCKET = "/var/run/docker.sock"
 _BEGIN, _END = "pyswarm-begin", "pyswarm-exit="
 _ENVIRONMENT = f"export PATH=$PATH:/usr/local/bin:/usr/sbin:/sbin LC_ALL=C.UTF-8 PYSWARM_HOST={DEFAULT_HOST}"
 #: Prints the user's name, and how the user can become root. ``-k`` ignores a password that sudo has cached, which
@@ -110,6 +111,10 @@ class SshHost:
     def open(self, timeout_s: float) -> SocketLike:
         """Connects to the daemon as root."""
         return self._start(dial_command(), timeout_s)
+
+    def open_engine(self, timeout_s: float) -> SocketLike:
+        """Connects to the host's Docker Engine as root."""
+        return self._start(dial_command(ENGINE_SOCKET), timeout_s)
 
     def close(self) -> None:
         """Ends the sessions, without waiting for the scripts that still run on the host or killing them."""

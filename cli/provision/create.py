@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import shlex
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import closing
 from ipaddress import IPv4Network
 from typing import TYPE_CHECKING, Any
@@ -49,7 +49,7 @@ from pyswarm.cli.provision.facts import ServerFacts
 from pyswarm.cli.provision.hosts import Hosts, report, resumable
 from pyswarm.cli.provision.metrics_token import TOKEN_FILE, new_token, read_token
 from pyswarm.cli.provision.projects import print_projects
-from pyswarm.cli.provision.release import own_release
+from pyswarm.cli.provision.release import Release, own_release
 from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.output import emit, warn
 from pyswarm.cli.shared.units import parse_uint
@@ -73,7 +73,8 @@ _POOLS = ParsedType(
 @command(
     "create",
     "pyswarm swarm create root@192.0.2.1 root@192.0.2.2 root@192.0.2.3 --acme-email admin@example.org\n"
-    "pyswarm swarm create --name lab --encrypted=false --advertise-addr eth1 admin@192.0.2.1:2222",
+    "pyswarm swarm create --name lab --encrypted=false --advertise-addr eth1 admin@192.0.2.1:2222\n"
+    "pyswarm swarm create --move-in --dry-run root@192.0.2.1 root@192.0.2.2",
 )
 @click.argument("destinations", metavar="[USER@]HOST[:PORT]...", nargs=-1, required=True)
 @click.option(
@@ -85,21 +86,28 @@ _POOLS = ParsedType(
 @click.option(
     "--default-addr-pool", multiple=True, type=_POOLS, metavar="CIDR", help="Pool of subnets [10.0.0.0/8]"
 )
+@click.option("--dry-run", is_flag=True, help="With --move-in: only check, and show the plan")
 @click.option("--encrypted", is_flag=True, default=None, help="Encrypt all networks (true|false) [true]")
 @https_options
 @click.option(
     "--managers", type=ParsedType("uint", parse_uint), help="Number of managers [1; 3 from 3 hosts; 5 from 7]"
 )
 @click.option("--metrics-token", is_flag=True, default=None, help="Metrics need a token (true|false) [true]")
+@click.option("--move-in", is_flag=True, help="Take over the Docker Swarm that runs on these hosts")
 @click.option("--name", default="", help="Name of the new context [swarm-HOSTNAME]")
 @click.option("--notify", metavar="URL", help='Where problems are sent, as for "notify add" ("-": STDIN)')
 @backup_option(interval_text(CREATED_WITH_S))
+@click.option("-y", "--yes", is_flag=True, help="Do not ask before --move-in")
 def create(destinations: tuple[str, ...], **given: Any) -> None:
     """Install hosts over SSH, and create a swarm of them.
 
     The hosts get this client's release. Users other than root need sudo. The first hosts become managers, and the
     swarm becomes the current context. After an interruption, run the same command again.
+
+    With --move-in, name all hosts of a running Docker Swarm. Its services, secrets, configs, networks and data
+    move into the new swarm, and its nodes keep their roles and addresses. 'pyswarm swarm move-in undo' goes back.
     """
+    _check_move_in_options(given)
     options = plan.ProvisionOptions(
         advertise_addr=given["advertise_addr"],
         addr_pools=[pool for pools in given["default_addr_pool"] for pool in pools],
@@ -120,6 +128,9 @@ def create(destinations: tuple[str, ...], **given: Any) -> None:
     notify_url = "" if given["notify"] is None else given_url(_NOTIFY_TARGET, given["notify"])
     release = own_release()
     with closing(Hosts(destinations)) as hosts:
+        if given["move_in"]:
+            _move_in(hosts, options, given, release, notify_url)
+            return
         first = _check_hosts(hosts, options)
         name = _context_name(given["name"], first, hosts.facts[first])
         token = "" if options.metrics_token is False else _metrics_token(first, hosts.facts[first])
@@ -142,6 +153,47 @@ def create(destinations: tuple[str, ...], **given: Any) -> None:
                 add_target(first.client, _NOTIFY_TARGET, notify_url)
         _print_summary(first.client, bool(token))
         print_projects(first.client, emit)
+
+
+def _check_move_in_options(given: Mapping[str, Any]) -> None:
+    """Raises UsageError for options that need ``--move-in``, or that a Docker Swarm has decided already."""
+    for key in ("dry_run", "yes"):
+        if given[key] and not given["move_in"]:
+            raise UsageError(f"--{key.replace('_', '-')} needs --move-in")
+    for key in ("advertise_addr", "default_addr_pool", "managers"):
+        if given["move_in"] and given[key] not in (None, "", ()):
+            raise UsageError(f"--{key.replace('_', '-')} cannot be given with --move-in: Docker Swarm's is kept")
+
+
+def _move_in(
+    hosts: Hosts, options: plan.ProvisionOptions, given: Mapping[str, Any], release: Release, notify_url: str
+) -> None:
+    """Checks the Docker Swarm of the hosts, and takes it over unless that is a dry run."""
+    # Imported here, as it loads the managers' checks of specs.
+    from pyswarm.cli.provision.takeover.commands import Takeover
+
+    hosts.examine()
+    takeover = Takeover(hosts, plan.swarm_settings(options), is_confirmed=given["yes"])
+    first = takeover.first
+    name = _context_name(given["name"], first, hosts.facts[first])
+    if given["dry_run"]:
+        emit("Nothing is in the way, and nothing was changed.")
+        return
+    takeover.ask()
+    token = "" if options.metrics_token is False else _metrics_token(first, hosts.facts[first])
+    if not takeover.is_prepared:
+        with resumable():
+            hosts.in_parallel(
+                hosts.all, lambda host: installation.prepare(host, hosts.facts[host], release, token)
+            )
+            hosts.stop_if_failed("Docker Swarm was not changed")
+    takeover.switch(on_started=lambda: _use_context(name, first.url))
+    if notify_url:
+        with resumable():
+            add_target(first.client, _NOTIFY_TARGET, notify_url)
+    _print_summary(first.client, bool(token))
+    print_projects(first.client, emit)
+    takeover.print_next_steps(name)
 
 
 def _check_hosts(hosts: Hosts, options: plan.ProvisionOptions) -> SshHost:

@@ -30,8 +30,10 @@ class Doctor:
     and errors at most once, however often it runs there.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, expected: Sequence[str] = ()) -> None:
         self._shown: set[tuple[str, str]] = set()
+        #: A finding that has one of these texts is left out, as the command deals with it.
+        self._expected = expected
 
     def examine(self, host: SshHost, down_addrs: Sequence[str] = ()) -> None:
         """Runs ``pyswarm doctor``, which checks a host's setup, on the host, and prints the warnings and errors
@@ -43,6 +45,8 @@ class Doctor:
         report(host, "running doctor")
         code, lines = host.run("pyswarm doctor")
         findings = [line for line in lines if line.startswith(("broken: ", "warning: "))]
+        has_findings = bool(findings)
+        findings = [line for line in findings if not any(text in line for text in self._expected)]
         for line in findings:
             # The commands choose among several addresses themselves.
             is_solved = line.startswith("warning: ") and "--advertise-addr" in line
@@ -50,7 +54,7 @@ class Doctor:
                 self._shown.add((host.name, line))
                 report(host, line)
         broken = [line for line in findings if line.startswith("broken: ")]
-        if code and not broken:
+        if code and not broken and not (has_findings and self._expected):
             raise CliError(" ".join(lines[-2:]))
         if not all(any(addr in line.split() for addr in down_addrs) for line in broken):
             raise CliError("doctor found something broken")

@@ -48,9 +48,12 @@ class ProvisionOptions(NamedTuple):
 
 
 def init_request(options: ProvisionOptions, addr: str) -> JsonObject:
-    """Returns the body of ``POST /swarm/init``, with the defaults of ``swarm create`` for options that were not
-    given.
-    """
+    """Returns the body of ``POST /swarm/init``."""
+    return {"AdvertiseAddr": addr, "DefaultAddrPool": options.addr_pools, "Spec": swarm_settings(options)}
+
+
+def swarm_settings(options: ProvisionOptions) -> SwarmSpec:
+    """Returns the spec of a new swarm, with the defaults of ``swarm create`` for options that were not given."""
     spec: SwarmSpec = {
         "Labels": {CREATED_LABEL: "true"},
         "Pyswarm": {"Encrypted": options.encrypted is not False, "ImageCheckEvery": DAILY_S},
@@ -58,7 +61,7 @@ def init_request(options: ProvisionOptions, addr: str) -> JsonObject:
     apply_https(spec, options.https)
     every_s = options.volume_backup_every_s
     apply_backup_interval(spec, CREATED_WITH_S if every_s is None else every_s)
-    return {"AdvertiseAddr": addr, "DefaultAddrPool": options.addr_pools, "Spec": spec}
+    return spec
 
 
 def resume_problems(options: ProvisionOptions, swarm: Swarm, manager: ServerFacts) -> Iterator[str]:

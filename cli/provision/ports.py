@@ -51,7 +51,13 @@ def check_new_swarm(
     logins = dict(zip(_in_parallel(peer, hosts.all), hosts.all, strict=True))
     encrypted = is_encrypted(swarm) if swarm else encrypted
     port = swarm.get("DataPathPort", port_plan.DEFAULT_DATA_PATH_PORT)
-    _check(logins, list(port_plan.needed_probes(list(logins), port, encrypted=encrypted)), encrypted=encrypted)
+    check_planned(logins, port, encrypted=encrypted)
+
+
+def check_planned(logins: Mapping[PlannedHost, SshHost], data_path_port: int, *, encrypted: bool) -> None:
+    """Raises CliError if a port that a swarm of these hosts will need is closed between two of them."""
+    probes = port_plan.needed_probes(list(logins), data_path_port, encrypted=encrypted)
+    _check(logins, list(probes), encrypted=encrypted)
 
 
 def check_new_node(

@@ -33,6 +33,8 @@ PROGRAMS = {
     "upgrade": [sys.executable, "tests/upgrade/run.py"],
     "systemd": [sys.executable, "tests/systemd/run.py"],
     "ssh": [sys.executable, "tests/systemd/over_ssh.py"],
+    "takeover": [sys.executable, "tests/systemd/takeover.py", "--engine=26", "--kill"],
+    "takeover-locked": [sys.executable, "tests/systemd/takeover.py", "--engine=28", "--autolock"],
     "vagrant": ["make", "--no-print-directory", "test-vagrant"],  # which installs further packages
     "arm": ["make", "--no-print-directory", "test-arm"],
     "failover": [sys.executable, "tests/failover/run.py"],

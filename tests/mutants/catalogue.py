@@ -77,6 +77,7 @@ import of_store
 import of_stray_keys
 import of_supervision
 import of_support
+import of_takeover
 import of_transport_options
 import of_trash
 import of_undelete
@@ -115,6 +116,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_sidecars.MUTANTS,
     *of_sizes.MUTANTS,
     *of_trash.MUTANTS,
+    *of_takeover.MUTANTS,
     *of_drbd.MUTANTS,
     *of_drill_plans.MUTANTS,
     *of_drill_hosts.MUTANTS,

@@ -16,6 +16,7 @@ from click.testing import CliRunner
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
+from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.host import UnixTransport
 from pyswarm.cli.deploy.waiting import watch
 from pyswarm.cli.main import root
@@ -275,6 +276,14 @@ class World:
         """Makes the manager's fake engine report this configuration for an image."""
         self._rig.engine.answers[f"/images/{image}/json"] = {"Config": config}
 
+    def _connect(self, _timeout_s: float) -> ClientSocket:
+        return ClientSocket(self.loop, str(self._rig.socket))
+
+    def post(self, path: str, body: object) -> Any:
+        """Sends a request as the client does."""
+        with mock.patch.object(UnixTransport, "open", self._connect):
+            return Client(self._rig.host).post(path, body)
+
     def pyswarm(self, *argv: str) -> Outcome:
         """Runs a command in the project's directory."""
         until_s = self.loop.time() + COMMAND_TIMEOUT_S
@@ -284,9 +293,6 @@ class World:
                 raise _Killed
             # Clients poll several times a second, which would be most of the work.
             self.wait(max(seconds, (self.loop.time() - until_s + COMMAND_TIMEOUT_S) / 2, 1.0))
-
-        def connect(_transport: UnixTransport, _timeout_s: float) -> ClientSocket:
-            return ClientSocket(self.loop, str(self._rig.socket))
 
         client_clock = mock.Mock(wraps=datetime, now=lambda _zone: timestamp(self.loop.now()))
         with (
@@ -301,7 +307,7 @@ class World:
             mock.patch("pyswarm.cli.deploy.project_data.requests.datetime", client_clock),
             mock.patch("pyswarm.cli.deploy.project_data.restore.datetime", client_clock),
             mock.patch("pyswarm.cli.commands.backup.recover.datetime", client_clock),
-            mock.patch.object(UnixTransport, "open", connect),
+            mock.patch.object(UnixTransport, "open", self._connect),
         ):
             result = CliRunner().invoke(root, ["-H", self._rig.host, *argv], input=self.answer)
         error = result.exception

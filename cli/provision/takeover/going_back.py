@@ -1,0 +1,263 @@
+"""The steps that return to Docker Swarm. ``record.py`` has their order, and ``way_back.py`` the decisions.
+
+Two writers never share data: Docker Swarm returns with drained nodes, which are activated only after all hosts
+have left pyswarm, and no engine runs a task.
+"""
+
+import json
+from collections.abc import Callable, Sequence
+from datetime import UTC, datetime
+from functools import partial
+from http import HTTPStatus
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from pyswarm.cli.api.types.objects import NetworkSpec
+from pyswarm.cli.api.types.specs import ServiceSpec
+from pyswarm.cli.provision.health import wait_while
+from pyswarm.cli.provision.takeover import actions, way_back
+from pyswarm.cli.provision.takeover.inventory import (
+    HostContents,
+    attachments_in,
+    merged_attachments,
+    merged_services,
+)
+from pyswarm.cli.provision.takeover.journal import Journal
+from pyswarm.cli.provision.takeover.machine import Machine
+from pyswarm.cli.provision.takeover.moving_in import pause_docker_swarm
+from pyswarm.cli.provision.takeover.record import Member, MovedService, ReplicaState, Returning, Step, steps_back
+from pyswarm.cli.provision.takeover.secrets import remove_reader
+from pyswarm.cli.provision.takeover.survey import contents_of, survey_new_swarm, without_empty_volumes
+from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon
+from pyswarm.cli.shared.output import note, warn
+from pyswarm.common.text import abridged
+
+_READY_TIMEOUT_S = 180.0
+
+
+class Check(NamedTuple):
+    """What an undo would do, and what is in its way."""
+
+    obstacles: Sequence[str] = ()
+    changes: Sequence[way_back.Change] = ()
+    #: The standalone containers that restart with their engines, as ``HOST/NAME``.
+    containers: Sequence[str] = ()
+
+
+class GoingBack:
+    """Checks an undo, and takes its steps."""
+
+    def __init__(self, journal: Journal, unlock_key: str) -> None:
+        self._journal = journal
+        self._unlock_key = unlock_key
+
+    def check(self) -> Check:
+        """Looks at the hosts and at the new swarm, unless the undo has got past that. Changes nothing."""
+        record = self._journal.record
+        if Step.FREEZE not in steps_back(record):
+            return Check()
+        hosts = self._hosts()
+        obstacles = list(way_back.host_obstacles(record, hosts, datetime.now(UTC)))
+        changes: list[way_back.Change] = []
+        if (swarm := self._new_swarm()) is not None:
+            services = self._services_in(swarm, hosts)
+            obstacles += way_back.swarm_obstacles(record.inventory, swarm, services)
+            changes += way_back.changes(record, way_back.summary(swarm))
+        containers = [
+            f"{host.hostname}/{container['Name'].lstrip('/')}"
+            for host in hosts.values()
+            for container in host.standalone
+            if container["State"]["Running"] and record.has_reached(Step.LEAVE)
+        ]
+        return Check(obstacles, changes, containers)
+
+    def run(self) -> None:
+        """Takes the remaining steps on hosts that the journal has claimed, and deletes the record."""
+        journal = self._journal
+        steps = steps_back(journal.record)
+        if Step.HALT in steps and self._answers():
+            name = f"before-undo-{datetime.now(UTC):%Y%m%d-%H%M%S}.backup"
+            (path,) = journal.each(lambda machine, _: machine.back_up_swarm(name), journal.inventory.members[:1])
+            note(f"saved a backup of the swarm as {path} on {journal.first.name}")
+        methods: dict[Step, Callable[[], None]] = {
+            Step.FREEZE: self._freeze,
+            Step.HALT: self._halt,
+            Step.QUIT: self._quit,
+            Step.RESTORE: self._restore,
+            Step.PLACE: self._place,
+            Step.RELEASE: self._release,
+        }
+        journal.run(steps, methods)
+        journal.each(lambda machine, _: machine.forget())
+
+    def _hosts(self) -> dict[str, HostContents]:
+        contents = self._journal.each(lambda machine, _: contents_of(machine))
+        return dict(zip(self._journal.machines, contents, strict=True))
+
+    def _answers(self) -> bool:
+        """Returns whether the new swarm answers. If it has once served, its data may have moved, so it must."""
+        try:
+            self._journal.swarm.get("/swarm")
+        except (DaemonError, NoDaemon) as exc:
+            if self._journal.record.has_reached(Step.CONFIRM):
+                raise CliError(f"only the swarm knows where the data is now, and it fails: {exc}") from exc
+            return False
+        return True
+
+    def _new_swarm(self) -> way_back.NewSwarm | None:
+        has_started = self._journal.record.has_reached(Step.START)
+        return survey_new_swarm(self._journal.swarm) if has_started and self._answers() else None
+
+    @property
+    def _returning(self) -> Returning:
+        return self._journal.record.returning or Returning()
+
+    def _services_in(self, swarm: way_back.NewSwarm, hosts: dict[str, HostContents]) -> tuple[MovedService, ...]:
+        """Returns the returning services, with the replicas that an interrupted undo has stopped already."""
+        found = way_back.returning_services(self._journal.inventory, swarm, hosts)
+        return merged_services(self._returning.services, found)
+
+    def _freeze(self) -> None:
+        journal = self._journal
+        inventory, before = journal.inventory, self._returning
+        services, attachments = inventory.services, inventory.attachments
+        if not journal.record.has_reached(Step.LEAVE):
+            now, _ = pause_docker_swarm(journal)
+            services, attachments = now.services, now.attachments
+        elif journal.record.has_reached(Step.START) and self._answers():
+            actions.pause(journal.swarm)
+        hosts = self._hosts()
+        if (swarm := self._new_swarm()) is not None:
+            services = self._services_in(swarm, hosts)
+            networks: list[NetworkSpec] = [{"Name": each["Name"], "IPAM": {}} for each in swarm.networks]
+            present = attachments_in(hosts, networks)
+            # Once the takeover had connected them, the user may have disconnected containers.
+            known = before.attachments if journal.record.has_reached(Step.CONFIRM) else attachments
+            attachments = merged_attachments(known, present)
+            actions.hold_volumes(journal, services)
+        containers = {
+            node_id: tuple(container["Id"] for container in host.standalone if container["State"]["Running"])
+            for node_id, host in hosts.items()
+        }
+        returning = Returning(services=services, attachments=attachments, containers=containers)
+        journal.record = replace(journal.record, returning=returning)
+
+    def _halt(self) -> None:
+        actions.disconnect(self._journal, self._returning.attachments)
+        if self._answers():
+            actions.drain(self._journal, self._journal.swarm, self._returning.services)
+
+    def _quit(self) -> None:
+        warn(None, actions.leave_pyswarm(self._journal))
+        if self._journal.record.has_reached(Step.START):
+            actions.require_no_task(self._journal)
+
+    def _restore(self) -> None:
+        journal = self._journal
+        # No manager may start before all have their saved logs, or it would learn entries that the others forget.
+        journal.each(lambda machine, member: machine.restore_state(member.data_root))
+        journal.each(lambda machine, _: machine.start_engine())
+        self._wait_for_docker_swarm()
+
+    def _wait_for_docker_swarm(self) -> None:
+        journal = self._journal
+
+        def unlock(machine: Machine, _: Member) -> None:
+            # The call returns only when the managers have a quorum, so all are unlocked at once.
+            def attempt() -> None:
+                if machine.engine.get("/info")["Swarm"]["LocalNodeState"] == "locked":
+                    machine.engine.post("/swarm/unlock", {"UnlockKey": self._unlock_key})
+
+            actions.retried("unlock Docker Swarm", attempt)
+
+        def problem() -> str:
+            away = [node["ID"] for node in journal.docker.get("/nodes") if node["Status"]["State"] != "ready"]
+            for node_id, machine in journal.machines.items():
+                if machine.engine.get("/info")["Swarm"]["LocalNodeState"] != "active":
+                    away.append(node_id)
+            return abridged(sorted(set(map(journal.inventory.hostname, away)))) + " is not ready" if away else ""
+
+        journal.each(unlock)
+        if reason := wait_while(problem, _READY_TIMEOUT_S):
+            raise CliError(f"Docker Swarm is not back: {reason}; 'journalctl -u docker' there says why")
+
+    def _availabilities(self, *, keeps_pause: bool) -> dict[str, str]:
+        """Returns the former availabilities, except that a node whose replicas ran in pyswarm is not drained."""
+        replicas = (replica for service in self._returning.services for replica in service.replicas)
+        used = {replica.node_id for replica in replicas if replica.state is ReplicaState.RUNS}
+        wanted = {}
+        for member in self._journal.inventory.members:
+            stays = member.id not in used if member.availability == "drain" else keeps_pause
+            wanted[member.id] = member.availability if stays else "active"
+        return wanted
+
+    def _place(self) -> None:
+        journal, returning = self._journal, self._returning
+        docker, inventory = journal.docker, journal.inventory
+        journal.each(lambda machine, _: _require_outside_pyswarm(machine))
+        self._wait_for_docker_swarm()
+        actions.drain(journal, docker, returning.services)
+        services = list(filter(way_back.is_restarted, returning.services))
+        for service, held in zip(services, without_empty_volumes(services, journal.machines), strict=True):
+            # The pins must be those that the last step removes.
+            edit = partial(way_back.hold, service=held, added=way_back.pins(service, inventory))
+            actions.change(docker, f"/services/{service.id}", edit)
+        wanted = self._availabilities(keeps_pause=False)
+        actions.set_availabilities(docker, wanted)
+        journal.each(self._start_containers)
+        former = {network["Name"] for network in inventory.networks}
+        actions.connect(journal, [a for a in returning.attachments if a.network in former], to_pyswarm=False)
+        for node_id, counts in way_back.rounds_for(services):
+            others = {other: "pause" for other, value in wanted.items() if other != node_id and value == "active"}
+            actions.set_availabilities(docker, {**others, node_id: "active"})
+            for service_id, count in counts.items():
+                actions.change(docker, f"/services/{service_id}", partial(_scale, count=count))
+            self._wait_until_assigned(counts)
+        actions.set_availabilities(docker, wanted)
+        for service in services:
+            if service.count is not None:
+                actions.change(docker, f"/services/{service.id}", partial(_scale, count=service.count))
+
+    def _wait_until_assigned(self, counts: dict[str, int]) -> None:
+        def problem() -> str:
+            wanted = json.dumps({"service": list(counts), "desired-state": ["running", "ready"]})
+            tasks = [task for task in self._journal.docker.get("/tasks", filters=wanted) if task.get("NodeID")]
+            for service in (service for service in self._returning.services if service.id in counts):
+                if len({task["Slot"] for task in tasks if task["ServiceID"] == service.id}) < counts[service.id]:
+                    return f"Docker Swarm does not place {service.name} on the host of its data"
+            return ""
+
+        if reason := wait_while(problem, actions.RETRY_S):
+            raise CliError(f"{reason}: 'docker service ps' says why")
+
+    def _start_containers(self, machine: Machine, member: Member) -> None:
+        """Starts the standalone containers that have stopped with their engine."""
+        for container_id in self._returning.containers.get(member.id, ()):
+            try:
+                with actions.unless(HTTPStatus.NOT_FOUND):
+                    machine.engine.post(f"/containers/{container_id}/start")
+            except DaemonError as exc:
+                warn(None, [f"container {container_id[:12]} on {machine.hostname} does not start: {exc}"])
+
+    def _release(self) -> None:
+        journal = self._journal
+        docker, services = journal.docker, self._returning.services
+        remove_reader(docker)
+        if services:
+            actions.wait_until_up(docker, services)
+        for service in services:
+            if added := way_back.pins(service, journal.inventory):
+                actions.change(docker, f"/services/{service.id}", partial(way_back.unpin, added=added))
+        if journal.record.has_reached(Step.PAUSE):
+            actions.set_availabilities(docker, self._availabilities(keeps_pause=True))
+        journal.each(lambda machine, _: actions.remove_helpers(machine))
+
+
+def _require_outside_pyswarm(machine: Machine) -> None:
+    if machine.swarm.get("/info")["Swarm"]["LocalNodeState"] != "inactive":
+        raise CliError("it is in a swarm of pyswarm again, and the two swarms must not share data")
+
+
+def _scale(spec: ServiceSpec, count: int) -> None:
+    spec["Mode"]["Replicated"]["Replicas"] = count

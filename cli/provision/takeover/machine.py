@@ -1,0 +1,253 @@
+"""What a takeover does on one host: it calls the engine's API, and runs shell scripts as root.
+
+A command *claims* the hosts before it changes them. Each script that changes the host waits for the scripts of
+earlier commands, and refuses to run once a later command has claimed the host.
+"""
+
+import base64
+import json
+import shlex
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
+from typing import Any
+from urllib.parse import urlencode
+
+import msgspec
+from cryptography import x509
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.http import HttpConnection, SocketLike
+from pyswarm.cli.provision.takeover.inventory import HELPER, HostFacts
+from pyswarm.cli.provision.takeover.record import Record
+from pyswarm.cli.shared.errors import CliError, DaemonError, NoAnswer, NoDaemon
+from pyswarm.common.network.host_addresses import ip_objects, is_local_interface
+
+DIRECTORY = "/var/lib/pyswarm-move-in"
+#: Long enough for an engine to leave its swarm.
+_ENGINE_TIMEOUT_S = 120.0
+_FACTS = """
+set +e
+exec 2>/dev/null
+fact() {{ printf '%s=%s\n' "$1" "$2"; }}
+fact listening "$(ss -lntuH | awk '{{ n = split($5, part, ":"); printf "%s/%s ", part[n], $1 }}')"
+fact routes "$(ip -j -4 route)"
+fact links "$(ip -j -4 addr show up)"
+fact certificate "$(base64 -w0 {root}/swarm/certificates/swarm-node.crt)"
+systemctl cat docker.service >/dev/null && fact unit
+grep -Eq '"live-restore" *: *true' {config} && fact live_restore
+command -v python3 >/dev/null && fact python
+[ ! -d {directory}/swarm ] || fact saved
+"""
+#: The managers still write to their logs, so a copy counts only if nothing has changed while it was made.
+_SAVE = """
+for attempt in $(seq 20); do
+  rm -rf {directory}/swarm.new
+  cp -a {root}/swarm {directory}/swarm.new && diff -rq {root}/swarm {directory}/swarm.new >/dev/null && break
+  [ "$attempt" -lt 20 ] || {{ echo "cannot copy {root}/swarm to {directory}: is its disk full?"; exit 1; }}
+  sleep 0.2
+done
+test -s {directory}/swarm.new/certificates/swarm-node.key
+rm -rf {directory}/swarm
+mv {directory}/swarm.new {directory}/swarm
+find {directory} -exec sync {{}} +
+"""
+_RESTORE = """
+test -s {directory}/swarm/certificates/swarm-node.key
+systemctl stop docker.socket 2>/dev/null || true
+systemctl stop docker.service
+rm -rf {root}/swarm
+cp -a {directory}/swarm {root}/swarm
+find {root}/swarm -exec sync {{}} +
+"""
+#: Makes an image of the host's own ``sleep``, so that no registry is needed.
+_IMPORT = """
+program=$(readlink -f /bin/sleep)
+mkdir -p image/bin
+cp "$program" image/bin/sleep
+ldd "$program" | grep -o '/[^ ]*' | xargs -r cp -L --parents -t image
+tar -C image -c . | docker -H {engine} import - {name} >/dev/null
+"""
+
+
+class Engine:
+    """Sends requests to a Docker Engine, in the newest version of the API that the engine has."""
+
+    def __init__(self, connect: Callable[[float], SocketLike], timeout_s: float = _ENGINE_TIMEOUT_S) -> None:
+        self._connect = connect
+        self._connection = HttpConnection(connect, timeout_s)
+
+    def get(self, path: str, /, **query: str) -> Any:
+        return self._request("GET", path, query)
+
+    def post(self, path: str, body: Any = None, /, **query: str) -> Any:
+        return self._request("POST", path, query, body)
+
+    def delete(self, path: str, /, **query: str) -> Any:
+        return self._request("DELETE", path, query)
+
+    def look_up(self, image: str, auth: str, timeout_s: float) -> None:
+        """Has the engine ask a registry for an image. Raises DaemonError or NoAnswer if that fails."""
+        impatient = Engine(self._connect, timeout_s)
+        try:
+            impatient._request("GET", f"/distribution/{image}/json", {}, headers={"X-Registry-Auth": auth})
+        finally:
+            impatient.close()
+
+    def close(self) -> None:
+        """Closes the connection; the next request opens it again."""
+        self._connection.close()
+
+    def _request(
+        self, method: str, path: str, query: Mapping[str, str], body: Any = None, headers: Mapping[str, str] = {}
+    ) -> Any:
+        data = None if method == "GET" else b"" if body is None else json.dumps(body).encode()
+        url = f"{path}?{urlencode(query)}" if query else path
+        try:
+            reply = self._connection.request(method, url, {"Content-Type": "application/json", **headers}, data)
+            text = reply.read()
+        except OSError as exc:
+            self.close()
+            kind = NoAnswer if isinstance(exc, TimeoutError) else NoDaemon
+            raise kind(f"Docker Engine does not answer: {exc.strerror or str(exc) or 'it has hung up'}") from exc
+        value = None
+        with suppress(ValueError):
+            value = json.loads(text)
+        if reply.status >= 400:
+            message = value.get("message") if isinstance(value, dict) else None
+            raise DaemonError(reply.status, message or f"HTTP status {reply.status}")
+        return value
+
+
+#: The API of either swarm. Failures raise CliError.
+Api = Client | Engine
+
+
+class Machine(ABC):
+    """A host of the swarm. ``engine`` serves Docker Swarm, and ``swarm`` is the client of the host's pyswarmd."""
+
+    directory = DIRECTORY
+    engine_url = "unix:///var/run/docker.sock"
+    engine_config = "/etc/docker/daemon.json"
+    backups = "/var/backups/pyswarm"
+
+    def __init__(self, name: str, hostname: str, engine: Engine, swarm: Client) -> None:
+        #: What the user calls the host.
+        self.name = name
+        self.hostname = hostname
+        self.engine = engine
+        self.swarm = swarm
+        self._owner = ""
+
+    @abstractmethod
+    def run(self, script: str, files: Mapping[str, bytes] | None = None) -> list[str]:
+        """Runs a shell script with ``set -e``, and returns its lines. With ``files``, it runs in a temporary
+        directory that has these files. Raises CliError if it fails.
+        """
+
+    @abstractmethod
+    def complete_join(self, manager: Client, role: str) -> None:
+        """Waits until the host is a healthy node of the new swarm, and sets it up as any new host."""
+
+    @abstractmethod
+    def run_doctor(self) -> None:
+        """Raises CliError if the host cannot run tasks of the new swarm."""
+
+    def facts(self, data_root: str) -> HostFacts:
+        """Looks at the host, and changes nothing."""
+        script = _FACTS.format(root=shlex.quote(data_root), directory=self.directory, config=self.engine_config)
+        return parse_facts(self.run(script))
+
+    def read_record(self) -> Record | None:
+        """Returns the host's copy of the record, or None."""
+        return _decoded(self.run(f"[ ! -e {self.directory}/record ] || base64 {self.directory}/record"))
+
+    def claim(self, owner: str) -> Record | None:
+        """Takes the host from any earlier command, and returns the record as that command has left it."""
+        self._owner = owner
+        self.run(f"mkdir -p -m 700 {self.directory}\n{self._locked()}\necho {owner} >{self.directory}/owner")
+        return self.read_record()
+
+    def write_record(self, record: Record) -> None:
+        """Replaces the host's copy of the record, so that it outlasts a power cut."""
+        path = f"{self.directory}/record"
+        script = f"cp record {path}.new\nsync {path}.new\nmv {path}.new {path}\nsync {self.directory}"
+        self._change(script, {"record": msgspec.json.encode(record)})
+
+    def forget(self) -> None:
+        """Deletes the copy of Docker Swarm's state, and then the record."""
+        self._change(f"rm -rf {self.directory}/swarm {self.directory}/swarm.new\nrm -rf {self.directory}")
+
+    def save_state(self, data_root: str) -> None:
+        """Copies the engine's state as a node of Docker Swarm to a safe place, and flushes the copy."""
+        self._change(_SAVE.format(root=shlex.quote(data_root), directory=self.directory))
+
+    def restore_state(self, data_root: str) -> None:
+        """Stops the engine, and gives it the saved state."""
+        self.engine.close()
+        self._change(_RESTORE.format(root=shlex.quote(data_root), directory=self.directory))
+
+    def start_engine(self) -> None:
+        # The engine must not inherit the lock.
+        self._change(
+            "systemctl reset-failed docker.service 2>/dev/null || true\nsystemctl start docker.service 9<&-"
+        )
+
+    def import_helper_image(self) -> None:
+        """Gives the engine the image ``HELPER``, which has the program ``/bin/sleep``."""
+        self._change(_IMPORT.format(engine=self.engine_url, name=HELPER), {"empty": b""})
+
+    def read_files(self, pid: int, paths: Iterable[str]) -> list[bytes]:
+        """Returns the content of files in the container that has the process ``pid``."""
+        commands = (f"printf =; base64 -w0 {shlex.quote(f'/proc/{pid}/root{path}')}; echo" for path in paths)
+        return [base64.b64decode(line.removeprefix("=")) for line in self.run("\n".join(commands))]
+
+    def empty_among(self, directories: Iterable[str]) -> set[str]:
+        """Returns those of the directories that exist and are empty."""
+        tests = (f"find {shlex.quote(path)} -maxdepth 0 -empty 2>/dev/null || true" for path in directories)
+        return set(self.run("\n".join(tests)))
+
+    def back_up_swarm(self, name: str) -> str:
+        """Saves a backup of the new swarm on this manager's host, and returns its path."""
+        path = f"{self.backups}/{name}"
+        self._change(f"mkdir -p -m 700 {self.backups}\npyswarm swarm backup {path}")
+        return path
+
+    def _locked(self) -> str:
+        return f"exec 9<{self.directory}\nflock 9"
+
+    def _change(self, script: str, files: Mapping[str, bytes] | None = None) -> None:
+        is_own = f'[ "$(cat {self.directory}/owner 2>/dev/null)" = {shlex.quote(self._owner)} ]'
+        refuse = "echo 'another command has continued the takeover, so this one stops'; exit 1"
+        self.run(f"{self._locked()}\n{is_own} || {{ {refuse}; }}\n{script}", files)
+
+
+def _decoded(lines: Iterable[str]) -> Record | None:
+    if not (data := base64.b64decode("".join(lines))):
+        return None
+    try:
+        return msgspec.json.decode(data, type=Record)
+    except msgspec.DecodeError as exc:
+        raise CliError(f"cannot read the record in {DIRECTORY} ({exc}): use the release that wrote it") from exc
+
+
+def parse_facts(lines: Iterable[str]) -> HostFacts:
+    """Parses the ``NAME=VALUE`` lines of the script that looks at a host."""
+    values = dict(line.partition("=")[::2] for line in lines)
+    routes = (
+        route for route in ip_objects(values.get("routes", "")) if not is_local_interface(route.get("dev", ""))
+    )
+    links = ip_objects(values.get("links", ""))
+    pem = base64.b64decode(values.get("certificate", ""))
+    return HostFacts(
+        listening=frozenset(values.get("listening", "").split()),
+        routes=tuple(route["dst"] for route in routes if route.get("dst", "default") != "default"),
+        mtus={
+            info["local"]: link["mtu"] for link in links for info in link.get("addr_info", ()) if "local" in info
+        },
+        expires_at=x509.load_pem_x509_certificate(pem).not_valid_after_utc if pem else None,
+        can_restart_engine="unit" in values,
+        has_live_restore="live_restore" in values,
+        has_python="python" in values,
+        has_saved_state="saved" in values,
+    )

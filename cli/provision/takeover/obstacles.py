@@ -1,0 +1,169 @@
+"""Finds everything that keeps a Docker Swarm from moving in, each with its remedy. Pure."""
+
+import json
+from collections.abc import Collection, Iterator
+from datetime import datetime, timedelta
+
+from pyswarm.cli.api.types.objects import NetworkSpec, Service
+from pyswarm.cli.provision.takeover import rules
+from pyswarm.cli.provision.takeover.data import named_volumes, written_paths
+from pyswarm.cli.provision.takeover.inventory import MTU_OPTION, HostContents, Survey, holders, is_job
+from pyswarm.cli.provision.takeover.record import MANAGER_PORT, Inventory, MovedService, ReplicaState
+from pyswarm.common.command_lines import option, quoted_command
+from pyswarm.common.docker.encrypted_option import ENCRYPTED_OPTION
+from pyswarm.common.docker.host_paths import why_left_out
+from pyswarm.common.text import abridged
+
+_ETCD_PORTS = (2379, 2380)
+#: No service may publish these, besides the ports that the hosts need.
+_RESERVED_PORTS = ("2377/tcp", "2378/tcp", "9323/tcp")
+_SHORTEST_WAY_BACK = timedelta(days=2)
+
+
+def needed_ports(inventory: Inventory) -> list[str]:
+    """Returns the ports on which the hosts of the new swarm may listen, such as ``2477/tcp``."""
+    tcp, udp = (MANAGER_PORT, MANAGER_PORT + 1, *_ETCD_PORTS), inventory.data_path_port
+    return [*(f"{port}/tcp" for port in tcp), f"{udp}/udp", f"{udp + 1}/udp"]
+
+
+def obstacles(survey: Survey, inventory: Inventory, now: datetime, prepared: Collection[str] = ()) -> list[str]:
+    """Returns all obstacles. ``prepared`` has the hostnames on which an interrupted takeover holds its ports."""
+    found = [*node_obstacles(survey)]
+    for host in survey.by_node.values():
+        texts = _of_host(host, () if host.hostname in prepared else needed_ports(inventory), now)
+        found += (f"host {host.hostname}: {text}" for text in texts)
+    for spec in inventory.networks:
+        found += (f"network {spec['Name']}: {text}" for text in _of_network(spec, inventory))
+    for file in inventory.files:
+        if refusal := rules.file_refusal(file):
+            found.append(f"{file.kind} {file.spec['Name']}: {refusal}; replace it, and remove it")
+    if survey.secrets and all(member.availability != "active" for member in inventory.members):
+        activate = quoted_command("docker node update", option("--availability", "active"), "NODE")
+        found.append(f"only a task can read the secrets, and no node is active: run {activate}")
+    for service in inventory.services:
+        texts = _of_service(service, survey, inventory)
+        found += (f"service {service.name}: {text}" for text in texts)
+    return found + list(work_in_progress(survey))
+
+
+def node_obstacles(survey: Survey) -> Iterator[str]:
+    """Yields what is wrong unless the named hosts are exactly the swarm's nodes, and all of them work."""
+    named = survey.by_node
+    for host in survey.hosts:
+        if host.node_id not in named:
+            yield (
+                f"host {host.hostname} is no node of this Docker Swarm: leave it out, and add it later with "
+                "'pyswarm node add'"
+            )
+    for node in survey.nodes:
+        name = node["Description"].get("Hostname") or node["ID"]
+        is_unreachable = (node.get("ManagerStatus") or {}).get("Reachability", "reachable") != "reachable"
+        if node["Status"]["State"] != "ready" or is_unreachable:
+            remove = quoted_command("docker node rm", option("--force"), node["ID"])
+            demote = "demote it and " if node["Spec"]["Role"] == "manager" else ""
+            yield (
+                f"node {name} is down, and may still write to its data: bring it back, or switch it off for good, "
+                f"{demote}run {remove}"
+            )
+        elif node["ID"] not in named:
+            yield f"node {name} ({node['Status']['Addr']}) is not among the hosts: name all nodes of the swarm"
+
+
+def _of_host(host: HostContents, ports: Collection[str], now: datetime) -> Iterator[str]:
+    facts = host.facts
+    if taken := [port for port in ports if port in facts.listening]:
+        yield f"pyswarm needs {abridged(taken)}, on which a program listens: 'ss -lnp' there shows which to stop"
+    if (addr := host.info["Swarm"].get("NodeAddr")) not in facts.mtus:
+        yield f"it advertises {addr}, which is on none of its interfaces: have it join with an address of its own"
+    if not facts.can_restart_engine:
+        yield "an undo could not restart its engine, as there is no docker.service: install the engine with apt"
+    if facts.expires_at is None or facts.expires_at < now + _SHORTEST_WAY_BACK:
+        renew = quoted_command("docker swarm ca", option("--rotate"), option("--cert-expiry", "2160h"))
+        yield f"its certificate in Docker Swarm expires too soon for an undo: run {renew} on a manager"
+
+
+def _of_network(spec: NetworkSpec, inventory: Inventory) -> Iterator[str]:
+    subnets = [config.get("Subnet", "") for config in spec.get("IPAM", {}).get("Config") or ()]
+    remedy = "move its services to a plain overlay network, and remove it"
+    if spec["Driver"] != "overlay":
+        yield f"the driver {spec['Driver']} is not supported: {remedy}"
+    elif refusal := rules.network_refusal(spec):
+        yield f"{refusal}: {remedy}"
+    elif unknown := sorted(spec["Options"].keys() - {ENCRYPTED_OPTION, MTU_OPTION}):
+        yield f"the option {abridged(unknown)} is not supported: {remedy}"
+    elif len(subnets) > 1 or any(":" in subnet for subnet in subnets):
+        yield f"only one subnet is supported, and no IPv6: {remedy}"
+    for attached in inventory.attachments:
+        if attached.network == spec["Name"] and attached.is_static and not attached.addr:
+            yield (
+                f"it gets a new subnet, as a host has a route into the present one, but {attached.container_name} "
+                "has a fixed address there: connect that container without --ip"
+            )
+
+
+def _of_service(service: MovedService, survey: Survey, inventory: Inventory) -> Iterator[str]:
+    if refusal := rules.service_refusal(service):
+        yield f"{refusal}: change that with 'docker service update', or remove the service"
+        return
+    published = {f"{p.get('PublishedPort')}/{p.get('Protocol', 'tcp')}" for p in json.loads(service.ports_json)}
+    if taken := sorted(published & {*needed_ports(inventory), *_RESERVED_PORTS}):
+        yield f"it publishes {abridged(taken)}, which pyswarm needs itself: give it another port"
+    if service.count is not None:
+        yield from _unclear_data(service, survey, inventory)
+        yield from _loose_paths(service, inventory)
+
+
+def _unclear_data(service: MovedService, survey: Survey, inventory: Inventory) -> Iterator[str]:
+    """Yields an obstacle if several hosts have a volume for a replica, and no container shows which is its own."""
+    known = [r for r in service.replicas if r.state in (ReplicaState.RUNS, ReplicaState.ENDED)]
+    waiting = [replica.slot for replica in service.replicas if replica.state is ReplicaState.WAITS]
+    for slot in waiting or ([] if service.replicas else [1]):
+        names = named_volumes(service, slot)
+        used = {replica.node_id for replica in known if named_volumes(service, replica.slot) == names}
+        candidates = set(holders(service, slot, survey.by_node)) - used
+        if len(candidates) > 1:
+            hostnames = abridged(sorted(map(inventory.hostname, candidates)))
+            yield (
+                f"{hostnames} each have a volume {abridged(names)}, and no running task shows which has the data: "
+                "make the service run on the right host, or remove the other volumes"
+            )
+            return
+
+
+def _loose_paths(service: MovedService, inventory: Inventory) -> Iterator[str]:
+    """Yields an obstacle for data in a path that cannot be recorded, unless constraints keep the service there."""
+    homes = {replica.node_id for replica in service.replicas}
+    others = rules.allowed_nodes(service, inventory.members) - homes
+    path = next((path for path in written_paths(service) if why_left_out(path)), "")
+    if path and homes and others:
+        rule = f"node.id=={min(homes)}" if len(homes) == 1 else f"node.id!={min(others)}"
+        constrain = quoted_command("docker service update", option("--constraint-add", rule), service.name)
+        yield (
+            f"it writes to {path}, which {why_left_out(path)}, so pyswarm cannot keep the service with that data: "
+            f"mount it read-only, or run {constrain}, and do the same in the stack file"
+        )
+
+
+def work_in_progress(survey: Survey) -> Iterator[str]:
+    """Yields an obstacle for each job that runs, and for each update that has not ended."""
+    for service in survey.services:
+        name = service["Spec"]["Name"]
+        tasks = [task for task in survey.tasks if task["ServiceID"] == service["ID"]]
+        state = (service.get("UpdateStatus") or {}).get("State", "")
+        if is_job(service["Spec"]):
+            wanted = (task for task in tasks if task["DesiredState"] in ("complete", "running", "ready"))
+            if any(task["Status"]["State"] not in ("complete", "failed", "rejected") for task in wanted):
+                yield f"job {name} has not ended: wait for it, or run {quoted_command('docker service rm', name)}"
+        elif state in ("updating", "rollback_started"):
+            yield f"service {name} is being updated: wait until that has ended"
+        elif state in ("paused", "rollback_paused") and _has_old_tasks(service, survey):
+            yield (
+                f"service {name} has a paused update, and would start with the settings that have failed: "
+                f"complete the update, or run {quoted_command('docker service rollback', name)}"
+            )
+
+
+def _has_old_tasks(service: Service, survey: Survey) -> bool:
+    container = service["Spec"]["TaskTemplate"]["ContainerSpec"]
+    wanted = (t for t in survey.tasks if t["ServiceID"] == service["ID"] and t["DesiredState"] == "running")
+    return any(task["Spec"]["ContainerSpec"] != container for task in wanted)

@@ -1,0 +1,184 @@
+"""Reads what the two swarms and their hosts have. Nothing here changes anything."""
+
+import json
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from http import HTTPStatus
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.provision.takeover.inventory import HELPER, HostContents, Survey, is_task_container
+from pyswarm.cli.provision.takeover.journal import on_each
+from pyswarm.cli.provision.takeover.machine import Api, Engine, Machine
+from pyswarm.cli.provision.takeover.record import MovedService
+from pyswarm.cli.provision.takeover.way_back import NewSwarm
+from pyswarm.cli.shared.errors import CliError, DaemonError, NoAnswer
+from pyswarm.cli.specs.registry_auth import credentials, registry_auth
+from pyswarm.common.command_lines import quoted_command
+from pyswarm.common.docker.image import registry_of
+from pyswarm.common.docker.ownership import is_keeper, is_of_drill
+from pyswarm.common.docker.registry_refusals import RegistryRefusal, refusal_in
+from pyswarm.common.security.registry_auth import address_of
+
+_REGISTRY_TIMEOUT_S = 10.0
+
+
+class Logins(NamedTuple):
+    """The credentials for the images that need some, and what is wrong with them."""
+
+    #: The header ``X-Registry-Auth``, by the image.
+    auths: Mapping[str, str] = {}
+    obstacles: Sequence[str] = ()
+    notes: Sequence[str] = ()
+
+
+def contents_of(machine: Machine) -> HostContents:
+    """Returns what a host and its engine have."""
+    engine = machine.engine
+    info, tasks = engine.get("/info"), []
+    standalone: list[Any] = []
+    for listed in engine.get("/containers/json", all="1"):
+        name, labels = "".join(listed["Names"][:1]).lstrip("/"), listed.get("Labels") or {}
+        if is_task_container(listed):
+            tasks.append(listed)
+        elif HELPER not in labels and not is_keeper(name, labels) and not is_of_drill(name, labels):
+            standalone += filter(None, [found(engine, f"/containers/{listed['Id']}/json")])
+    volumes = frozenset(volume["Name"] for volume in engine.get("/volumes")["Volumes"] or ())
+    return HostContents(machine.hostname, info, machine.facts(info["DockerRootDir"]), tasks, standalone, volumes)
+
+
+def found(api: Api, path: str) -> Any:
+    """Returns an object, or None if there is none."""
+    try:
+        return api.get(path)
+    except DaemonError as exc:
+        if exc.status != HTTPStatus.NOT_FOUND:
+            raise
+        return None
+
+
+def survey_docker_swarm(machines: Sequence[Machine]) -> Survey:
+    """Reads the Docker Swarm of these hosts. Raises CliError if none of them is a working manager."""
+    hosts = on_each(machines, contents_of)
+    pairs = zip(machines, hosts, strict=True)
+    docker = next((machine.engine for machine, host in pairs if host.info["Swarm"].get("ControlAvailable")), None)
+    if docker is None:
+        raise CliError(
+            "no host is a working manager of a Docker Swarm: name all its hosts, and run 'docker swarm unlock' on "
+            "those that are locked"
+        )
+
+    def listed(kind: str) -> list[Any]:
+        return [each for each in docker.get(f"/{kind}") if HELPER not in (each["Spec"].get("Labels") or {})]
+
+    services = listed("services")
+    networks = docker.get("/networks", filters=json.dumps({"scope": ["swarm"]}))
+    names = {network["Id"]: network["Name"] for network in networks}
+    for service in services:
+        for attached in service["Spec"]["TaskTemplate"].get("Networks") or ():
+            if attached["Target"] not in names:
+                names[attached["Target"]] = docker.get(f"/networks/{attached['Target']}")["Name"]
+    return Survey(
+        swarm=docker.get("/swarm"),
+        nodes=docker.get("/nodes"),
+        hosts=hosts,
+        services=services,
+        tasks=docker.get("/tasks"),
+        networks=networks,
+        secrets=listed("secrets"),
+        configs=listed("configs"),
+        network_names=names,
+    )
+
+
+def survey_objects(swarm: Client) -> NewSwarm:
+    """Reads the objects of the new swarm that users define."""
+    return NewSwarm(
+        nodes=swarm.get("/nodes"),
+        services=swarm.get("/services"),
+        networks=[network for network in swarm.get("/networks") if network["Scope"] == "swarm"],
+        secrets=swarm.get("/secrets"),
+        configs=swarm.get("/configs"),
+    )
+
+
+def survey_new_swarm(swarm: Client) -> NewSwarm:
+    """Reads the new swarm, with its tasks and its data."""
+    return survey_objects(swarm)._replace(
+        tasks=swarm.get("/tasks"),
+        volumes=swarm.get("/pyswarm/volumes")["Volumes"],
+        operations=[operation["Title"] for operation in swarm.get("/pyswarm/status").get("Operations", ())],
+    )
+
+
+def without_empty_volumes(
+    services: Iterable[MovedService], machines: Mapping[str, Machine]
+) -> tuple[MovedService, ...]:
+    """Returns the services without the anonymous volumes that are empty, and so need not tie them to a host.
+    ``machines`` has the hosts by the IDs of their nodes.
+    """
+    services = tuple(services)
+    names: dict[Machine, list[str]] = {}
+    for replica in (replica for service in services for replica in service.replicas if replica.anonymous):
+        names.setdefault(machines[replica.node_id], []).extend(replica.anonymous.values())
+
+    def empty_on(machine: Machine) -> set[str]:
+        volumes = filter(None, (found(machine.engine, f"/volumes/{name}") for name in names[machine]))
+        paths = {volume["Mountpoint"]: volume["Name"] for volume in volumes if volume["Driver"] == "local"}
+        return {paths[path] for path in machine.empty_among(paths)} if paths else set()
+
+    empty = set[str]().union(*on_each(list(names), empty_on))
+
+    def filtered(service: MovedService) -> MovedService:
+        replicas = (
+            replace(
+                replica, anonymous={path: name for path, name in replica.anonymous.items() if name not in empty}
+            )
+            for replica in service.replicas
+        )
+        return replace(service, replicas=tuple(replicas))
+
+    return tuple(map(filtered, services))
+
+
+def find_logins(docker: Engine, images: Iterable[str]) -> Logins:
+    """Tries the user's credentials for the images that a registry does not give to everybody.
+
+    Docker Swarm does not show the credentials that it has. An image without a digest may be in no registry at all,
+    so it needs no login.
+    """
+    auths, obstacles, silent = {}, [], set[str]()
+
+    def refusal(image: str, auth: str) -> RegistryRefusal | bool:
+        """Returns False if the registry has the image, and True if it has not said."""
+        if registry_of(image) in silent:
+            return True
+        with suppress(NoAnswer):
+            try:
+                docker.look_up(image, auth, _REGISTRY_TIMEOUT_S)
+            except DaemonError as exc:
+                return refusal_in(str(exc)) or True
+            return False
+        silent.add(registry_of(image))
+        return True
+
+    unchecked = set()
+    for image in sorted(set(images)):
+        registry = registry_of(image)
+        has_login = any(credentials(address_of(registry)).values())
+        if not (has_login or "@" in image) or not (result := refusal(image, "")):
+            continue
+        if has_login:
+            auths[image] = registry_auth(image)
+            result = refusal(image, auths[image])
+        if result is RegistryRefusal.ACCESS and "@" in image:
+            login = quoted_command("docker login", registry)
+            obstacles.append(f"image {image.partition('@')[0]} needs a working login: run {login} on this machine")
+        elif result and "@" in image:
+            unchecked.add(registry)
+    notes = [
+        f"{name} has not said whether its images need a login. The hosts use theirs." for name in sorted(unchecked)
+    ]
+    return Logins(auths, obstacles, notes)

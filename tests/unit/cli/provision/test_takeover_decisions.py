@@ -1,0 +1,149 @@
+"""What a takeover finds in its way, and what its undo decides."""
+
+import json
+import subprocess
+import sys
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+from support.takeover_model import HOSTS, Site, node, service
+
+from pyswarm.cli.provision.takeover import plan, way_back
+from pyswarm.cli.provision.takeover.inventory import HostFacts, Survey, make_inventory
+from pyswarm.cli.provision.takeover.obstacles import obstacles
+from pyswarm.cli.provision.takeover.record import Record, Step
+from pyswarm.cli.provision.takeover.survey import survey_docker_swarm
+
+NOW = datetime.now(UTC)
+
+
+def surveyed(**changes: Any) -> Survey:
+    return survey_docker_swarm(Site().machines)._replace(**changes)
+
+
+def with_hosts(survey: Survey, *names: str, **changes: Any) -> Survey:
+    return survey._replace(hosts=[h._replace(**changes) if h.hostname in names else h for h in survey.hosts])
+
+
+def obstacles_of(survey: Survey) -> str:
+    return "\n".join(obstacles(survey, make_inventory(survey, encrypted=True), NOW))
+
+
+def moved_in() -> Record:
+    return Record(inventory=make_inventory(surveyed(), encrypted=True)).at(Step.MOVED)
+
+
+def test_a_sound_swarm_has_no_obstacle_and_its_plan_shows_the_data() -> None:
+    inventory = moved_in().inventory
+    assert not obstacles_of(surveyed())
+    assert list(plan.rows(inventory))[1:3] == [
+        ["db.1", "h3", "data"],
+        ["shards.1", "h2", "s1"],
+    ]
+    assert "wait for it, instead of starting empty on another: db, shards" in next(
+        plan.differences(surveyed(), inventory)
+    )
+
+
+def test_all_obstacles_are_named_at_once() -> None:
+    down, odd, updating = node("h4"), service("odd"), service("updating")
+    down["Status"]["State"] = "down"
+    odd["Spec"]["TaskTemplate"]["Placement"] = {"Constraints": ["node.colour==red"]}
+    updating["UpdateStatus"] = {"State": "updating"}
+    survey = surveyed(nodes=[*map(node, HOSTS), down, node("h5")], services=[odd, updating])
+    facts = HostFacts(listening=frozenset({"2379/tcp"}), expires_at=NOW + timedelta(hours=1))
+    found = obstacles_of(with_hosts(survey, "h2", facts=facts))
+    for text in (
+        "node h4 is down, and may still write to its data",
+        "node h5 (192.0.2.5) is not among the hosts",
+        "host h2: pyswarm needs 2379/tcp",
+        "host h2: its certificate in Docker Swarm expires too soon",
+        "service odd: invalid constraint",
+        "service updating ",
+    ):
+        assert text in found
+
+
+def test_a_service_without_a_task_needs_its_volume_on_one_host_only() -> None:
+    idle = surveyed(services=[service("db", "data", 0)], tasks=[])
+    single = with_hosts(idle, "h2", volumes=frozenset({"data"}))
+    assert not obstacles_of(single)
+    assert [replica.node_id for replica in make_inventory(single, encrypted=True).services[0].replicas] == ["h2"]
+    assert "each have a volume data" in obstacles_of(with_hosts(single, "h3", volumes=frozenset({"data"})))
+
+
+def test_a_running_task_shows_which_of_two_volumes_has_the_data() -> None:
+    assert not obstacles_of(with_hosts(surveyed(), *HOSTS, volumes=frozenset({"data"})))
+
+
+def test_data_in_a_system_directory_needs_a_constraint() -> None:
+    db = service("db")
+    db["Spec"]["TaskTemplate"]["ContainerSpec"]["Mounts"] = [{"Type": "bind", "Source": "/etc", "Target": "/data"}]
+    assert "--constraint-add node.id==h3" in obstacles_of(surveyed(services=[db]))
+    db["Spec"]["TaskTemplate"]["Placement"] = {"Constraints": ["node.id==h3"]}
+    assert not obstacles_of(surveyed(services=[db]))
+
+
+def volume(host: str, **about: Any) -> Any:
+    claims = [{"ServiceName": "db", "Slot": 1}]
+    return {"Name": "data", "Pyswarm": {"NodeID": host, "Hostname": host, "Claims": claims, **about}}
+
+
+def way_back_with(**parts: Any) -> tuple[list[str], str]:
+    """Returns the pins of the service ``db``, and the obstacles."""
+    inventory, swarm = moved_in().inventory, way_back.NewSwarm(**parts)
+    services = way_back.returning_services(inventory, swarm, {})
+    return way_back.pins(services[0], inventory), "\n".join(way_back.swarm_obstacles(inventory, swarm, services))
+
+
+def test_a_service_returns_to_where_its_data_has_moved() -> None:
+    assert way_back_with(volumes=[volume("h1")]) == (["node.id!=h2", "node.id!=h3"], "")
+
+
+@pytest.mark.parametrize(
+    ("parts", "text"),
+    [
+        ({"volumes": [volume("h3", Settings={"SizeBytes": 1})]}, "Docker Swarm cannot mount it"),
+        ({"volumes": [volume("h3", State="missing")]}, "lacks the data of db"),
+        ({"nodes": [node("h4")]}, "node h4 was not in Docker Swarm"),
+        ({"nodes": [node("h2") | {"Status": {"State": "down"}}]}, "node h2 is down"),
+        ({"operations": ["moving data"]}, "moving data: wait"),
+    ],
+)
+def test_an_undo_is_refused(parts: dict[str, Any], text: str) -> None:
+    assert text in way_back_with(**parts)[1]
+
+
+def test_an_undo_needs_valid_certificates_and_the_saved_state() -> None:
+    record = moved_in()
+    found = "\n".join(way_back.host_obstacles(record, surveyed().by_node, record.inventory.expires_at))
+    assert "certificates have expired" in found
+    assert "host h1 no longer has its copy" in found
+
+
+def test_only_a_risky_change_of_a_service_with_data_needs_force() -> None:
+    def summary(*services: Any) -> way_back.Summary:
+        return way_back.summary(way_back.NewSwarm(services=services))
+
+    record = replace(moved_in(), baseline=summary(service("db", "data"), service("shards"), service("web")))
+    now = summary(
+        service("db", "data", Image="db:2"), service("shards", Env=["A=1"]), service("web", Image="web:2")
+    )
+    assert list(way_back.changes(record, now)) == [
+        ("service db gets its former image back", True),
+        ("service shards gets its former environment back", False),
+        ("service web gets its former image back", False),
+    ]
+
+
+def test_the_record_has_no_join_token() -> None:
+    assert "SWMTKN" not in json.dumps(moved_in().inventory.swarm)
+
+
+@pytest.mark.slow
+def test_the_managers_rules_need_none_of_the_servers_libraries() -> None:
+    code = "import sys, pyswarm.cli.provision.takeover.commands; print(*sys.modules)"
+    loaded = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout
+    assert not {"grpc", "aiohttp", "pyroute2", "pysyncobj", "google", "aiodocker"} & set(loaded.split())
