@@ -12,6 +12,7 @@ from pyswarm.overlay.etcd.model import RestrictedPort
 from pyswarm.overlay.linux.address import own_addrs
 from pyswarm.overlay.linux.policies import change_port_policies, port_policies
 from pyswarm.overlay.mesh.allow import host_port_policies, restricted_host_ports
+from pyswarm.overlay.types.mesh import PortPolicy
 
 log = get_logger("overlay")
 
@@ -28,6 +29,15 @@ class HostPortPolicies:
         """Brings the policies to ``ports``, around a block that writes the table for these ports. A policy exists
         only while the table marks its port's packets. Raises OverlayError.
         """
+        try:
+            missing, is_any_wanted = self._delete_outdated(ports)
+        finally:
+            yield  # The table restricts the ports, so an error in the policies must not hold it up.
+        change_port_policies(put=missing)
+        self._may_exist = is_any_wanted
+
+    def _delete_outdated(self, ports: Collection[RestrictedPort]) -> tuple[frozenset[PortPolicy], bool]:
+        """Deletes the unneeded policies. Returns those that ``ports`` lack, and whether they need any."""
         wanted = host_port_policies(ports, own_addrs()) if restricted_host_ports(ports) else frozenset()
         present = port_policies() if wanted or self._may_exist else frozenset()
         if present is None:
@@ -37,6 +47,4 @@ class HostPortPolicies:
             wanted = present = frozenset()
         self._may_exist = True
         change_port_policies(delete=present - wanted)
-        yield
-        change_port_policies(put=wanted - present)
-        self._may_exist = bool(wanted)
+        return wanted - present, bool(wanted)

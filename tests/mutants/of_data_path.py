@@ -107,7 +107,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "host-port-open-without-its-table",
         "a restricted port in mode host is closed while its allowlist is missing",
         "HostPortPolicies.around_table",
-        "change_port_policies(put=wanted - present)",
+        "change_port_policies(put=missing)",
         "pass",
         f"{_RESTRICTED}::test_a_port_in_mode_host_is_closed_while_its_allowlist_is_missing",
     ),
