@@ -26,6 +26,8 @@ from pyswarm.common.network.host_addresses import ip_objects, is_local_interface
 DIRECTORY = "/var/lib/pyswarm-move-in"
 #: Long enough for an engine to leave its swarm.
 _ENGINE_TIMEOUT_S = 120.0
+#: Made before any thread runs: msgspec can crash the process if two threads use a type for the first time.
+_RECORD_DECODER = msgspec.json.Decoder(Record)
 _FACTS = """
 set +e
 exec 2>/dev/null
@@ -226,7 +228,7 @@ def _decoded(lines: Iterable[str]) -> Record | None:
     if not (data := base64.b64decode("".join(lines))):
         return None
     try:
-        return msgspec.json.decode(data, type=Record)
+        return _RECORD_DECODER.decode(data)
     except msgspec.DecodeError as exc:
         raise CliError(f"cannot read the record in {DIRECTORY} ({exc}): use the release that wrote it") from exc
 

@@ -6,6 +6,7 @@ import sys
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 from support.takeover_model import HOSTS, Site, node, service
@@ -147,3 +148,21 @@ def test_the_managers_rules_need_none_of_the_servers_libraries() -> None:
     code = "import sys, pyswarm.cli.provision.takeover.commands; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout
     assert not {"grpc", "aiohttp", "pyroute2", "pysyncobj", "google", "aiodocker"} & set(loaded.split())
+
+
+_READ_IN_THREADS = """
+import base64, sys, types
+from pyswarm.cli.provision.takeover.journal import read_record
+from pyswarm.cli.provision.takeover.machine import Machine
+
+sys.setswitchinterval(1e-5)
+host = types.SimpleNamespace(directory="", run=lambda _: [base64.b64encode(sys.argv[1].encode()).decode()])
+host.read_record = lambda: Machine.read_record(host)
+print(read_record([host] * 4).step.name)
+"""
+
+
+@pytest.mark.slow
+def test_a_new_process_reads_the_records_of_several_hosts_at_once() -> None:
+    argv = [sys.executable, "-c", _READ_IN_THREADS, msgspec.json.encode(moved_in()).decode()]
+    assert subprocess.run(argv, capture_output=True, text=True, check=True).stdout == "MOVED\n"
