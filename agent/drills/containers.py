@@ -9,7 +9,7 @@
 
 import json
 import posixpath
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, TypeVar
 
 import msgspec
@@ -20,12 +20,13 @@ from pyswarm.agent.engine.config import container_config
 from pyswarm.agent.engine.mounts import user_mount
 from pyswarm.agent.engine.versions import API
 from pyswarm.common.docker.image_content import declared_volumes
-from pyswarm.common.docker.image_volumes import clean_path
+from pyswarm.common.docker.image_volumes import added_volumes, clean_path, mounted_paths
 from pyswarm.common.docker.ownership import DRILL_OBJECT_LABEL, DRILL_PREFIX
 from pyswarm.common.docker.recorded_paths import is_below
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import Task, TaskSpec
 from pyswarm.common.types.container import Mount, VolumeOptions
+from pyswarm.common.types.drill_order import DrillService
 
 S = TypeVar("S", bound=msgspec.Struct)
 
@@ -165,6 +166,18 @@ def copy_config(
             "CpuShares": _CPU_SHARES,
         },
     }
+
+
+def require_same_volumes(service: DrillService, declared: Iterable[str]) -> None:
+    """Raises FailedPrecondition if a newer image with the ``declared`` volumes would start without the service's
+    data, as PostgreSQL 18 does after 17. Such a copy would be healthy, and its deployment would start empty.
+    """
+    paths, spec = set(map(clean_path, declared)), service.task.spec
+    of_image = added_volumes(spec).keys()
+    has_empty_volume = bool(paths - mounted_paths(spec.container_spec) - of_image)
+    for path in service.volume_paths:
+        if path not in paths and (path in of_image or has_empty_volume):
+            raise FailedPrecondition(f"the newer image has no VOLUME at {path}, where the service has data")
 
 
 def _is_own(mount: Mapping[str, Any], directory: str) -> bool:

@@ -8,6 +8,9 @@
 4. A starting copy that the engine calls unhealthy may only be slow, as a database that replays its log is. It
    fails early only if no copy has become healthy for the whole timeout.
 5. The check of each copy that is still healthy runs, whatever became of the other copies.
+6. The job of a rehearsal starts once those that it depends on are healthy, and has to exit with 0. If it has such
+   dependencies, it gets one try, because a second run could hide a migration that is half done. The copies that
+   wait for a job do not start without its success.
 """
 
 import asyncio
@@ -55,6 +58,8 @@ class Copies:
         self.reports = {service.name: CopyReport(name=service.name) for service in order.services}
         #: The copies for which their dependants still have to wait.
         self._awaited: set[str] = set()
+        #: The jobs that have not completed, and the copies that have not started because of these jobs.
+        self._unready = {service.name for service in order.services if service.is_job}
         #: The memory limit of each copy.
         self._limits: Mapping[str, int] = {}
         #: The cause of each copy's last failure.
@@ -71,10 +76,10 @@ class Copies:
         while waiting:
             self._awaited = {service.name for service in waiting}
             await _all(self._start(service) for service in waiting)
-            failed = [service for service in waiting if self._is(service, DrillCopyState.FAILED)]
+            failed = [service for service in waiting if self.reports[service.name].healthy_after_s is None]
             if failed == waiting:
                 break
-            waiting = failed
+            waiting = [service for service in failed if not self._has_had_its_try(service)]
             for service in waiting:
                 await self._engine.stop(self._names[service.name], 0)
                 self._update(service, state=DrillCopyState.WAITING, error="", log="")
@@ -123,10 +128,21 @@ class Copies:
         """Starts a copy after those that it depends on, and waits until it is healthy or has failed."""
         while not self._awaited.isdisjoint(service.depends_on):
             await self._clock.sleep(_POLL_S)
+        if not self._unready.isdisjoint(service.depends_on):
+            self._unready.add(service.name)
+            self._awaited.discard(service.name)
+            return
+        if not service.is_job:
+            self._unready.discard(service.name)
         name, started_s = self._names[service.name], self._clock.monotonic()
         self._update(service, state=DrillCopyState.STARTING)
         async with self._noting_failure(service, DrillCause.START):
             await uninterrupted(self._engine.start(name))
+            if service.is_job:
+                await self._until_completed(service, started_s)
+                self._unready.discard(service.name)
+                self._note_success(service, DrillCopyState.COMPLETED, started_s)
+                return
             container = await self._inspect(service)
             self._update(service, has_health_check=container.health_check is not None)
             early = EarlyChecks(self._engine, self._clock, service.task)
@@ -140,9 +156,23 @@ class Copies:
             # After an early check has passed, the engine keeps its verdict until its own next check.
             if (await self._inspect(service)).health == "unhealthy":
                 await self._until_healthy(service, started_s)
-            self._awaited.discard(service.name)
-            self._progress_s = self._clock.monotonic()
-            self._update(service, state=DrillCopyState.HEALTHY, healthy_after_s=self._progress_s - started_s)
+            self._note_success(service, DrillCopyState.HEALTHY, started_s)
+
+    def _note_success(self, service: DrillService, state: DrillCopyState, started_s: float) -> None:
+        self._awaited.discard(service.name)
+        self._progress_s = self._clock.monotonic()
+        self._update(service, state=state, healthy_after_s=self._progress_s - started_s)
+
+    def _has_had_its_try(self, service: DrillService) -> bool:
+        return service.is_job and bool(service.depends_on) and self._is(service, DrillCopyState.FAILED)
+
+    async def _until_completed(self, job: DrillService, started_s: float) -> None:
+        while (container := await self._engine.inspect(self._names[job.name])).running:
+            if self._clock.monotonic() - started_s >= self._order.timeout_s:
+                raise FailedPrecondition(f"it has not ended after {self._order.timeout_s:g} s")
+            await self._clock.sleep(_POLL_S)
+        if container.exit_code != 0:
+            raise self._end_error(job, container)
 
     async def _until_healthy(self, service: DrillService, started_s: float) -> None:
         while (container := await self._inspect(service)).health != "healthy":
@@ -156,7 +186,7 @@ class Copies:
                     problem = f"it does not listen on port {closed[0]}"
                 elif running_s >= self._order.settle_s:
                     return
-                else:
+                elif not any(other.is_job and service.name in other.depends_on for other in self._order.services):
                     self._awaited.discard(service.name)
             else:
                 timeout_s += container.health_check.start_period_s
@@ -168,13 +198,17 @@ class Copies:
         """Returns the state of a copy. Raises FailedPrecondition if the copy has ended."""
         container = await self._engine.inspect(self._names[service.name])
         if not container.running:
-            if container.oom_killed and self._has_own_limit(service):
-                limit = human_bytes(self._limits[service.name])
-                raise FailedPrecondition(f"it was killed at its service's memory limit of {limit}")
-            if container.oom_killed:
-                raise FailedPrecondition("it was killed for lack of memory")
-            raise FailedPrecondition(f"it exited with {container.exit_code}")
+            raise self._end_error(service, container)
         return container
+
+    def _end_error(self, service: DrillService, container: ContainerInfo) -> FailedPrecondition:
+        """Returns the error that says how a copy has ended."""
+        if container.oom_killed and self._has_own_limit(service):
+            limit = human_bytes(self._limits[service.name])
+            return FailedPrecondition(f"it was killed at its service's memory limit of {limit}")
+        if container.oom_killed:
+            return FailedPrecondition("it was killed for lack of memory")
+        return FailedPrecondition(f"it exited with {container.exit_code}")
 
     @asynccontextmanager
     async def _noting_failure(self, service: DrillService, cause: DrillCause) -> AsyncIterator[None]:
@@ -214,7 +248,8 @@ class Copies:
     def _update(self, service: DrillService, **fields: object) -> None:
         self.reports[service.name] = replace(self.reports[service.name], **fields)
         if starting := [name for name, report in self.reports.items() if report.state is DrillCopyState.STARTING]:
-            self._show_wait(f"{abridged(starting, _MAX_NAMED)} to become healthy")
+            goal = "complete" if self._unready.issuperset(starting) else "become healthy"
+            self._show_wait(f"{abridged(starting, _MAX_NAMED)} to {goal}")
 
 
 def _address_note(services: Iterable[DrillService]) -> str:

@@ -11,7 +11,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from pyswarm.agent.drills import room
-from pyswarm.agent.drills.containers import allowed_part, copy_config, engine_name, sealed
+from pyswarm.agent.drills.containers import allowed_part, copy_config, engine_name, require_same_volumes, sealed
 from pyswarm.agent.drills.copies import Copies
 from pyswarm.agent.drills.data import CopiedData, remove_directory
 from pyswarm.agent.drills.failure import DrillFailed, failing_as
@@ -27,6 +27,7 @@ from pyswarm.agent.tasks.expand import expanded
 from pyswarm.agent.volumes.jobs import Job, Jobs
 from pyswarm.agent.volumes.local.store import VolumeStore
 from pyswarm.agent.volumes.stores import Repositories
+from pyswarm.common.docker.image_content import declared_volumes
 from pyswarm.common.errors import causes_of
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, uninterrupted, until_first_ends
@@ -186,6 +187,7 @@ class Drills:
         name, node = drill.names[service.name], self._describe()
         with failing_as(DrillCause.IMAGE):
             image = await exact_image(self._engine, self._images, service.task)
+            require_same_volumes(service, declared_volumes(image.content))
         with failing_as(DrillCause.START):
             task = expanded(replace(allowed_part(service.task), id=new_id()), node)
             config = copy_config(

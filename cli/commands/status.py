@@ -181,6 +181,7 @@ def _notice_lines(found: Any, rights: Rights) -> list[str]:
     for notice in found.get("NewerImages", ()):
         lines += _wrapped("NOTICE", notice["Title"])
         lines += _wrapped("  Since:", ago(notice["Since"], parse_time(found["Time"])))
+        lines += _wrapped("  Verdict:", notice["Verdict"])
         lines += _command_lines(notice["Command"], rights)
     if day := found.get("UndoUntil"):
         undo = in_quotes(command_line("pyswarm swarm move-in undo"))

@@ -194,3 +194,5 @@ REVOCATIONS: Final = 9
 IMAGE_CHECKS: Final = 9
 #: Networks keep their projects apart. An earlier host would let every container reach every other.
 ISOLATED_NETWORKS: Final = 9
+#: Drills rehearse updates, for which nodes run jobs in the copy.
+REHEARSALS: Final = 9

@@ -66,6 +66,9 @@ DRILL_CHECK_LABEL = "pyswarm.drill.check"
 DRILL_EVERY_LABEL = "pyswarm.drill.every"
 #: On a service or its containers: with the value ``true``, drills restore its data, but start no copy of it.
 DRILL_SKIP_LABEL = "pyswarm.drill.skip"
+#: On a service or its containers: with the value ``true``, its project's scheduled drills rehearse newer images.
+#: The operation of a rehearsal has this label too.
+DRILL_PULL_LABEL = "pyswarm.drill.pull"
 #: On a service or its containers: with the value ``false``, its tag is not checked for a newer image.
 IMAGE_CHECK_LABEL = "pyswarm.image.check"
 #: On a task's container. It tells pyswarm's containers from those of Docker Swarm, which have the following labels

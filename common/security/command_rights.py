@@ -44,6 +44,7 @@ ROLES = {
                 "compose drill",
                 "compose restore",
                 "compose rollback",
+                "compose update",
             ),
             *("compose start", "compose stop", "compose up", "config update", "domain release", "domain renew"),
             *("operation cancel", "secret update", "service rm", "service rollback", "service scale"),

@@ -1,5 +1,6 @@
-"""The request for a restore drill, its plan, and the stored results of a project's drills."""
+"""The request for a restore drill, its plan, and the stored results of a project's drills and rehearsals."""
 
+import hashlib
 from datetime import datetime
 from typing import Annotated
 
@@ -12,6 +13,16 @@ class DrillRequest(Object, frozen=True):
 
     #: Whether the services with large data take part.
     includes_large: bool = False
+    #: Whether the drill is a rehearsal: the copies get today's settings, and the newer images that are known.
+    is_rehearsal: Annotated[bool, Since(9)] = False
+
+
+class ImageChange(Object, frozen=True):
+    """The image that a service has, and the image that it gets in an update. Both have a tag and a digest."""
+
+    service: str = ""
+    old: str = ""
+    new: str = ""
 
 
 class LeftOutService(Object, frozen=True):
@@ -43,6 +54,9 @@ class DrillPlan(Object, frozen=True):
     untested: Annotated[tuple[str, ...], Since(8)] = ()
     #: The services whose check is left out for any other reason, which fails the drill.
     blocked: Annotated[tuple[str, ...], Since(8)] = ()
+    #: For a rehearsal: the update that it tests, and those of the ``services`` that are jobs.
+    images: Annotated[tuple[ImageChange, ...], Since(9)] = ()
+    jobs: Annotated[tuple[str, ...], Since(9)] = ()
 
 
 class DrillResult(Object, frozen=True):
@@ -79,3 +93,33 @@ class ProjectDrills(Object, frozen=True):
     shortfalls: int = 0
     #: The last drill whose restore has failed, until a later drill has restored the backups.
     failed_restore: DrillResult | None = None
+
+
+class Rehearsal(Object, frozen=True):
+    """The stored record of a project's last rehearsal of an update. ``id`` is the project's name."""
+
+    id: str
+    version: Version = Version()
+    created_at: datetime = EPOCH
+    updated_at: datetime = EPOCH
+    #: The outcome with the newer images.
+    result: Annotated[DrillResult, Since(9)] = DrillResult()
+    #: If the copy has failed: the outcome with the images that the project had, on the same backups.
+    baseline: DrillReport | None = None
+    #: A hash of the project's settings when the rehearsal began.
+    project_key: str = ""
+    is_scheduled: bool = False
+
+    @property
+    def update_id(self) -> str:
+        """The ID by which ``compose update`` names the update. Another rehearsal of the same update keeps it."""
+        images = " ".join(f"{change.service}={change.new}" for change in self.result.plan.images)
+        return hashlib.sha256(f"{self.project_key} {images}".encode()).hexdigest()[:12]
+
+
+class RehearsalInfo(Object, frozen=True):
+    """A project's last rehearsal, as clients get it. Not stored."""
+
+    rehearsal: Rehearsal
+    #: Whether the project is still as it was rehearsed.
+    is_current: bool

@@ -80,6 +80,10 @@ class DrillService(Object, frozen=True):
     memory_bytes: int = 0
     #: Whether the drill may pass although this copy fails.
     is_optional: bool = False
+    #: Whether the copy has to exit with 0, and not to become healthy. Needs ``features.REHEARSALS``.
+    is_job: bool = False
+    #: If the copy has a newer image: the ``VOLUME`` paths of today's image at which the service has data.
+    volume_paths: tuple[str, ...] = ()
 
     @property
     def name(self) -> str:
@@ -110,6 +114,8 @@ class DrillCopyState(enum.Enum):
     HEALTHY = "healthy"
     CHECKED = "checked"
     FAILED = "failed"
+    #: It is a job, and has exited with 0. Only a rehearsal runs jobs.
+    COMPLETED = "completed"
 
 
 class CopyReport(Object, frozen=True):
@@ -118,7 +124,8 @@ class CopyReport(Object, frozen=True):
     name: str
     state: DrillCopyState = DrillCopyState.WAITING
     has_health_check: bool = False
-    #: The time from its start until it was healthy; None if it never was, or was no longer when the checks began.
+    #: The time from its start until it was healthy or, as a job, had completed. None if it never was, or was no
+    #: longer when the checks began.
     healthy_after_s: float | None = None
     #: Why it has failed, in the agent's words, such as ``its check exited with 1``.
     error: str = ""

@@ -79,4 +79,6 @@ class ImageNotice(Object, frozen=True, kw_only=True, omit_defaults=False):
     title: str
     images: tuple[NewerImage, ...]
     since: datetime
+    #: The outcome of the rehearsal of these images, in sentences. Empty if there was none.
+    verdict: str
     command: str

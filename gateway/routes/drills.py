@@ -7,7 +7,8 @@ from aiohttp import web
 
 from pyswarm.common.compatibility.formats import encode_spec
 from pyswarm.common.services.drill_summary import drill_summary
-from pyswarm.common.types.drill import DrillPlan, DrillRequest, ProjectDrills
+from pyswarm.common.services.rehearsal_verdict import update_command, verdict
+from pyswarm.common.types.drill import DrillPlan, DrillRequest, DrillResult, ProjectDrills, RehearsalInfo
 from pyswarm.gateway.backend import BACKEND, Route, flag, json_response
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -15,9 +16,9 @@ from pyswarm.proto.v1 import control_pb2 as pb
 
 async def drill(request: web.Request) -> web.Response:
     """Starts a drill of a project, and returns its plan. With ``plan`` in the query, nothing is started. With
-    ``all``, the services with large data take part.
+    ``all``, the services with large data take part. With ``pull``, the drill rehearses the known newer images.
     """
-    options = encode_spec(DrillRequest(includes_large=flag(request, "all")))
+    options = encode_spec(DrillRequest(includes_large=flag(request, "all"), is_rehearsal=flag(request, "pull")))
     call = calls.PLAN_DRILL if flag(request, "plan") else calls.DRILL_PROJECT
     control = await request.app[BACKEND].control()
     reply = await control.call(call, pb.ProjectDataRequest(name=request.match_info["name"], options=options))
@@ -29,13 +30,29 @@ async def listing(request: web.Request) -> web.Response:
     control = await request.app[BACKEND].control()
     reply = await control.call(calls.LIST_DRILLS, pb.ListDrillsRequest(stale=flag(request, "stale")))
     found = (msgspec.msgpack.decode(encoded, type=ProjectDrills) for encoded in reply.objects)
-    return json_response([_last_drill_json(drills) for drills in found])
+    return json_response([_result_json(drills.id, drills.last) for drills in found])
 
 
-def _last_drill_json(drills: ProjectDrills) -> dict[str, Any]:
-    last = drills.last
+async def last_rehearsal(request: web.Request) -> web.Response:
+    """Returns a project's last rehearsal of an update."""
+    control = await request.app[BACKEND].control()
+    reply = await control.call(calls.GET_REHEARSAL, pb.ProjectDataRequest(name=request.match_info["name"]))
+    info = msgspec.msgpack.decode(reply.object, type=RehearsalInfo)
+    last = info.rehearsal
+    return json_response(
+        {
+            **_result_json(last.id, last.result),
+            "UpdateID": last.update_id,
+            "IsCurrent": info.is_current,
+            "Verdict": verdict(last),
+            "Command": update_command(last) if last.result.outcome == "passed" else "",
+        }
+    )
+
+
+def _result_json(project: str, last: DrillResult) -> dict[str, Any]:
     return {
-        "Project": drills.id,
+        "Project": project,
         "At": msgspec.to_builtins(last.at),
         "Outcome": last.outcome,
         "Partial": last.is_partial,
@@ -50,4 +67,5 @@ def _last_drill_json(drills: ProjectDrills) -> dict[str, Any]:
 ROUTES = (
     Route("POST", "/pyswarm/projects/{name}/drill", drill, "operator"),
     Route("GET", "/pyswarm/drills", listing, "viewer"),
+    Route("GET", "/pyswarm/projects/{name}/rehearsal", last_rehearsal, "viewer"),
 )

@@ -165,6 +165,7 @@ RESTORE_PROJECT = Call(
 PLAN_DRILL = Call("PlanDrill", pb.ProjectDataRequest, pb.ObjectReply, READ, "operator")
 DRILL_PROJECT = Call("DrillProject", pb.ProjectDataRequest, pb.ObjectReply, WRITE, "operator")
 LIST_DRILLS = Call("ListDrills", pb.ListDrillsRequest, pb.ListReply, READ, None)
+GET_REHEARSAL = Call("GetRehearsal", pb.ProjectDataRequest, pb.ObjectReply, READ, None)
 PLAN_UNSENT_RESTORE = Call(
     "PlanUnsentRestore", pb.ProjectDataRequest, pb.ObjectReply, READ, "operator", _ALL_NODES_TIMEOUT_S
 )

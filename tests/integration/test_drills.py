@@ -307,3 +307,24 @@ async def test_a_copy_is_tried_without_its_fixed_address(dockerd: Dockerd, tmp_p
         )
     assert [copy.state.value for copy in report.services] == ["checked", "failed"], report
     assert report.error.endswith("lack fixed addresses: 172.29.0.2 of db, 172.29.0.3 of dns")
+
+
+@pytest.mark.parametrize("exit_code", [0, 3])
+async def test_a_job_runs_once_and_its_dependants_need_its_success(
+    dockerd: Dockerd, tmp_path: Path, exit_code: int
+) -> None:
+    async with drill_host(dockerd, tmp_path) as host:
+        data = await host.back_up("db", {"orders": "3"})
+        database = a_copy("db", _SERVER, mounts=_DATA, ports=(80,))
+        # A second run would succeed.
+        script = f"test ! -e /data/migrated || exit 0; touch /data/migrated; wget -qO- db/orders; exit {exit_code}"
+        migrate = a_copy("migrate", script, mounts=_DATA, depends_on=("db",), is_job=True)
+        web = a_copy("web", "test -e /data/migrated && exec sleep 600", mounts=_DATA, depends_on=("migrate",))
+        proxy = a_copy("proxy", "exec sleep 600", depends_on=("web",))
+        report = await host.drill(DrillOrder((data,), (database, migrate, web, proxy), settle_s=0.1))
+    states = [copy.state.value for copy in report.services]
+    if exit_code:
+        assert states == ["healthy", "failed", "waiting", "waiting"]
+        assert (report.error, report.services[1].log) == ("migrate: it exited with 3", "3")
+    else:
+        assert (states, report.level) == (["healthy", "completed", "healthy", "healthy"], DrillLevel.STARTED)

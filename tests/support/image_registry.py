@@ -1,5 +1,5 @@
-"""Real image registries that need credentials: one on each host's loopback address, all with the same images, and
-one with TLS.
+"""Real image registries that need credentials: one on each host's loopback address, all with the same images, one
+with TLS, and one with a rate limit.
 
 Engines accept a registry at a loopback address without TLS, and each host only reaches its own.
 """
@@ -7,7 +7,7 @@ Engines accept a registry at a loopback address without TLS, and each host only 
 import base64
 import json
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -20,6 +20,27 @@ from support.env import require_binary, wait_until
 from support.lab import Lab
 
 ADDRESS = "127.0.0.1:5000"
+LIMITED_ADDRESS = "127.0.0.1:5001"
+_RATE_LIMIT = """
+global
+  maxconn 100
+  log stdout format raw local0
+listen registry
+  mode http
+  bind {address}
+  timeout connect 10s
+  timeout client 5m
+  timeout server 5m
+  log global
+  log-format "%ST %HM %HP"
+  stick-table type ip size 10 expire 6h store http_req_cnt
+  acl is_pull path_sub /manifests/
+  http-request track-sc0 src if is_pull {{ method GET }}
+  http-request return status 429 content-type application/json \
+    string '{{"errors":[{{"code":"TOOMANYREQUESTS","message":"pull rate limit"}}]}}' \
+    if {{ sc_http_req_cnt(0) gt {quota} }}
+  server registry {registry}
+"""
 USER, PASSWORD, NEXT_PASSWORD = "tester", "s3cret", "n3wer"
 # The passwords above, hashed with bcrypt, the only kind that a registry accepts.
 _HASHES = {
@@ -60,6 +81,24 @@ def registry_with_tls(lab: Lab, host: str, folder: Path) -> Iterator[tuple[str, 
     with _serving(lab, [host], folder, {"addr": f"{address}:5443", "tls": tls}):
         wait_until(lambda: f"{address}:5443 " in lab.sh(host, "ss", "-ltn").stdout, 20, "the registry listens")
         yield f"{address}:5443", ca[0]
+
+
+@contextmanager
+def limited_registry(lab: Lab, host: str, folder: Path, quota: int) -> Iterator[Callable[[], list[str]]]:
+    """Runs a registry at ``LIMITED_ADDRESS`` of a host, which like Docker Hub answers only ``quota`` GET requests
+    for manifests in six hours. Yields a function that reads its log, whose lines are ``STATUS METHOD PATH``.
+    """
+    require_binary("haproxy")
+    config, log = folder / "haproxy.cfg", folder / "requests.log"
+    config.write_text(_RATE_LIMIT.format(address=LIMITED_ADDRESS, quota=quota, registry=ADDRESS))
+    with image_registries(lab, [host], folder):
+        proxy = lab.popen(host, "sh", "-c", 'exec haproxy -db -f "$0" >"$1" 2>"$1.errors"', str(config), str(log))
+        try:
+            wait_until(lambda: f"{LIMITED_ADDRESS} " in lab.sh(host, "ss", "-ltn").stdout, 20, "haproxy listens")
+            yield lambda: log.read_text().splitlines()
+        finally:
+            proxy.terminate()
+            proxy.communicate(timeout=20)
 
 
 def set_password(folder: Path, password: str) -> None:

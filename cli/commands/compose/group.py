@@ -58,6 +58,9 @@ _COMMANDS = {
     "up": LazyCommand(
         "commands.compose.up", "up", "Create or update the services, and wait until they are healthy"
     ),
+    "update": LazyCommand(
+        "commands.compose.update", "update", "Deploy the images that 'drill --pull' has rehearsed"
+    ),
     "version": LazyCommand("commands.compose.version", "version", "Show the version"),
     "wait": LazyCommand(
         "commands.compose.lifecycle.wait", "wait", "Wait until services exit, and exit with their code"

@@ -1,14 +1,19 @@
-"""Summarizes what a ``compose up`` changes, for the project's history."""
+"""Summarizes what a ``compose up`` or ``compose update`` changes, for the project's history."""
 
-from collections.abc import Iterator, Sequence
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from pyswarm.cli.deploy.planning.plan import ProjectPlan, ServiceChange
 from pyswarm.cli.deploy.storage.data_guard.renames import Rename
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.specs.schedule import has_schedule
 from pyswarm.common.text import abridged
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.specs import ServiceSpec
 
 _GIT_TIMEOUT_S = 5.0
 _MAX_KEYS = 3
@@ -25,6 +30,12 @@ def describe(project: str, directory: Path, plan: ProjectPlan, renames: Sequence
         "DataChanges": list(_data_changes(plan)),
         "Renamed": [rename.old for rename in renames],
     }
+
+
+def describe_update(project: str, specs: Sequence[ServiceSpec]) -> dict[str, Any]:
+    """Returns the summary of a ``compose update`` that gives these specs their new images."""
+    changes = [f"{spec['Name'].removeprefix(f'{project}_')} (rehearsed image)" for spec in specs]
+    return {"Changes": changes, "DataChanges": list(_job_effects(specs))}
 
 
 def _changes(prefix: str, plan: ProjectPlan, renames: Sequence[Rename]) -> Iterator[str]:
@@ -61,11 +72,15 @@ def _data_changes(plan: ProjectPlan) -> Iterator[str]:
     each job service without a schedule that the plan creates or changes, and the edited project files that are
     sent to volumes.
     """
-    for name, change in sorted(plan.services.items()):
-        if is_job(mode_of(change.request.spec)) and not has_schedule(change.request.spec):
-            yield f"what the job {name} has done stays"
+    yield from _job_effects(change.request.spec for _, change in sorted(plan.services.items()))
     for path in plan.edited_paths:
         yield f"the edits that were sent to {path} stay"
+
+
+def _job_effects(specs: Iterable[ServiceSpec]) -> Iterator[str]:
+    for spec in specs:
+        if is_job(mode_of(spec)) and not has_schedule(spec):
+            yield f"what the job {spec['Name']} has done stays"
 
 
 def _commit(directory: Path) -> str:

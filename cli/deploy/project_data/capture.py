@@ -5,6 +5,7 @@
 2. If the backup cannot be made, or leaves data out, the deployment goes on, as it may be the repair. The command's
    last lines then say what a rollback cannot bring back.
 3. A *required* backup precedes any change. It must be complete and stored, or nothing is deployed.
+4. The backup before a rehearsed update is required, and also has the data that no schedule covers.
 """
 
 from collections.abc import Iterator
@@ -33,6 +34,8 @@ from pyswarm.cli.tasks.progress.operation import described, wait_ended
 from pyswarm.common.text import abridged, escaped
 
 _MAX_NAMED = 3
+#: The default of ``compose backup --max-pause``.
+_MAX_PAUSE_S = 300.0
 
 
 class DeploymentBackup:
@@ -60,15 +63,32 @@ class DeploymentBackup:
         # Any other operation on a volume would cancel its backup, so such a plan waits until the backup is stored.
         uses_volumes = bool(has_renames or plan.volumes or plan.edited_paths)
         try:
-            return self._back_up(until_stored=uses_volumes or self._is_required)
+            return self._complete(
+                self._begin(self._hint), self._hint, until_stored=uses_volumes or self._is_required
+            )
         except NoDaemon:
             raise
         except CliError as exc:
             if self._is_required:
-                raise CliError(f"nothing was deployed, as the required backup cannot be made: {exc}") from exc
+                raise _refusal(exc) from exc
             note("Deploying without a backup")
             self._warn_not_made(str(exc))
             return ()
+
+    def take_all(self) -> tuple[str, ...]:
+        """Backs up all data of the project, and returns the IDs of the stored backups. If the schedules would
+        leave data out, it makes the backup that ``compose backup`` makes. Raises CliError if that fails.
+        """
+        try:
+            answer = self._begin("")
+            if answer.get("LeftOut") or answer.get("Unscheduled"):
+                _cancel(self._client, answer.get("Operations", []))
+                answer = ask(self._client, self._project, "backup", {"MaxPause": _MAX_PAUSE_S}, gives_up=True)
+            return self._complete(answer, "", until_stored=True)
+        except NoDaemon:
+            raise
+        except CliError as exc:
+            raise _refusal(exc) from exc
 
     @contextmanager
     def checked_afterwards(self) -> Iterator[None]:
@@ -82,12 +102,14 @@ class DeploymentBackup:
             raise
         self._check_stored()
 
-    def _back_up(self, *, until_stored: bool) -> tuple[str, ...]:
-        """Starts the backups, and returns their IDs once the data is captured, or stored if ``until_stored`` is
-        set. Raises CliError with the reason if that fails.
+    def _begin(self, hint: str) -> Any:
+        return ask(self._client, self._project, "backup", {"IsForDeployment": True}, gives_up=True, hint=hint)
+
+    def _complete(self, answer: Any, hint: str, *, until_stored: bool) -> tuple[str, ...]:
+        """Returns the IDs of the backups that the managers' ``answer`` has begun, once the data is captured, or
+        stored if ``until_stored`` is set. Raises CliError with the reason if that fails.
         """
         client = self._client
-        answer = ask(client, self._project, "backup", {"IsForDeployment": True}, gives_up=True, hint=self._hint)
         self._parts, begun = answer.get("Parts", []), answer.get("Operations", [])
         if awaited := answer.get("WaitsFor"):
             raise CliError(f"the {awaited_in_words(client, awaited)} {NO_PROGRESS}")
@@ -95,7 +117,7 @@ class DeploymentBackup:
             if self._is_required:
                 self._require_complete(answer)
             if begun:
-                emit(f"Backing up the data of {self._project}{self._hint}")
+                emit(f"Backing up the data of {self._project}{hint}")
             captured = _wait_until_captured(client, begun)
         if until_stored:
             for backup in captured:
@@ -157,10 +179,18 @@ def _cancelled_on_error(client: Client, operation_ids: list[str]) -> Iterator[No
         yield
     except BaseException:
         client.close()  # The connection may be in the middle of a request.
-        for operation_id in operation_ids:
-            with suppress(CliError):
-                client.post(f"/pyswarm/operations/{operation_id}/cancel")
+        _cancel(client, operation_ids)
         raise
+
+
+def _cancel(client: Client, operation_ids: list[str]) -> None:
+    for operation_id in operation_ids:
+        with suppress(CliError):
+            client.post(f"/pyswarm/operations/{operation_id}/cancel")
+
+
+def _refusal(cause: CliError) -> CliError:
+    return CliError(f"nothing was deployed, as the required backup cannot be made: {cause}")
 
 
 def _wait_until_captured(client: Client, operation_ids: list[str]) -> list[Any]:

@@ -34,7 +34,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.deployment import Deployment
-from pyswarm.common.types.drill import ProjectDrills
+from pyswarm.common.types.drill import ProjectDrills, Rehearsal
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.zone import Zone
 from pyswarm.common.volumes.names import is_path
@@ -55,6 +55,10 @@ from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.ownership import stacks_in
 
 T = TypeVar("T", bound=Stored)
+#: The kinds of objects that can belong to a stack.
+_OfStacks = (Service | Task | Network | Secret | Config | Volume | Operation | Backup) | (
+    Deployment | ProjectDrills | Rehearsal
+)
 
 
 def require_caller(view: View, origin: Origin | None) -> User | None:
@@ -109,9 +113,7 @@ def sees(user: User, obj: object, view: View) -> bool:
     stacks, networks without a stack, and the kinds of objects that never belong to a stack, such as nodes. For a
     volume, backup or operation with the data of several stacks, the user needs all of those stacks.
     """
-    if not user.stacks or not isinstance(
-        obj, Service | Task | Network | Secret | Config | Volume | Operation | Backup | Deployment | ProjectDrills
-    ):
+    if not user.stacks or not isinstance(obj, _OfStacks):
         return True
     if isinstance(obj, Config) and obj.spec.labels.get(MOVED_IN_LABEL) in user.stacks:
         return True  # Such a config has no stack's label, so that it outlasts the stack's removal.
@@ -180,7 +182,7 @@ def stack_of(obj: Stored, view: View) -> str:
         obj = (file_versions(view, key_of(obj)[0], file_of(obj.id)) or [obj])[-1]
     if isinstance(obj, Service | Network | Secret | Config):
         return obj.spec.labels.get(STACK_LABEL, "")
-    if isinstance(obj, ProjectDrills):
+    if isinstance(obj, ProjectDrills | Rehearsal):
         return obj.id
     return obj.spec.name if isinstance(obj, Deployment) else ""
 
@@ -265,6 +267,7 @@ class _LimitedView(View):
         self.zones = _LimitedTable[Zone](whole.zones, lambda _zone: False)
         self.deployments = _LimitedTable(whole.deployments, is_visible)
         self.drills = _LimitedTable(whole.drills, is_visible)
+        self.rehearsals = _LimitedTable(whole.rehearsals, is_visible)
         # The records of tags need no filter, as they are found by the services that the user sees.
         self.tag_records = whole.tag_records
         # These need no filter. Files are found by the deployments that the user sees, and locks are not read

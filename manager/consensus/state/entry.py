@@ -25,7 +25,7 @@ from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.baseline import Baseline
 from pyswarm.common.types.deployment import Deployment, DeploymentFile, ProjectLock
 from pyswarm.common.types.domain_certificate import DomainCertificate
-from pyswarm.common.types.drill import ProjectDrills
+from pyswarm.common.types.drill import ProjectDrills, Rehearsal
 from pyswarm.common.types.image_checks import TagRecord
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.zone import Zone
@@ -36,7 +36,7 @@ SCHEMA = NEWEST_FORMAT
 #: Every kind of stored object.
 Stored = (
     Node | Service | Task | Network | Cluster | Secret | Config | Volume | Operation | Backup | DomainCertificate
-) | (Baseline | Deployment | DeploymentFile | ProjectLock | ProjectDrills | Zone | TagRecord)
+) | (Baseline | Deployment | DeploymentFile | ProjectLock | ProjectDrills | Zone | TagRecord | Rehearsal)
 
 KINDS: dict[str, type[Stored]] = {
     "cluster": Cluster,
@@ -57,6 +57,7 @@ KINDS: dict[str, type[Stored]] = {
     "project-lock": ProjectLock,
     "project-drills": ProjectDrills,
     "tag-record": TagRecord,
+    "rehearsal": Rehearsal,
 }
 #: The kinds that every release knows. An earlier release cannot read a snapshot that names a kind unknown to it,
 #: even if there are no objects of that kind.

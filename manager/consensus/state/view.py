@@ -12,7 +12,7 @@ from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.baseline import Baseline
 from pyswarm.common.types.deployment import Deployment, DeploymentFile, ProjectLock
 from pyswarm.common.types.domain_certificate import DomainCertificate
-from pyswarm.common.types.drill import ProjectDrills
+from pyswarm.common.types.drill import ProjectDrills, Rehearsal
 from pyswarm.common.types.image_checks import TagRecord
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.zone import Zone
@@ -63,6 +63,7 @@ class View(ABC):
     deployment_files: Table[DeploymentFile]
     project_locks: Table[ProjectLock]
     drills: Table[ProjectDrills]
+    rehearsals: Table[Rehearsal]
     domain_certificates: Table[DomainCertificate]
     zones: Table[Zone]
     tag_records: Table[TagRecord]
@@ -100,6 +101,7 @@ class LiveView(View):
         self.deployment_files: LiveTable[DeploymentFile] = LiveTable("deployment-file")
         self.project_locks: LiveTable[ProjectLock] = LiveTable("project-lock")
         self.drills: LiveTable[ProjectDrills] = LiveTable("project-drills")
+        self.rehearsals: LiveTable[Rehearsal] = LiveTable("rehearsal")
         self.domain_certificates: LiveTable[DomainCertificate] = LiveTable("certificate")
         self.zones: LiveTable[Zone] = LiveTable("zone")
         self.tag_records: LiveTable[TagRecord] = LiveTable("tag-record")
@@ -112,7 +114,7 @@ class LiveView(View):
                     *(self.volumes, self.clusters, self.nodes, self.networks, self.secrets, self.configs),
                     *(self.services, self.tasks, self.operations, self.backups, self.domain_certificates),
                     *(self.baselines, self.deployments, self.deployment_files, self.project_locks),
-                    *(self.zones, self.drills, self.tag_records),
+                    *(self.zones, self.drills, self.tag_records, self.rehearsals),
                 )
             },
         )
@@ -158,6 +160,7 @@ class StagedView(View):
         self.deployment_files: StagedTable[DeploymentFile] = StagedTable(live.deployment_files, LiveTable)
         self.project_locks: StagedTable[ProjectLock] = StagedTable(live.project_locks, LiveTable)
         self.drills: StagedTable[ProjectDrills] = StagedTable(live.drills, LiveTable)
+        self.rehearsals: StagedTable[Rehearsal] = StagedTable(live.rehearsals, LiveTable)
         self.domain_certificates: StagedTable[DomainCertificate] = StagedTable(live.domain_certificates, LiveTable)
         self.zones: StagedTable[Zone] = StagedTable(live.zones, LiveTable)
         self.tag_records: StagedTable[TagRecord] = StagedTable(live.tag_records, LiveTable)
@@ -169,7 +172,7 @@ class StagedView(View):
                     *(self.volumes, self.clusters, self.nodes, self.networks, self.secrets, self.configs),
                     *(self.services, self.tasks, self.operations, self.backups, self.domain_certificates),
                     *(self.baselines, self.deployments, self.deployment_files, self.project_locks),
-                    *(self.zones, self.drills, self.tag_records),
+                    *(self.zones, self.drills, self.tag_records, self.rehearsals),
                 )
             },
         )

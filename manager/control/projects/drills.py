@@ -1,11 +1,13 @@
-"""Plans and starts the restore drills of projects, and lists their last results."""
+"""Plans and starts the restore drills and rehearsals of projects, and lists their last results."""
 
 from msgspec.structs import replace
 
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.compatibility import features
-from pyswarm.common.errors import PermissionDenied
+from pyswarm.common.errors import NotFound, PermissionDenied
 from pyswarm.common.security.origin import ORIGIN
-from pyswarm.common.types.drill import DrillPlan, DrillRequest
+from pyswarm.common.text import excerpt
+from pyswarm.common.types.drill import DrillPlan, DrillRequest, RehearsalInfo
 from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.access.users.rights import require_writable
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
@@ -17,7 +19,7 @@ from pyswarm.manager.control.replies import list_reply, object_reply
 from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.control.volumes.projects import shared_with_others
 from pyswarm.manager.monitoring.usage.loop import UsageLoop
-from pyswarm.manager.volume_data.drills import operation
+from pyswarm.manager.volume_data.drills import operation, rehearsal
 from pyswarm.manager.volume_data.drills.planner import PlannedDrill, plan_drill
 from pyswarm.manager.volume_data.projects import data
 from pyswarm.proto.control import calls
@@ -36,7 +38,7 @@ class DrillControl:
     async def plan(self, request: pb.ProjectDataRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Returns what a drill of the project would do, and starts nothing."""
         await self._raft.read_barrier()
-        return object_reply(self._plan(self._store.view, request).shown)
+        return object_reply(self._plan(self._store.view, request)[0].shown)
 
     @handles(calls.DRILL_PROJECT)
     async def drill(self, request: pb.ProjectDataRequest, _context: HandlerContext) -> pb.ObjectReply:
@@ -46,8 +48,9 @@ class DrillControl:
         def build(tx: Transaction) -> DrillPlan:
             require_project(tx.view, request.name)
             operation.require_idle(tx.view, callers_view(tx.view))
-            drill = self._plan(tx.view, request)
-            return replace(drill.shown, operation_id=operation.begin(tx, drill, is_scheduled=False).id)
+            drill, project_key = self._plan(tx.view, request)
+            begun = operation.begin(tx, drill, is_scheduled=False, project_key=project_key)
+            return replace(drill.shown, operation_id=begun.id)
 
         return object_reply(await self._store.update(build, reason="drill"))
 
@@ -57,8 +60,22 @@ class DrillControl:
         await wait_until_readable(self._store, self._raft, request.stale)
         return list_reply(sorted(callers_view(self._store.view).drills.values(), key=lambda drills: drills.id))
 
-    def _plan(self, view: View, request: pb.ProjectDataRequest) -> PlannedDrill:
-        """Returns the plan for the caller's drill. Raises PermissionDenied if the project is not the caller's."""
+    @handles(calls.GET_REHEARSAL)
+    async def last_rehearsal(self, request: pb.ProjectDataRequest, _context: HandlerContext) -> pb.ObjectReply:
+        """Returns the project's last rehearsal, and whether the project has changed since."""
+        await self._raft.read_barrier()
+        view = self._store.view
+        if (last := callers_view(view).rehearsals.get(request.name)) is None:
+            command = quoted_command(
+                "pyswarm compose", option("-p", excerpt(request.name)), "drill", option("--pull")
+            )
+            raise NotFound(f"project {excerpt(request.name)} has no rehearsal: {command} makes one")
+        return object_reply(RehearsalInfo(last, rehearsal.is_current(view, last)))
+
+    def _plan(self, view: View, request: pb.ProjectDataRequest) -> tuple[PlannedDrill, str]:
+        """Returns the plan for the caller's drill and, for a rehearsal, the project's key. Raises PermissionDenied
+        if the project is not the caller's.
+        """
         project, wanted = request.name, decoded(request.options, DrillRequest)
         require_project(view, project)
         caller = require_caller(view, ORIGIN.get())
@@ -70,4 +87,6 @@ class DrillControl:
                 require_writable(caller, volume)
             except PermissionDenied:
                 withheld.setdefault(volume.id, "needs the permission 'bind'")
-        return plan_drill(view, project, wanted, self._usage.ledger.current, withheld)
+        if wanted.is_rehearsal:
+            return rehearsal.plan_rehearsal(view, project, wanted, self._usage.ledger.current, withheld)
+        return plan_drill(view, project, wanted, self._usage.ledger.current, withheld), ""

@@ -12,6 +12,7 @@ from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker import templates
 from pyswarm.common.docker.labels import (
     DNS_LABEL,
+    DRILL_PULL_LABEL,
     DRILL_SKIP_LABEL,
     IMAGE_CHECK_LABEL,
     PUBLIC_ADDR_LABEL,
@@ -77,6 +78,7 @@ def check_service(spec: ServiceSpec, present: ServiceSpec | None = None) -> None
     check_labels(spec.labels)
     check_switch_label(spec.labels, PREFER_LOCAL_LABEL)
     check_switch_label(spec.labels, REACH_STARTING_LABEL)
+    check_switch_label(labels_of(spec), DRILL_PULL_LABEL)
     check_switch_label(labels_of(spec), DRILL_SKIP_LABEL)
     check_switch_label(labels_of(spec), IMAGE_CHECK_LABEL)
     drill_interval_s(spec)

@@ -1,8 +1,10 @@
 """Decides when the notification targets get a summary of newer images. Pure.
 
-- There is at most one summary a day, and none during a silence or while the swarm's own checks are off.
-- A summary has the projects with news, which is a digest that no summary has announced for that project.
-- A summary waits until no tag is due, so that it has the results of all checks, but at most for six hours.
+- There is at most one summary a day, and none during a silence. It covers what the swarm checks by itself.
+- A summary has the projects with news, which is a digest or the verdict of a scheduled rehearsal that no summary
+  has announced for that project.
+- A summary waits until no tag is due and no drill is under way, so that it has all results, but at most for six
+  hours.
 """
 
 import hashlib
@@ -10,12 +12,15 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
+from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.types.image_checks import ImageNotice
 from pyswarm.common.types.notify import ImageSummary, Notification, Notifications
 from pyswarm.common.types.status import Severity
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.monitoring.status.newer_images import image_notices
-from pyswarm.manager.tasks.image_checks.schedule import due_tags
+from pyswarm.manager.monitoring.status.newer_images import image_notices, rehearsal_for
+from pyswarm.manager.tasks.image_checks.schedule import checked_services, due_tags
+from pyswarm.manager.volume_data.drills.results import due_rehearsal
+from pyswarm.manager.volume_data.operations import steps
 
 _DAY = timedelta(days=1)
 _LONGEST_WAIT = timedelta(hours=6)
@@ -26,24 +31,33 @@ _MAX_AFFECTED = 20
 
 def with_summary(view: View, now: datetime) -> Notifications | None:
     """Returns the swarm's notification state with a summary queued, or None if no summary is due."""
-    if (cluster := view.cluster) is None or not cluster.spec.pyswarm.image_check_every_s:
+    if (cluster := view.cluster) is None:
         return None
     stored, last = cluster.notifications, cluster.notifications.image_summary
     if not stored.receivers or stored.is_silent(now) or (last is not None and now < last.at + _DAY):
         return None
-    notices, announced = image_notices(view), set(last.announced if last is not None else ())
-    news = [notice for notice in notices if not announced.issuperset(_facts(notice))][:_MAX_PROJECTS]
-    found_at = [at for notice in news for key, at in _facts(notice).items() if key not in announced]
-    if not news or (now < min(found_at) + _LONGEST_WAIT and due_tags(view, now)):
+    checked = {service.spec.labels.get(STACK_LABEL, "") for service in checked_services(view)}
+    facts = {notice: _facts(view, notice) for notice in image_notices(view) if notice.project in checked}
+    announced = set(last.announced if last is not None else ())
+    news = [notice for notice in facts if not announced.issuperset(facts[notice])][:_MAX_PROJECTS]
+    found_at = [at for notice in news for key, at in facts[notice].items() if key not in announced]
+    if not news or (now < min(found_at) + _LONGEST_WAIT and _awaits_results(view, now)):
         return None
-    announced.update(key for notice in news for key in _facts(notice))
-    summary = ImageSummary(now, tuple(key for notice in notices for key in _facts(notice) if key in announced))
+    announced.update(key for notice in news for key in facts[notice])
+    summary = ImageSummary(now, tuple(key for keys in facts.values() for key in keys if key in announced))
     return replace(stored, image_summary=summary).with_queued(_notification(notice, now) for notice in news)
 
 
-def _facts(notice: ImageNotice) -> dict[str, datetime]:
+def _awaits_results(view: View, now: datetime) -> bool:
+    is_drilling = any(op.spec.kind == steps.DRILL for op in steps.unfinished(view))
+    return is_drilling or bool(due_tags(view, now) or due_rehearsal(view))
+
+
+def _facts(view: View, notice: ImageNotice) -> dict[str, datetime]:
     """Returns a key for each fact in a notice, with the time at which the swarm has learned it."""
     facts = {f"{image.tag}@{image.newer_digest}": image.since for image in notice.images}
+    if (rehearsal := rehearsal_for(view, notice.project)) is not None and rehearsal.is_scheduled:
+        facts[f"{rehearsal.update_id} {rehearsal.result.outcome}"] = rehearsal.result.at
     return {hashlib.sha256(f"{notice.project} {fact}".encode()).hexdigest()[:12]: at for fact, at in facts.items()}
 
 
@@ -54,6 +68,7 @@ def _notification(notice: ImageNotice, now: datetime) -> Notification:
         severity=Severity.WARNING,
         time=now,
         title=notice.title,
+        text=notice.verdict,
         commands=(notice.command,),
         affected=tuple(image.service for image in notice.images[:_MAX_AFFECTED]),
     )

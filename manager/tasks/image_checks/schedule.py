@@ -3,7 +3,7 @@
 The swarm's own checks:
 
 1. A tag is due one interval after its last check. After a rate limit it is due at once, and after no answer within
-   an hour.
+   an hour. While the swarm's checks are off, the projects with scheduled rehearsals are checked daily.
 2. Two requests to one registry keep a distance. Docker Hub allows an anonymous address 100 pulls in six hours and
    counts each check as a pull, so 15 minutes leave it three quarters of them.
 3. After a rate limit, the registry is left alone for an hour. That pause doubles with each further refusal, up to
@@ -17,10 +17,11 @@ from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
 
 from pyswarm.common.docker.image import HUB
-from pyswarm.common.types import EPOCH
+from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.types import EPOCH, Service
 from pyswarm.common.types.image_checks import TagRecord, UncheckedTag
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.tasks.image_checks.tags import TagUse, last_asked, quota_of, tag_uses
+from pyswarm.manager.tasks.image_checks.tags import TagUse, last_asked, quota_of, rehearsing_projects, tag_uses
 
 _HUB_DISTANCE, _OTHER_DISTANCE = timedelta(minutes=15), timedelta(seconds=10)
 _RETRY_AFTER = timedelta(hours=1)
@@ -29,13 +30,22 @@ _DAY = timedelta(days=1)
 _MAX_DOUBLINGS = 5
 
 
+def checked_services(view: View) -> list[Service]:
+    """Returns the services that the swarm checks by itself."""
+    if _interval_s(view):
+        return list(view.services.values())
+    projects = rehearsing_projects(view)
+    return [service for service in view.services.values() if service.spec.labels.get(STACK_LABEL) in projects]
+
+
+def _interval_s(view: View) -> int:
+    return view.cluster.spec.pyswarm.image_check_every_s if view.cluster is not None else 0
+
+
 def due_tags(view: View, now: datetime) -> list[TagUse]:
     """Returns the tags that are due by rule 1, the longest overdue first."""
-    interval_s = view.cluster.spec.pyswarm.image_check_every_s if view.cluster is not None else 0
-    if not interval_s:
-        return []
-    uses = tag_uses(view, view.services.values())
-    due_at = {use.id: _due_at(view.tag_records.get(use.id), timedelta(seconds=interval_s)) for use in uses}
+    uses, interval = tag_uses(view, checked_services(view)), timedelta(seconds=_interval_s(view)) or _DAY
+    due_at = {use.id: _due_at(view.tag_records.get(use.id), interval) for use in uses}
     return sorted((use for use in uses if due_at[use.id] <= now), key=lambda use: due_at[use.id])
 
 

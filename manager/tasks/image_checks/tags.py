@@ -18,7 +18,13 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from pyswarm.common.docker.image import HUB, registry_of, with_tag
-from pyswarm.common.docker.labels import IMAGE_CHECK_LABEL, IMAGE_LABEL, ONE_OFF_LABEL, STACK_LABEL
+from pyswarm.common.docker.labels import (
+    DRILL_PULL_LABEL,
+    IMAGE_CHECK_LABEL,
+    IMAGE_LABEL,
+    ONE_OFF_LABEL,
+    STACK_LABEL,
+)
 from pyswarm.common.domains.labels import labels_of
 from pyswarm.common.text import one_line
 from pyswarm.common.types import RegistryAuth, Service, ServiceSpec
@@ -77,6 +83,13 @@ def _checked_tag(spec: ServiceSpec) -> str:
     if ONE_OFF_LABEL in spec.labels or labels_of(spec).get(IMAGE_CHECK_LABEL) == "false":
         return ""
     return with_tag(name)
+
+
+def rehearsing_projects(view: View) -> set[str]:
+    """Returns the projects in which a service has the label that asks for scheduled rehearsals."""
+    specs = (service.spec for service in view.services.values())
+    labelled = (spec for spec in specs if labels_of(spec).get(DRILL_PULL_LABEL) == "true")
+    return {spec.labels[STACK_LABEL] for spec in labelled if STACK_LABEL in spec.labels}
 
 
 def digest_of(service: Service) -> str:

@@ -87,8 +87,9 @@ def copy_of(view: View, past: PastService, available: ProjectBackups) -> Service
     if need := _need_of_host(past.task.spec):
         return Omission(need, is_excused=True)
     omissions = [Omission(past.obstacle)] if past.obstacle else []
-    if past.is_job:
-        omissions.append(Omission("it is a job"))
+    check = check_of(view, past, available.project)
+    if past.is_job and check:
+        omissions.append(Omission("it is a job, which cannot have a check"))
     sources: list[_Source] = []
     for mount in past.task.spec.container_spec.mounts:
         try:
@@ -108,7 +109,8 @@ def copy_of(view: View, past: PastService, available: ProjectBackups) -> Service
         mounts=tuple(source.mount for source in sources),
         aliases=tuple(sorted(aliases)),
         ports=_required_ports(past),
-        check=check_of(view, past, available.project),
+        check=check,
+        is_job=past.is_job,
     )
     return ServiceCopy(service, volumes)
 

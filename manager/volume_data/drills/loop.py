@@ -1,6 +1,7 @@
-"""The leader's loop that starts scheduled drills, and forgets the results of projects that were removed."""
+"""The leader's loop that starts scheduled drills and rehearsals, and forgets the results of removed projects."""
 
 from collections.abc import Callable, Sequence
+from datetime import datetime
 from functools import partial
 
 from pyswarm.common.compatibility import features
@@ -8,12 +9,12 @@ from pyswarm.common.errors import FailedPrecondition, LimitReached, NotFound
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import timestamp
-from pyswarm.common.types.drill import DrillRequest, DrillResult, ProjectDrills
+from pyswarm.common.types.drill import DrillPlan, DrillRequest, DrillResult, ProjectDrills, Rehearsal
 from pyswarm.common.types.drill_order import DrillReport
 from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.usage import Usage
 from pyswarm.manager.consensus.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
-from pyswarm.manager.volume_data.drills import operation, results
+from pyswarm.manager.volume_data.drills import operation, rehearsal, results
 from pyswarm.manager.volume_data.drills.planner import plan_drill
 
 log = get_logger("drills")
@@ -53,7 +54,7 @@ class DrillLoop(StoreLoop):
         """Starts the drill that is due. If that raises, the next project takes the turn."""
         if not self.store.can_store(features.DRILLS):
             return
-        while project := results.due_project(self.store.view, timestamp(self.clock.now()), self.retries.isolate):
+        while project := self._due_project(self.store.view, timestamp(self.clock.now())):
             with self.retries.isolate(FailedObject("project", project)):
                 try:
                     await self.store.update(partial(self._begin, project), reason="scheduled drill")
@@ -61,10 +62,17 @@ class DrillLoop(StoreLoop):
                     log.warning("a scheduled drill has to wait", reason=str(exc))
                 return
 
+    def _due_project(self, view: View, now: datetime) -> str:
+        isolate = self.retries.isolate
+        return results.due_rehearsal(view, isolate) or results.due_project(view, now, isolate)
+
     def _begin(self, project: str, tx: Transaction) -> None:
-        """Starts a project's drill if it is still due, or stores why it cannot run."""
-        is_due = project == results.due_project(tx.view, tx.now, self.retries.isolate)
+        """Starts a project's drill or rehearsal if it is still due, or stores why it cannot run."""
+        is_due = project == self._due_project(tx.view, tx.now)
         if not is_due or operation.obstacle(tx.view, is_scheduled=True) is not None:
+            return
+        if project == results.due_rehearsal(tx.view, self.retries.isolate):
+            self._begin_rehearsal(project, tx)
             return
         try:
             drill = plan_drill(tx.view, project, DrillRequest(), self._usage(), withheld={})
@@ -73,12 +81,26 @@ class DrillLoop(StoreLoop):
         else:
             operation.begin(tx, drill, is_scheduled=True)
 
+    def _begin_rehearsal(self, project: str, tx: Transaction) -> None:
+        try:
+            drill, key = rehearsal.plan_rehearsal(tx.view, project, DrillRequest(), self._usage(), withheld={})
+        except (FailedPrecondition, NotFound) as exc:
+            plan, key = (
+                DrillPlan(images=rehearsal.known_update(tx.view, project)),
+                rehearsal.project_key(tx.view, project),
+            )
+            result = DrillResult(at=tx.now, plan=plan, report=DrillReport(error=str(exc)))
+            rehearsal.record(tx, Rehearsal(id=project, result=result, project_key=key, is_scheduled=True))
+        else:
+            operation.begin(tx, drill, is_scheduled=True, project_key=key)
 
-def _of_removed_projects(view: View) -> list[ProjectDrills]:
-    projects = results.intervals_s(view) if len(view.drills) else {}
-    return [drills for drills in view.drills.values() if drills.id not in projects]
+
+def _of_removed_projects(view: View) -> list[ProjectDrills | Rehearsal]:
+    stored: list[ProjectDrills | Rehearsal] = [*view.drills.values(), *view.rehearsals.values()]
+    projects = results.intervals_s(view) if stored else {}
+    return [record for record in stored if record.id not in projects]
 
 
 def _forget_removed_projects(tx: Transaction) -> None:
-    for drills in _of_removed_projects(tx.view)[:MAX_CHANGES]:
-        tx.delete(drills)
+    for record in _of_removed_projects(tx.view)[:MAX_CHANGES]:
+        tx.delete(record)

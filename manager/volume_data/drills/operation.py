@@ -1,7 +1,7 @@
 """The operation that has one node carry out a drill, and stores the result. Pure.
 
 It locks no volume, so backups and deployments go on meanwhile. A new leader gives the node the same order, and so
-finds the job that is running.
+finds the job that is running. If the copy of a rehearsal fails, the node gets a second job with today's images.
 """
 
 from collections.abc import Sequence
@@ -10,21 +10,21 @@ from msgspec.structs import replace
 
 from pyswarm.common.causes import ErrorCause
 from pyswarm.common.command_lines import quoted_command
-from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.labels import DRILL_PULL_LABEL, STACK_LABEL
 from pyswarm.common.docker.secrets_configs import file_uses
 from pyswarm.common.errors import FailedPrecondition, PyswarmError, causes_of
 from pyswarm.common.types import Config, Secret
 from pyswarm.common.types.backup import Backup, ReadOrder
 from pyswarm.common.types.backup_store import RepositoryAccess
-from pyswarm.common.types.drill import DrillResult
-from pyswarm.common.types.drill_order import DrillData, DrillOrder, DrillReport
+from pyswarm.common.types.drill import DrillResult, Rehearsal
+from pyswarm.common.types.drill_order import DrillCause, DrillData, DrillOrder, DrillReport
 from pyswarm.common.types.operation import Operation, OperationSpec, OperationState
 from pyswarm.common.values.sizes import human_size
 from pyswarm.manager.access.registries import with_login
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backupstores import grant
-from pyswarm.manager.volume_data.drills import results
+from pyswarm.manager.volume_data.drills import rehearsal, results
 from pyswarm.manager.volume_data.drills.past import file_version
 from pyswarm.manager.volume_data.drills.planner import PlannedDrill
 from pyswarm.manager.volume_data.operations import steps
@@ -33,6 +33,8 @@ from pyswarm.proto import jobs as actions
 
 #: The most that the secrets and configs of a drill may weigh, because the leader repeats its order every second.
 MAX_FILES_BYTES = 8 * 1024**2
+#: The failures of a rehearsal that the newer images may have caused.
+_OF_COPY = (DrillCause.IMAGE, DrillCause.START, DrillCause.CHECK)
 
 
 class _Data(records.RepositoryUser, frozen=True, kw_only=True):
@@ -42,6 +44,10 @@ class _Data(records.RepositoryUser, frozen=True, kw_only=True):
     #: Why the node's job has ended without a report.
     error: str = ""
     noted_causes: tuple[ErrorCause, ...] = ()
+    #: For a rehearsal: the key of its project. Otherwise empty.
+    project_key: str = ""
+    #: The report of a rehearsal's failed copy, while the copy is tried with today's images.
+    failed: DrillReport | None = None
 
 
 def obstacle(view: View, *, is_scheduled: bool) -> Operation | None:
@@ -67,14 +73,16 @@ def require_idle(view: View, visible: View) -> None:
     raise FailedPrecondition(f"the {steps.title(other)} is in progress: retry after {command}")
 
 
-def begin(tx: Transaction, drill: PlannedDrill, *, is_scheduled: bool) -> Operation:
-    """Starts a drill that has no ``obstacle``. A scheduled drill that is running gives way."""
+def begin(tx: Transaction, drill: PlannedDrill, *, is_scheduled: bool, project_key: str = "") -> Operation:
+    """Starts a drill that has no ``obstacle``, which with a ``project_key`` is a rehearsal. A scheduled drill that
+    is running gives way.
+    """
     steps.interrupt_drills(tx, "a drill that a user has started")
-    first, *others = (records.RepositoryUser(repository=part.backup.repository) for part in drill.restored)
-    data = _Data(repository=first.repository, others=tuple(others), drill=drill)
-    spec = OperationSpec(
-        kind=DRILL, name=drill.project, labels={STACK_LABEL: drill.project}, is_preemptible=is_scheduled
-    )
+    users = [records.RepositoryUser(repository=part.backup.repository) for part in drill.restored]
+    first, *others = users or [records.RepositoryUser()]
+    data = _Data(repository=first.repository, others=tuple(others), drill=drill, project_key=project_key)
+    labels = {STACK_LABEL: drill.project} | ({DRILL_PULL_LABEL: "true"} if project_key else {})
+    spec = OperationSpec(kind=DRILL, name=drill.project, labels=labels, is_preemptible=is_scheduled)
     return steps.begin(tx, spec, data, f"running on {drill.shown.hostname}")
 
 
@@ -99,8 +107,9 @@ def next_step(view: View, op: Operation) -> Run | WaitForChange:
     def on_error(error: PyswarmError) -> Operation:
         return steps.advanced(op, op.step, replace(data, error=str(error), noted_causes=causes_of(error)))
 
+    drill = data.drill if data.failed is None else rehearsal.with_todays_images(data.drill)
     try:
-        job = Order.of(data.drill.node_id, actions.RUN_DRILL, _order(view, op, data.drill))
+        job = Order.of(drill.node_id, actions.RUN_DRILL, _order(view, op, drill))
     except FailedPrecondition as exc:
         failed = on_error(exc)
         return Run([], lambda _tx, _results: failed)
@@ -143,11 +152,22 @@ def _files(view: View, drill: PlannedDrill) -> list[Secret | Config]:
 
 
 def _ended(tx: Transaction, op: Operation, data: _Data, report: DrillReport) -> Operation:
-    """Stores the drill's result, and returns the operation as completed or failed."""
+    """Stores the drill's result, and returns the operation as completed or failed. A rehearsal whose copy has
+    failed goes on to its second job instead.
+    """
     drill = data.drill
     report = results.judged(tx.view, drill, results.bounded(report, drill.shown))
     plan = replace(drill.shown, operation_id=op.id)
-    results.record(tx, drill.project, DrillResult(at=tx.now, plan=plan, report=report))
+    if data.project_key and data.failed is None and report.cause in _OF_COPY:
+        step = f"trying today's images on {plan.hostname}"
+        return steps.advanced(op, step, replace(data, failed=report))
+    report, baseline = (report, None) if data.failed is None else (data.failed, report)
+    result = DrillResult(at=tx.now, plan=plan, report=report)
+    if data.project_key:
+        outcome = Rehearsal(id=drill.project, result=result, baseline=baseline, project_key=data.project_key)
+        rehearsal.record(tx, replace(outcome, is_scheduled=op.spec.is_preemptible))
+    else:
+        results.record(tx, drill.project, result)
     if not report.error:
         return steps.completed(op, report.level.value)
     for name, backup, _ in drill.restored:

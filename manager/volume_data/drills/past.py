@@ -7,7 +7,7 @@
 """
 
 from collections.abc import Iterator
-from datetime import datetime
+from datetime import UTC, datetime
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -27,6 +27,9 @@ from pyswarm.manager.tasks.deployments.history import history_of
 from pyswarm.manager.tasks.deployments.snapshot import copy_id, name_of, newest_named
 from pyswarm.manager.volume_data.projects import data
 
+#: The moment of a rehearsal's settings, which is after all that has happened.
+TODAY = datetime.max.replace(tzinfo=UTC)
+
 
 class PastService(NamedTuple):
     """A service as it ran at some moment. ``task`` is in no store, and has the spec, the image and the versions of
@@ -42,6 +45,8 @@ class PastService(NamedTuple):
     obstacle: str = ""
     #: Whether it is a job, or had done its work and exited, as a service that migrates a database does.
     is_job: bool = False
+    #: Whether it is a job that the drill runs, as only a rehearsal does.
+    is_run: bool = False
 
     @property
     def latest_spec(self) -> ServiceSpec:
@@ -80,6 +85,16 @@ def services_at(view: View, project: str, moment: datetime) -> Iterator[PastServ
         spec, obstacle = present[name].spec, "it was not deployed when the backups were made"
         task = _stand_in(spec, None, present[name])
         yield PastService(spec, task, present[name], obstacle=obstacle, is_job=spec.mode.is_job)
+
+
+def as_today(view: View, service: Service) -> PastService:
+    """Returns a service with its present spec, whatever its tasks have."""
+    spec, running = service.spec, _task_at(view, service, TODAY)
+    task = _stand_in(spec, None, service)
+    if running is not None:
+        task = replace(task, slot=running.slot, node_id=running.node_id, domain_port=running.http_port or None)
+    is_job = spec.mode.is_job or (running is None and _has_completed(view, service, TODAY))
+    return PastService(spec, with_image_volumes(view.volumes.values(), task), service, is_job=is_job)
 
 
 def file_version(view: View, project: str, kind: FileKind, version_id: str) -> Secret | Config | None:

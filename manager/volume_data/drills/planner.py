@@ -1,8 +1,8 @@
 """Plans the drill of a project: which backups are restored, which services get a copy, and on which host. Pure.
 
 - Each volume gets the backup that ``compose restore`` would take, whether or not a copy mounts it.
-- Jobs do not run. A service that depends on a job, or on a service that is left out, waits for the dependencies
-  of that service instead.
+- Jobs do not run, except in a rehearsal. A service that depends on a job, or on a service that is
+  left out, waits for the dependencies of that service instead.
 - A copy that lacks a dependency is *optional* if it has neither data nor a check. It is likely to fail, which
   says nothing about the backups.
 - A drill is refused if it can restore no backup, because it would prove nothing.
@@ -16,6 +16,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from pyswarm.common.command_lines import option, quoted_command
+from pyswarm.common.compatibility import features
 from pyswarm.common.docker.recorded_paths import FILE_LABEL
 from pyswarm.common.errors import FailedPrecondition, NotFound
 from pyswarm.common.text import abridged, excerpt
@@ -58,16 +59,39 @@ def plan_drill(
     in words that follow its name. Raises NotFound if the project has no services, and FailedPrecondition if the
     drill would prove nothing or no node can run it.
     """
-    if not present_services(view, project):
-        raise NotFound(f"project {excerpt(project)} has no services: 'pyswarm compose ls' lists the projects")
-    available = _project_backups(view, project, request, withheld)
-    if not (volumes := [volume for volume in available.volumes if volume.id not in available.obstacles]):
+    require_services(view, project)
+    available = project_backups(view, project, request, withheld)
+    if len(available.obstacles) == len(available.volumes):
         raise FailedPrecondition(f"no backup can be drilled: {_obstacles_in_words(view, available)}")
     moment = _moment_of(available.backups.values())
     past = {service.spec.name: service for service in services_at(view, project, moment)}
+    return plan_copies(view, past, available, usage, moment, features.DRILLS)
+
+
+def require_services(view: View, project: str) -> None:
+    """Raises NotFound if the project has no services."""
+    if not present_services(view, project):
+        raise NotFound(f"project {excerpt(project)} has no services: 'pyswarm compose ls' lists the projects")
+
+
+def plan_copies(
+    view: View,
+    past: Mapping[str, PastService],
+    available: ProjectBackups,
+    usage: Usage,
+    moment: datetime,
+    feature: int,
+) -> PlannedDrill:
+    """Returns the plan that starts the services ``past``, which are as of ``moment``, from the ``available``
+    backups. Raises FailedPrecondition if no node with the format ``feature`` can run it.
+    """
+    project, volumes = (
+        available.project,
+        [each for each in available.volumes if each.id not in available.obstacles],
+    )
     copies, omissions = _copies(view, past, available, usage)
     size_bytes = sum(large.data_bytes(available.backups[volume.id]) for volume in volumes)
-    node = hosts.choose_host(view, list(copies.values()), volumes, size_bytes, usage)
+    node = hosts.choose_host(view, list(copies.values()), volumes, size_bytes, usage, feature)
     for name, copy in list(copies.items()):
         if not hosts.fits(copy.service.task, node):
             omissions[name] = Omission(f"{node.display_name} does not meet its constraints or its platform")
@@ -94,7 +118,7 @@ def plan_drill(
     return PlannedDrill(project, node.id, restored, tuple(copy.service for copy in started), shown)
 
 
-def _project_backups(
+def project_backups(
     view: View, project: str, request: DrillRequest, withheld: Mapping[str, str]
 ) -> ProjectBackups:
     """Returns the project's volumes with their latest backups. Raises FailedPrecondition if there is no backup."""
@@ -134,11 +158,11 @@ def _copies(
     view: View, past: Mapping[str, PastService], available: ProjectBackups, usage: Usage
 ) -> tuple[dict[str, ServiceCopy], dict[str, Omission]]:
     """Returns the copies of services, and why the other services get none, by name. A job is in neither result,
-    unless it has a check.
+    unless it has a check or is run.
     """
     copies, omissions = {}, {}
     for name, service in past.items():
-        if service.is_job and not check_of(view, service, available.project):
+        if service.is_job and not service.is_run and not check_of(view, service, available.project):
             continue
         if isinstance(copy := copy_of(view, service, available), Omission):
             omissions[name] = copy

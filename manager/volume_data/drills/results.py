@@ -10,6 +10,7 @@
 - A drill that stays below the expected level is a *shortfall*, also if it could not run.
 - A scheduled drill is due one interval after the last result. After a first shortfall, and after a drill that was
   cancelled or refused, the next one follows sooner.
+- If a project has the label for it, each drill is followed by one rehearsal of the newer images known by then.
 """
 
 from contextlib import suppress
@@ -18,7 +19,7 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from pyswarm.common.compatibility import features
-from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.labels import DRILL_PULL_LABEL, STACK_LABEL
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.services.drill_labels import check_command, drill_interval_s, is_skipped
 from pyswarm.common.text import one_line
@@ -26,8 +27,10 @@ from pyswarm.common.types import EPOCH, ServiceSpec
 from pyswarm.common.types.drill import DrillPlan, DrillResult, ProjectDrills
 from pyswarm.common.types.drill_order import DrillCause, DrillCopyState, DrillLevel, DrillReport
 from pyswarm.common.types.failures import FailedObject
+from pyswarm.common.types.operation import Operation
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.consensus.state.isolation import Isolate, no_isolation
+from pyswarm.manager.tasks.image_checks.tags import newer_images, rehearsing_projects
 from pyswarm.manager.volume_data.drills.past import present_services
 from pyswarm.manager.volume_data.drills.planner import PlannedDrill
 from pyswarm.manager.volume_data.operations.steps import DRILL
@@ -171,11 +174,33 @@ def due_project(view: View, now: datetime, isolate: Isolate = no_isolation) -> s
     return min(due)[1] if due else ""
 
 
+def due_rehearsal(view: View, isolate: Isolate = no_isolation) -> str:
+    """Returns a project with scheduled drills whose last drill has yet to be followed by a rehearsal, or an empty
+    text. A rehearsal that was cancelled counts too.
+    """
+    for project in sorted(rehearsing_projects(view)):
+        with isolate(FailedObject("project", project)) as has_failed:
+            if has_failed or (drills := view.drills.get(project)) is None or not intervals_s(view).get(project):
+                continue
+            tried_at = [op.created_at for op in _operations(view, project, of_rehearsals=True)]
+            if (last := view.rehearsals.get(project)) is not None:
+                tried_at.append(last.result.at)
+            known = newer_images(view, present_services(view, project))
+            if all(at < drills.last.at for at in tried_at) and any(each.since <= drills.last.at for each in known):
+                return project
+    return ""
+
+
 def _due_at(view: View, project: str, interval: timedelta) -> datetime:
     retry_after = min(interval, RETRY_AFTER)
-    own = (op for op in view.operations.values() if op.spec.kind == DRILL and op.spec.name == project)
-    times = [op.updated_at + retry_after for op in own]
+    times = [op.updated_at + retry_after for op in _operations(view, project, of_rehearsals=False)]
     if (drills := view.drills.get(project)) is not None:
         was_refused = not drills.last.plan.backups
         times.append(drills.last.at + (retry_after if drills.shortfalls == 1 or was_refused else interval))
     return max(times, default=EPOCH)
+
+
+def _operations(view: View, project: str, *, of_rehearsals: bool) -> list[Operation]:
+    """Returns the operations of the project's rehearsals, or else those of its other drills."""
+    own = (op for op in view.operations.values() if op.spec.kind == DRILL and op.spec.name == project)
+    return [op for op in own if (DRILL_PULL_LABEL in op.spec.labels) == of_rehearsals]

@@ -288,6 +288,7 @@ FOR_VIEWERS = (
     *("GET /pyswarm/usage", "GET /pyswarm/usage/history", "GET /pyswarm/metrics"),
     *("GET /pyswarm/operations", "GET /pyswarm/operations/{ref}", "GET /pyswarm/drills"),
     "GET /pyswarm/images/outdated",
+    "GET /pyswarm/projects/{name}/rehearsal",
     *("GET /containers/{ref}/json", "GET /containers/{ref}/stats"),
 )
 FOR_OPERATORS = (

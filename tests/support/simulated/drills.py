@@ -23,6 +23,7 @@ class DrillHosts:
         copies = []
         for service in order.services:
             state = DrillCopyState.CHECKED if service.check else DrillCopyState.HEALTHY
+            state = DrillCopyState.COMPLETED if service.is_job else state
             copies.append(CopyReport(name=service.name, state=state, has_health_check=True, healthy_after_s=9))
         level = DrillLevel.CHECKED if any(service.check for service in order.services) else DrillLevel.STARTED
         return self.report or DrillReport(level=level, services=tuple(copies))

@@ -27,6 +27,7 @@ CALLS = {
     "compose start": calls.START_SERVICE,
     "compose stop": calls.STOP_SERVICE,
     "compose up": calls.CREATE_SERVICE,
+    "compose update": calls.CREATE_DEPLOYMENT,
     "config update": calls.UPDATE_CONFIG,
     "domain release": calls.RELEASE_DOMAIN,
     "domain renew": calls.RENEW_DOMAIN,

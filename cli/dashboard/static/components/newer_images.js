@@ -12,6 +12,7 @@ const COLUMNS = [
   { title: "Images", cell: (each) => html`<span class="long">${distinct(each, "Tag")}</span>` },
   { title: "Services", wide: true, cell: (each) => distinct(each, "Service") },
   { title: "Known since", sort: (each) => each.Since, cell: (each) => html`<${Ago} time=${each.Since} />` },
+  { title: "Rehearsal", cell: (each) => html`<span class="long">${each.Verdict || "–"}</span>` },
   { title: "Next step", cell: (each) => html`<${Command} text=${each.Command} />` },
 ];
 

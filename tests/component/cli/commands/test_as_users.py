@@ -56,7 +56,7 @@ compose events --until 0s; compose logs; compose port web 80; compose top; compo
 compose exec -T web true; compose cp web:/etc/hostname copy; compose cp file web:/tmp
 compose run -d web true; compose wait absent; compose backup; compose drill --dry-run; compose restore -f
 compose up --wait-timeout 5; compose pull; compose restart db; compose kill db; compose stop db; compose start db
-compose history; compose rollback
+compose history; compose rollback; compose update 0
 compose rm -f; stack config -c compose.yaml; stack ls; stack ps app; stack services app
 stack deploy -d -c compose.yaml app; compose down -v; compose down; stack rm app
 """

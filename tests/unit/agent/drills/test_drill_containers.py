@@ -1,14 +1,17 @@
 """What a drill's copy gets of its service's spec, and how much of the host it may use."""
 
+from contextlib import nullcontext
+
 import pytest
 from msgspec.structs import replace
 from support.agents import a_task
 
 from pyswarm.agent.drills import room
-from pyswarm.agent.drills.containers import copy_config, new_volume, sealed
+from pyswarm.agent.drills.containers import copy_config, new_volume, require_same_volumes, sealed
 from pyswarm.agent.drills.failure import DrillFailed
 from pyswarm.agent.engine import FileMount, LocalImage
 from pyswarm.common.docker.image_content import content_from_inspect
+from pyswarm.common.docker.image_volumes import with_volumes
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import Limit, PortConfig, Task
 from pyswarm.common.types.container import (
@@ -121,3 +124,21 @@ def test_a_drill_leaves_the_minimum_of_disk_space_free() -> None:
     room.require_disk(10, free_bytes=30, floor_bytes=20)
     with pytest.raises(DrillFailed, match="no disk space"):
         room.require_disk(11, free_bytes=30, floor_bytes=20)
+
+
+@pytest.mark.parametrize(
+    ("path", "declared", "is_lost"),
+    [
+        ("/mounted", ["/mounted/", "/new"], False),
+        ("/mounted", [], False),
+        ("/mounted", ["/own"], False),
+        ("/mounted", ["/new"], True),
+        ("/own", ["/own"], False),
+        ("/own", [], True),
+    ],
+)
+def test_a_newer_image_must_not_move_its_data_elsewhere(path: str, declared: list[str], is_lost: bool) -> None:
+    task = a_task("node", mounts=(Mount(type="volume", source="data", target="/mounted"),))
+    service = DrillService(task=with_volumes(task, {"/own": "own"}), volume_paths=(path,))
+    with pytest.raises(FailedPrecondition, match=f"no VOLUME at {path}") if is_lost else nullcontext():
+        require_same_volumes(service, declared)

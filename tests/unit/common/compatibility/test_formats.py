@@ -66,6 +66,7 @@ KINDS_SINCE = {
     "project-lock": 5,
     "project-drills": 7,
     "tag-record": 9,
+    "rehearsal": 9,
 }
 GO = Driver(name="golang")
 TEMPLATED = Config(id="con", spec=ConfigSpec(name="conf", data=b"{{.Node.Hostname}}", templating=GO))

@@ -11,7 +11,13 @@ from msgspec.structs import replace
 from pyswarm.cli.provision.plan import ProvisionOptions, init_request
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.formats import format_of
-from pyswarm.common.docker.labels import IMAGE_CHECK_LABEL, IMAGE_LABEL, ONE_OFF_LABEL, STACK_LABEL
+from pyswarm.common.docker.labels import (
+    DRILL_PULL_LABEL,
+    IMAGE_CHECK_LABEL,
+    IMAGE_LABEL,
+    ONE_OFF_LABEL,
+    STACK_LABEL,
+)
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.types import (
     Cluster,
@@ -24,6 +30,8 @@ from pyswarm.common.types import (
     TaskSpec,
 )
 from pyswarm.common.types.cluster import ClusterExtras
+from pyswarm.common.types.drill import DrillPlan, DrillResult, ImageChange, Rehearsal
+from pyswarm.common.types.drill_order import CopyReport, DrillCopyState, DrillReport
 from pyswarm.common.types.image_checks import TagLookup, TagRecord
 from pyswarm.common.types.notify import ImageSummary, Notification, Notifications, NotifyTarget
 from pyswarm.common.types.registry import RegistryLogin
@@ -46,7 +54,10 @@ DAILY = ClusterSpec(pyswarm=ClusterExtras(image_check_every_s=86_400))
 LIMITED = TagLookup(error="toomanyrequests", is_rate_limited=True)
 NOTICE = Notification(event="notice", id="images/shop", severity=Severity.WARNING, time=START, title="news")
 SUMMARY = ImageSummary(START, ("k",))
+PLAN = DrillPlan(images=(ImageChange("job", f"web:1@{A}", f"web:1@{B}"),), jobs=("job",))
+RESULT = DrillResult(START, PLAN, DrillReport(services=(CopyReport("job", DrillCopyState.COMPLETED),)))
 OBJECTS = {
+    "rehearsal": Rehearsal(id="shop", result=RESULT, baseline=DrillReport(), project_key="k", is_scheduled=True),
     "tag_record": TagRecord(
         id="t", tag="web:1", digest=B, found_at=START, superseded=(A,), checked_at=START, error="why",
         is_unanswered=True, rate_limits=2,
@@ -205,6 +216,15 @@ def test_the_pause_after_a_rate_limit_doubles_and_spares_other_registries() -> N
 def test_only_a_failure_without_an_answer_is_tried_again_early(lookup: TagLookup, hours: int) -> None:
     first, second, *_ = Swarm(service("web", f"web:1@{A}")).run(2 * DAY, lookup)
     assert second - first == hours * HOUR
+
+
+def test_a_project_with_scheduled_rehearsals_is_checked_daily_while_the_swarms_checks_are_off() -> None:
+    shop = {STACK_LABEL: "shop", DRILL_PULL_LABEL: "true"}
+    swarm = Swarm(service("shop", f"shop:1@{A}", shop), service("blog", f"blog:1@{A}", {STACK_LABEL: "blog"}))
+    swarm.change(spec=ClusterSpec())
+    assert swarm.run(2 * DAY, B) == [START, START + DAY]
+    swarm.answer(B)
+    assert swarm.summary() == ["A newer image for project shop: shop:1"]
 
 
 def test_the_record_of_a_tag_without_services_goes_after_a_day() -> None:

@@ -1,0 +1,353 @@
+"""On a simulated swarm: what ``compose drill --pull`` rehearses, and what ``compose update`` then deploys."""
+
+import json
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+import pytest
+from msgspec.structs import replace
+from support.notified_admin import notified_admin
+from support.simulated.drills import DrillHosts, drill_hosts
+from support.simulated.registry import Registry, simulated_registry
+from support.simulated.world import World, simulated_swarm
+
+from pyswarm.cli.deploy.project_data.capture import DeploymentBackup
+from pyswarm.common.compatibility.node_formats import with_format
+from pyswarm.common.types import NodeDescription, TaskState, User
+from pyswarm.common.types.drill_order import CopyReport, DrillCause, DrillCopyState, DrillLevel, DrillReport
+from pyswarm.common.types.image_checks import TagLookup
+from pyswarm.common.types.usage import Usage
+from pyswarm.common.types.volume import ImageMount
+from pyswarm.manager.tasks.image_checks.loop import ImageCheckLoop
+from pyswarm.manager.volume_data.drills.loop import DrillLoop
+
+pytestmark = pytest.mark.slow
+
+APP, DB, TOOL = "registry.test/shop:1", "registry.test/db:1", "registry.test/tool:1"
+JOB = {"mode": "replicated-job"}
+SERVICES: dict[str, Any] = {
+    "db": {"image": DB, "volumes": ["data:/data"], "deploy": {"labels": {"pyswarm.drill.check": "count"}}},
+    "migrate": {"image": APP, "depends_on": ["db"], "deploy": JOB},
+    "web": {"image": APP, "depends_on": {"migrate": {"condition": "service_completed_successfully"}}},
+}
+FAILED = DrillReport(
+    level=DrillLevel.RESTORED,
+    cause=DrillCause.START,
+    error="app_migrate: it exited with 1",
+    services=(
+        CopyReport(name="app_migrate", state=DrillCopyState.FAILED, error="it exited with 1", log="pw=hush"),
+    ),
+)
+
+
+class Shop:
+    """A deployed project with a backup, whose application has a newer image in the registry."""
+
+    def __init__(self, world: World, hosts: DrillHosts, registry: Registry) -> None:
+        self.world, self.hosts, self.registry = world, hosts, registry
+        for tag in (DB, TOOL):
+            registry.publish(tag, 1)
+        self.old, self.new = registry.publish(APP, 1), ""
+        world.later(0, self._complete_jobs)
+
+    async def _complete_jobs(self) -> None:
+        """Ends the placed tasks of jobs with success, as the simulated hosts run no jobs."""
+
+        def complete(tx: Any) -> None:
+            for task in [task for task in tx.view.tasks.values() if task.node_id and not task.status.state.ended]:
+                if task.job_iteration is not None:
+                    tx.update(
+                        replace(task, status=replace(task.status, state=TaskState.COMPLETE, ended_at=tx.now))
+                    )
+
+        while True:
+            await self.world.loop.sleep(2)
+            await self.world.store.update(complete)
+
+    def run(self, line: str, *, is_ok: bool = True) -> str:
+        self.world.wait(1)
+        outcome = self.world.pyswarm(*line.removeprefix("pyswarm ").split())
+        assert outcome.is_ok == is_ok, outcome.output
+        return outcome.output
+
+    def deploy(self, **changes: Any) -> None:
+        services = {key: {**SERVICES.get(key, {}), **changes.get(key, {})} for key in SERVICES | changes}
+        self.world.write_project(services, {"data": {}})
+        self.run("compose up")
+        self.run("compose backup")
+        self.new = self.registry.publish(APP, 2)
+
+    def rehearse(self) -> str:
+        """Returns the command with which a passed rehearsal ends."""
+        advice, _, command = self.run("compose drill --pull").splitlines()[-1].partition(": ")
+        assert advice == "To deploy exactly these images"
+        return command
+
+    def fail_with(self, *reports: DrillReport | None) -> Any:
+        """Returns a context in which the hosts' next jobs end with these reports. None passes."""
+        passed, left = self.hosts.run, list(reports)
+
+        def run(host: str, order: Any) -> DrillReport:
+            report = passed(host, order)
+            return left.pop(0) or report
+
+        return mock.patch.object(self.hosts, "run", run)
+
+    def copies(self, position: int = -1) -> dict[str, Any]:
+        return {copy.name: copy for copy in self.hosts.orders[position][1].services}
+
+    def image(self, key: str) -> str:
+        return self.world.store.view.services.find(f"app_{key}").spec.image
+
+    def notice(self) -> Any:
+        (notice,) = json.loads(self.run("status --format json"))["NewerImages"]
+        return notice
+
+    def start_loops(self) -> None:
+        world = self.world
+        world.later(0, ImageCheckLoop(world.store, world.loop, world._network).run)
+        world.later(0, DrillLoop(world.store, world.loop, lambda: Usage(services={}, nodes={})).run)
+
+
+@pytest.fixture
+def shop(tmp_path: Path) -> Iterator[Shop]:
+    with (
+        drill_hosts() as hosts,
+        simulated_registry() as registry,
+        simulated_swarm(tmp_path, 1, mock.Mock(), workers=2) as world,
+    ):
+        yield Shop(world, hosts, registry)
+
+
+def test_the_copy_has_todays_settings_and_the_newer_digest_and_the_project_stays(shop: Shop) -> None:
+    shop.deploy(once={"image": TOOL, "deploy": JOB})
+    shop.run("service update -d --env-add MODE=today app_web")
+    shop.world.wait(30)
+    services = list(shop.world.store.view.services.values())
+    assert re.search(r"app_migrate +would run to its end", shop.run("compose drill --pull --dry-run"))
+    output = shop.run("compose drill --pull")
+    assert f"A newer image for app_migrate, app_web:\n  old: {shop.old}\n  new: {shop.new}\n" in output
+    assert f"The rehearsal of {APP} ({shop.old[-64:-52]} to {shop.new[-64:-52]}) passed. Restored 1 of 1" in output
+    copies = shop.copies()
+    assert [(copy.name, copy.is_job, copy.depends_on) for copy in copies.values()] == [
+        ("app_db", False, ()),
+        ("app_migrate", True, ("app_db",)),
+        ("app_web", False, ("app_migrate",)),
+    ]
+    web = copies["app_web"].task.spec.container_spec
+    assert (web.image, web.env) == (shop.new.replace(":1@", "@"), ("MODE=today",))
+    assert copies["app_db"].task.spec.container_spec.image == shop.image("db")
+    assert list(shop.world.store.view.services.values()) == services
+    assert not shop.world.store.view.drills
+    shop.run("compose up")
+    assert shop.image("web") == shop.old
+
+
+@pytest.mark.parametrize("schedule", ["0", "1h"])
+def test_the_rehearsed_digest_is_deployed_although_the_tag_has_moved_and_a_rollback_undoes_it(
+    shop: Shop, schedule: str
+) -> None:
+    shop.run(f"swarm update --volume-backup-every {schedule}")
+    shop.deploy()
+    command = shop.rehearse()
+    assert shop.notice()["Command"] == command
+    shop.registry.publish(APP, 3)
+    shop.run("image outdated")
+    assert (shop.notice()["Verdict"], shop.notice()["Command"]) == ("", "pyswarm compose -p app drill --pull")
+    assert shop.run(command).endswith("Project app runs the rehearsed images\n")
+    assert (shop.image("web"), shop.image("migrate")) == (shop.new, shop.new)
+    first, second = map(json.loads, shop.run("compose history --format json").splitlines())
+    assert (second["Status"], second["Changes"]) == ("healthy", "migrate (rehearsed image), web (rehearsed image)")
+    assert shop.world.store.view.backups.find(first["Backup"]).is_for_deployment == (schedule != "0")
+    assert "up to date" in shop.run("compose up")
+    shop.run("compose rollback --data --force")
+    assert shop.image("web") == shop.old
+
+
+@pytest.mark.parametrize("change", ["service update -d --env-add A=b app_db", "compose stop web"])
+@pytest.mark.parametrize("is_during_backup", [False, True])
+def test_nothing_is_deployed_once_the_project_has_changed(shop: Shop, change: str, is_during_backup: bool) -> None:
+    shop.deploy()
+    command, take_all = shop.rehearse(), DeploymentBackup.take_all
+
+    def change_meanwhile(backup: DeploymentBackup) -> tuple[str, ...]:
+        shop.run(change)
+        return take_all(backup)
+
+    if not is_during_backup:
+        shop.run(change)
+    with mock.patch.object(DeploymentBackup, "take_all", change_meanwhile):
+        assert "project app has changed since the rehearsal" in shop.run(command, is_ok=False)
+    assert shop.image("web") == shop.old
+
+
+def test_nothing_is_deployed_without_a_backup_or_for_another_update(shop: Shop) -> None:
+    shop.deploy()
+    assert "has no rehearsal" in shop.run("compose update 0123", is_ok=False)
+    earlier = shop.rehearse()
+    shop.registry.publish(APP, 3)
+    command = shop.rehearse()
+    assert "was not that of update" in shop.run(earlier, is_ok=False)
+    (volume,) = shop.world.store.view.volumes.values()
+    shop.world.run(shop.world.lose(shop.world.host(volume.node_id)))
+    shop.world.wait(30)
+    assert re.search(r"required backup cannot be made: .*its host is down", shop.run(command, is_ok=False))
+    assert shop.image("web") == shop.old
+
+
+@pytest.mark.parametrize(
+    ("baseline", "words"),
+    [
+        (None, "With today's images, the copy passes."),
+        (FAILED, "The copy also fails with today's images: app_migrate: it exited with 1."),
+        (DrillReport(cause=DrillCause.NO_ROOM, error="full"), "could not be tried with today's images: full."),
+    ],
+)
+def test_a_failed_copy_is_tried_with_todays_images_and_is_never_deployed(
+    shop: Shop, baseline: DrillReport | None, words: str
+) -> None:
+    shop.deploy()
+    command = shop.rehearse()
+    with shop.fail_with(FAILED, baseline):
+        output = shop.run("compose drill --pull", is_ok=False)
+    assert "pw=hush" in output
+    assert output.endswith(f"{words}\n")
+    assert shop.copies()["app_migrate"].task.spec.container_spec.image == shop.old
+    assert shop.notice()["Verdict"].endswith(words)
+    assert "hush" not in shop.run("status --format json") + shop.run("operation ls")
+    assert not shop.world.store.view.drills
+    assert "has not passed its last rehearsal" in shop.run(command, is_ok=False)
+
+
+@pytest.mark.parametrize("key", ["web", "migrate", "db"])
+def test_a_rehearsal_does_not_pass_without_a_changed_service_its_job_or_their_data(shop: Shop, key: str) -> None:
+    shop.deploy(
+        **{"migrate": {"image": TOOL}}
+        | {key: {"image": APP if key == "web" else TOOL, "labels": {"pyswarm.drill.skip": "true"}}}
+    )
+    assert f"cannot be rehearsed without app_{key}, as it has the label" in shop.run(
+        "compose drill --pull", is_ok=False
+    )
+    assert not shop.hosts.orders
+
+
+def test_only_an_unchanged_copy_may_fail_for_lack_of_a_dependency(shop: Shop) -> None:
+    mailer = {"image": TOOL, "labels": {"pyswarm.drill.skip": "true"}}
+    shop.deploy(
+        mailer=mailer, news={"image": APP, "depends_on": ["mailer"]}, old={"image": TOOL, "depends_on": ["mailer"]}
+    )
+    shop.rehearse()
+    assert [name for name, copy in shop.copies().items() if copy.is_optional] == ["app_old"]
+
+
+def test_a_job_that_its_update_would_run_is_rehearsed_and_a_scheduled_job_is_not(shop: Shop) -> None:
+    nightly = {"labels": {"pyswarm.schedule": "0 0 29 2 *"}}
+    shop.deploy(
+        seed={"image": APP, "deploy": JOB}, clean={"image": APP, **nightly}, report={"image": TOOL, **nightly}
+    )
+    tool = shop.image("report")
+    shop.registry.publish(TOOL, 2)
+    shop.run(shop.rehearse())
+    assert sorted(name for name, copy in shop.copies().items() if copy.is_job) == ["app_migrate", "app_seed"]
+    assert (shop.image("clean"), shop.image("report")) == (shop.new, tool)
+    assert "only scheduled jobs have newer images" in shop.run("compose drill --pull", is_ok=False)
+
+
+def test_a_changed_copy_is_told_where_its_image_has_kept_data(shop: Shop) -> None:
+    shop.deploy()
+    (volume,) = shop.world.store.view.volumes.values()
+    declared = replace(volume, declared_at=(ImageMount(service_name="app_db", target="/data"),))
+    shop.world.run(shop.world.store.update(lambda tx: tx.update(declared)))
+    shop.registry.publish(DB, 2)
+    shop.rehearse()
+    assert shop.copies()["app_db"].volume_paths == ("/data",)
+
+
+def test_a_project_without_data_is_rehearsed_and_updated_too(shop: Shop) -> None:
+    shop.world.write_project({"web": {"image": APP}}, {})
+    shop.run("compose up")
+    assert "nothing to rehearse" in shop.run("compose drill --pull")
+    new = shop.registry.publish(APP, 2)
+    shop.run(shop.rehearse())
+    assert shop.image("web") == new
+
+
+def test_no_rehearsal_runs_with_an_unchecked_tag_for_a_stack_or_on_an_earlier_release(shop: Shop) -> None:
+    shop.run(f"stack deploy -d -c {shop.world.write_stack({'web': {'image': APP}}, {})} blog")
+    shop.deploy()
+    assert "was not made by 'compose up'" in shop.run("compose -p blog drill --pull", is_ok=False)
+    assert "has no services" in shop.run("compose -p absent drill --pull", is_ok=False)
+    shop.registry.refusal = TagLookup(error="denied")
+    assert "denied. Nothing was rehearsed" in shop.run("compose drill --pull", is_ok=False)
+    shop.registry.refusal = None
+
+    def downgrade(tx: Any) -> None:
+        for node in [node for node in tx.view.nodes.values() if node.manager_status is None]:
+            tx.update(replace(node, description=with_format(NodeDescription(hostname=node.display_name), 8)))
+
+    shop.world.run(shop.world.store.update(downgrade))
+    assert "run an earlier release" in shop.run("compose drill --pull", is_ok=False)
+
+
+def test_a_user_of_another_stack_gets_no_rehearsal(shop: Shop) -> None:
+    shop.deploy()
+    shop.rehearse()
+    # Without the lock's refusal, the command goes on to read the rehearsal.
+    with (
+        shop.world.as_user(User(name="bob", role="operator", stacks=("blog",))),
+        mock.patch("pyswarm.manager.control.projects.locks.require_project"),
+    ):
+        assert "has no rehearsal" in shop.run("compose update 0123", is_ok=False)
+
+
+def test_only_a_labelled_project_is_rehearsed_once_after_each_scheduled_drill(shop: Shop) -> None:
+    shop.deploy()
+    shop.start_loops()
+    shop.run("image outdated")
+    shop.run("swarm update --drill-every 7d")
+    shop.world.wait(200)
+    assert len(shop.hosts.orders) == 1
+    shop.run("service update -d --label-add pyswarm.drill.pull=true app_db")
+    shop.world.wait(300)
+    assert len(shop.hosts.orders) == 2
+    assert shop.image("web") == shop.old
+    shop.run(shop.notice()["Command"])
+    assert shop.image("web") == shop.new
+    shop.run("compose down")
+    shop.world.wait(100)
+    assert not shop.world.store.view.rehearsals
+
+
+def test_a_rehearsal_does_not_put_off_the_scheduled_drill(shop: Shop) -> None:
+    shop.deploy()
+    shop.rehearse()
+    shop.start_loops()
+    shop.run("swarm update --drill-every 7d")
+    shop.world.wait(100)
+    assert shop.world.store.view.drills.find("app").last.outcome == "passed"
+
+
+def test_the_summary_has_the_verdict_of_a_scheduled_rehearsal_which_leaves_the_drills_result(
+    tmp_path: Path,
+) -> None:
+    with drill_hosts() as hosts, simulated_registry() as registry, notified_admin(tmp_path) as admin:
+        admin.world._agents._application = mock.Mock()
+        shop = Shop(admin.world, hosts, registry)
+        shop.deploy(web={"labels": {"pyswarm.drill.pull": "true", "pyswarm.drill.every": "7d"}})
+        shop.run("image outdated")
+        hosts.duration_s = 20
+        shop.start_loops()
+        with shop.fail_with(None, FAILED, None):
+            messages = admin.received(260)
+            admin.world.loop.start_s += 86_400
+            messages += admin.received(130)
+        texts = [
+            sent["Text"] for message in messages for sent in message["Notifications"] if sent["Event"] == "notice"
+        ]
+        assert texts[-1].endswith("failed: app_migrate: it exited with 1. With today's images, the copy passes.")
+        assert "hush" not in json.dumps(messages)
+        drills = admin.world.store.view.drills.find("app")
+        assert (drills.last.outcome, drills.shortfalls) == ("passed", 0)
