@@ -20,7 +20,7 @@ from netbench.ways import Samples
 MEMBERS, PROJECTS = 1_000, 100
 AIM = 0.9
 #: A round has this many short turns, so that other work on the machine affects both modes alike.
-TURNS, SECONDS = 3, 1
+TURNS, SECONDS = 2, 1
 #: The address of a second container on the first host.
 NEIGHBOUR = "10.50.0.13"
 _CASES = {"off": "not isolated", "on": "isolated"}
