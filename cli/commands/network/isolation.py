@@ -2,24 +2,19 @@
 
 from __future__ import annotations
 
-from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 import click
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.refusals import list_cut_connections, list_refusals
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import UsageError
-from pyswarm.cli.shared.output import Row, emit, list_rows, warn
-from pyswarm.cli.shared.units import ago
+from pyswarm.cli.shared.output import emit, warn
 
 if TYPE_CHECKING:
-    from pyswarm.cli.api.types.objects import NetworkUpdate, Refusal
-
-_COLUMNS = {"Source": "SOURCE", "Target": "TARGET", "Port": "PORT", "Count": "COUNT", "Last": "LAST"}
-#: Stands for a service that the user may not see.
-_HIDDEN = "(another project)"
+    from pyswarm.cli.api.types.objects import NetworkUpdate
 
 
 @command(
@@ -52,9 +47,8 @@ def update(
     body: NetworkUpdate = {"Isolate": isolate or "", "SharedAdd": list(shared_add), "SharedRm": list(shared_rm)}
     warn(client.post(f"/pyswarm/networks/{quote(network, safe='')}/update", body))
     emit(network)
-    if isolate == "on" and (rows := _refused_rows(client, network)):
-        emit("These recorded connections are now refused:")
-        list_rows(rows, _COLUMNS, None, list(_COLUMNS))
+    if isolate == "on":
+        list_cut_connections(client, network)
 
 
 @command(
@@ -68,22 +62,4 @@ def update(
 @pass_client
 def refused(client: Client, network: str, form: str | None) -> None:
     """List what an isolated network refuses."""
-    list_rows(_refused_rows(client, network), _COLUMNS, form, list(_COLUMNS))
-
-
-def _refused_rows(client: Client, network: str) -> list[Row]:
-    """Returns a network's refusals as rows, and warns if the list may be incomplete."""
-    report = client.get("/pyswarm/networks/refused", network=network)
-    warn(report)
-    now = datetime.now(UTC)
-    return [_row(refusal, now) for refusal in report["Refusals"]]
-
-
-def _row(refusal: Refusal, now: datetime) -> Row:
-    return {
-        "Source": refusal["Source"] or _HIDDEN,
-        "Target": refusal["Target"] or _HIDDEN,
-        "Port": f"{refusal['Port']}/{refusal['Protocol']}" if refusal["Port"] else refusal["Protocol"],
-        "Count": str(refusal["Count"]),
-        "Last": ago(refusal["Last"], now),
-    }
+    list_refusals(client, network, form)

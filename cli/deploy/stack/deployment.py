@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Self
 from urllib.parse import quote
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.refusals import list_cut_connections
 from pyswarm.cli.api.stack_objects import failed, listed, remove_services, swarm_if_admin
 from pyswarm.cli.deploy.stack.isolation import IsolationChange, isolation_changes, require_full_names
 from pyswarm.cli.deploy.stack.leader_check import StackPart, first_refused
@@ -281,6 +282,8 @@ class StackDeployer:
                 warn(
                     self._client.post(f"/pyswarm/networks/{quote(change.network, safe='')}/update", change.request)
                 )
+                if change.request.get("Isolate") == "on":
+                    list_cut_connections(self._client, change.network)
             except DaemonError as exc:
                 raise failed(f"failed to update network {change.network}", exc) from exc
 

@@ -224,6 +224,15 @@ async def test_turning_it_on_prints_the_recorded_pairs_that_it_cuts(api: UserApi
         assert listed == "shop_web 3\n"
 
 
+async def test_a_deployment_that_turns_it_on_prints_the_pairs_too(api: UserApi, tmp_path: Path) -> None:
+    await create(api, Options={"isolate": "report"}, Labels={STACK_LABEL: "edge"})
+    (file := tmp_path / "stack.yaml").write_text(FILE.replace("web: {", "web: {name: proxy, ") % "isolate: on")
+    async with host_with_a_container(api) as overlay:
+        refusing(overlay, network(api).id)
+        out = await pyswarm(api.rig, "stack", "deploy", "-d", "--resolve-image=never", "-c", str(file), "edge")
+    assert ["shop_web", "blog_db", "5432/tcp"] in [line.split()[:3] for line in out.splitlines()]
+
+
 async def test_a_limited_user_changes_only_own_networks_and_sees_only_own_names(api: UserApi) -> None:
     await create(api, Options={"isolate": "on"})
     await create(api, "shop_net", Labels={STACK_LABEL: "shop"})
