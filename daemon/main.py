@@ -27,6 +27,7 @@ from pyswarm.common.runtime.shared_failures import share_failures
 from pyswarm.common.runtime.threads import use_thread_pool
 from pyswarm.common.system.file_lock import take_lock
 from pyswarm.common.version import VERSION
+from pyswarm.daemon.boot import close_isolated_networks
 from pyswarm.daemon.cleaning import clean
 from pyswarm.daemon.containersocket import containers_socket
 from pyswarm.daemon.controlserver import serve_node_control
@@ -62,6 +63,8 @@ def main(argv: Sequence[str] | None = None) -> None:
             print("removed all that pyswarm made on this host, except images and volumes")
         elif options.remove_saved_rules:
             uvloop.run(remove_saved_rules())
+        elif options.close_isolated_networks:
+            uvloop.run(close_isolated_networks(Folders(options.data_dir, options.run_dir)))
         elif options.stop_containers:
             uvloop.run(stop_containers(options.engine))
         else:

@@ -81,6 +81,7 @@ class DaemonOptions(msgspec.Struct, frozen=True, kw_only=True):
     #: end.
     clean: bool = False
     remove_saved_rules: bool = False
+    close_isolated_networks: bool = False
     stop_containers: bool = False
     force: bool = False
 
@@ -377,6 +378,12 @@ def _parser() -> argparse.ArgumentParser:
         action="store_true",
         default=None,
         help="remove the rules of pyswarm and the engine that were loaded with a saved nftables ruleset, and exit",
+    )
+    parser.add_argument(
+        "--close-isolated-networks",
+        action="store_true",
+        default=None,
+        help="cut off the containers on isolated networks until the daemon starts, as at boot, and exit",
     )
     parser.add_argument(
         "--stop-containers",

@@ -398,7 +398,7 @@ leaves_traces() {
 
 stop_daemon() {
   if systemd_runs; then
-    systemctl stop pyswarmd pyswarm-ruleset pyswarm-shutdown "$TIMER" 2>/dev/null || true
+    systemctl stop pyswarmd pyswarm-isolation pyswarm-ruleset pyswarm-shutdown "$TIMER" 2>/dev/null || true
   elif [[ -e $PID_FILE ]] && grep -qsa pyswarmd "/proc/$(<"$PID_FILE")/cmdline"; then
     local pid
     pid=$(<"$PID_FILE")

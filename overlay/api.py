@@ -36,6 +36,7 @@ from pyswarm.overlay.host.leftovers import (
     remove_saved_rules,
 )
 from pyswarm.overlay.isolation.plan import LocalIsolation, LocalMember
+from pyswarm.overlay.isolation.reconcile import close_networks
 from pyswarm.overlay.linux.address import own_addrs, remove_local_addr
 from pyswarm.overlay.linux.netns import entered
 from pyswarm.overlay.linux.tcp_sockets import tcp_listeners
@@ -74,6 +75,7 @@ __all__ = [
     "TunnelPaths",
     "bridge_name",
     "bridge_network_options",
+    "close_networks",
     "engine_range",
     "entered",
     "failed_lookups",

@@ -35,6 +35,7 @@ from pyswarm.overlay.host.leftovers import (
     remove_devices_of_other_transport,
 )
 from pyswarm.overlay.ipv6.service import Ipv6Relays
+from pyswarm.overlay.isolation.plan import TABLE_PREFIX as ISOLATION_PREFIX
 from pyswarm.overlay.isolation.service import ProjectFilter
 from pyswarm.overlay.linux.address import put_local_addr
 from pyswarm.overlay.loops.kernelthread import KernelThread
@@ -286,7 +287,8 @@ class OverlayParts:
         networking in order. A network's devices are changed only once the host is attached to it.
         """
         with suppress(OverlayError):  # the passes report what is wrong with nftables
-            await asyncio.to_thread(remove_leftover_tables)
+            # Containers that the engine has restarted at boot may depend on the tables of isolated networks.
+            await asyncio.to_thread(remove_leftover_tables, (ISOLATION_PREFIX,))
         await asyncio.to_thread(remove_devices_of_other_transport, userspace=self._userspace)
         if self.wireguard is not None:
             await self.wireguard.start()

@@ -1,12 +1,37 @@
 """Tells the overlay which networks are isolated, and whose this host's containers on them are."""
 
-from collections.abc import Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from pyswarm.agent.network.dataplane import DataPlane, local
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.network.isolation import IsolationMode
 from pyswarm.common.types import Network, Task
 from pyswarm.overlay.api import LocalIsolation, LocalMember
+
+
+def networks_to_close(networks: Iterable[Network], tasks: Collection[Task]) -> Iterator[LocalIsolation]:
+    """Yields the networks in the mode ``on``, each with the containers of those ``tasks`` that are on it."""
+    of_tasks = [_members_of(task, 0, {}) for task in tasks]
+    for network in networks:
+        if network.isolation.mode is IsolationMode.ON:
+            members = tuple(of_task[network.id] for of_task in of_tasks if network.id in of_task)
+            yield LocalIsolation(local(network), network.isolation, members)
+
+
+def _members_of(task: Task, pid: int, macs: Mapping[str, str]) -> dict[str, LocalMember]:
+    """Returns a task's container as a member of each of its networks, by network ID."""
+    return {
+        attached.network_id: LocalMember(
+            task_id=task.id,
+            addr=attached.addr.partition("/")[0],
+            mac=macs.get(attached.network_id, attached.mac),
+            name=task.service_name or task.name,
+            service_id=task.service_id,
+            stack=task.service_labels.get(STACK_LABEL, ""),
+            pid=pid,
+        )
+        for attached in task.networks
+    }
 
 
 class NetworkMembers:
@@ -38,19 +63,11 @@ class NetworkMembers:
         """Records a task's container. ``macs`` has the MAC addresses that the engine reports, by network ID.
         ``pid`` is 0 if the container is not known to run, and what was recorded of it before then stays.
         """
-        for attached in task.networks:
-            members = self._members.setdefault(attached.network_id, {})
+        for network_id, member in _members_of(task, pid, macs).items():
+            members = self._members.setdefault(network_id, {})
             if pid or task.id not in members:
-                members[task.id] = LocalMember(
-                    task_id=task.id,
-                    addr=attached.addr.partition("/")[0],
-                    mac=macs.get(attached.network_id, attached.mac),
-                    name=task.service_name or task.name,
-                    service_id=task.service_id,
-                    stack=task.service_labels.get(STACK_LABEL, ""),
-                    pid=pid,
-                )
-                self._give(attached.network_id)
+                members[task.id] = member
+                self._give(network_id)
 
     def remove(self, task: Task) -> None:
         """Forgets a task's container."""

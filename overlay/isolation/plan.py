@@ -8,7 +8,8 @@
 - A port that nobody owns reaches only shared services, and nobody reaches it.
 - ARP passes, for the hosts' probes. But no port may use another's MAC or announce another's address, not even with
   NET_ADMIN, as it would get the requests of a shared service.
-- Many kernels cannot match a port's bridge, so two ports that are both unknown are recognized by the subnet.
+- Many kernels cannot match a port's bridge, so a frame between two ports that are both unknown is recognized by
+  the subnet, or by the MAC of a container that has used the network before.
 - Mode ``report`` records what mode ``on`` would refuse, and drops nothing.
 """
 
@@ -185,6 +186,7 @@ def table(
         BY_PAIR: NftSet("set", f"type ipv4_addr . ipv4_addr . inet_proto ; {_COUNTING}"),
         **{name: NftSet("set", "type ifname", elements[name]) for name in ("ports", "owned", "elsewhere")},
         **{name: NftSet("set", _PORT_AND_MAC, elements[name]) for name in ("own_mac", SHARED, *projects)},
+        "macs": NftSet("set", "type ether_addr", {m.mac: "" for m in wanted.members if _MAC.fullmatch(m.mac)}),
         "own_addr": NftSet("set", "type ifname . ipv4_addr", elements["own_addr"]),
         **{name: NftSet("map", "type ifname : verdict", elements[name]) for name in ("receivers", "senders")},
     }
@@ -249,6 +251,8 @@ def _common_chains(wanted: LocalIsolation) -> dict[str, NftChain]:
                 "iifname @ports goto refuse",
                 f"ip daddr {subnet} iifname != @elsewhere goto refuse",
                 f"ip saddr {subnet} iifname != @elsewhere goto refuse",
+                "ether daddr @macs iifname != @elsewhere goto refuse",
+                "ether saddr @macs iifname != @elsewhere goto refuse",
             ),
             "filter hook forward priority -300",
         ),

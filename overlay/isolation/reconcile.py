@@ -3,7 +3,7 @@ safe for several threads.
 """
 
 import threading
-from collections.abc import Collection, Container, Iterator
+from collections.abc import Collection, Container, Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 
@@ -70,7 +70,8 @@ class FilterReconciler:
         ``compare``, it also repairs what other programs have changed, and returns these changes.
 
         ``is_complete`` says that ``groups`` has the containers of the other hosts. Until then, a table that an
-        earlier daemon has left stays as it is, so that the daemon's restart cuts no connection.
+        earlier daemon has left for running containers stays as it is, so that the daemon's restart cuts no
+        connection.
         """
         vni = wanted.network.vni
         with self._lock:
@@ -81,7 +82,7 @@ class FilterReconciler:
             if (ports := self._ports) is None:
                 raise NotYetKnown("this host's containers have not been read yet")
             if kept is None:
-                if not is_complete and vni in _loaded_vnis():
+                if not is_complete and _loaded_ports(vni) & {port.name for port in ports}:
                     raise NotYetKnown("this host has not received the swarm's state since its daemon started")
                 reconciler = TableReconciler(plan.table_name(vni), plan.FAMILY)
                 kept = self._tables[vni] = _KeptTable(wanted, groups, reconciler, {port.name for port in ports})
@@ -187,12 +188,29 @@ class FilterReconciler:
         self._socket = None
 
 
+def close_networks(networks: Iterable[LocalIsolation]) -> None:
+    """Loads a table without ports for each of these isolated networks that has no table, as after a boot. The
+    network's containers then reach nobody until a daemon has added their ports. Raises OverlayError.
+    """
+    for wanted in networks:
+        if wanted.network.vni not in _loaded_vnis():
+            reconciler = TableReconciler(plan.table_name(wanted.network.vni), plan.FAMILY)
+            reconciler.keep(plan.table(wanted, ProjectGroups({}, {}), (), {}))
+
+
 @contextmanager
 def _netlink_errors() -> Iterator[None]:
     try:
         yield
     except OSError as exc:
         raise OverlayError(f"netlink failed: {exc}") from exc
+
+
+def _loaded_ports(vni: int) -> set[str]:
+    """Returns the names of the ports in the kernel's table for a network, if there is such a table."""
+    with Nft() as nft:
+        listed = nft.listing("set", plan.FAMILY, plan.table_name(vni), "ports")
+    return {name for entry in listed for name in entry.get("set", {}).get("elem", ())}
 
 
 def _loaded_vnis() -> set[int]:

@@ -98,7 +98,10 @@ def test_install_sh_installs_upgrades_and_uninstalls_without_leaving_anything(
     assert done.returncode == 1, "its daemon is stopped, and its state may be the only copy"
     assert (machine.changed(), machine.told()) == (
         upgraded,
-        ["systemctl stop pyswarmd pyswarm-ruleset pyswarm-shutdown pyswarm-backup.timer", "pyswarmd --clean"],
+        [
+            "systemctl stop pyswarmd pyswarm-isolation pyswarm-ruleset pyswarm-shutdown pyswarm-backup.timer",
+            "pyswarmd --clean",
+        ],
     )
 
     machine.put("/run/state", "active\n")
@@ -106,7 +109,7 @@ def test_install_sh_installs_upgrades_and_uninstalls_without_leaving_anything(
     assert done.returncode == 0, done.stderr
     assert machine.told() == [
         "pyswarm swarm leave --force",
-        "systemctl stop pyswarmd pyswarm-ruleset pyswarm-shutdown pyswarm-backup.timer",
+        "systemctl stop pyswarmd pyswarm-isolation pyswarm-ruleset pyswarm-shutdown pyswarm-backup.timer",
         "pyswarmd --clean --force",
         "systemctl disable -q pyswarmd pyswarm-backup.timer",
         "systemctl daemon-reload",

@@ -3,8 +3,10 @@
 import signal
 import socket
 import subprocess
+import sys
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -13,6 +15,12 @@ from support.overlay_net import BRIDGE, NETWORK, VNI, Net, OverlayHost, Space, m
 from support.reach import PORT, Pairs, Peer, allowed_pairs, assert_only_allowed_pairs, beyond, reached_pairs
 from support.wire import socket_in
 
+from pyswarm.agent.agent import DATABASE
+from pyswarm.agent.tasks.db import PutNetwork, PutTask, TaskDB, TaskRecord
+from pyswarm.common.network.isolation import IsolationMode
+from pyswarm.common.types import Network, Task, TaskNetwork, TaskStatus
+from pyswarm.common.types.network import NetworkIsolation
+from pyswarm.daemon.state import Folders
 from pyswarm.overlay.isolation.plan import table_name
 
 pytestmark = [pytest.mark.integration_netns, pytest.mark.slow]
@@ -210,6 +218,39 @@ def test_the_rules_hold_without_the_daemon_and_for_a_reused_address(isolated: Wo
         isolated.tell_state(second)
         isolated.tell_members(second)
     isolated.assert_isolated()
+
+
+def _store_containers(folders: Folders, peers: list[Peer]) -> None:
+    """Writes the agent's database of a host that has these containers on the isolated network."""
+    addressing = {key: NETWORK[key] for key in ("vni", "subnet", "gateway")}
+    network = Network(id="net1", isolation=NetworkIsolation(IsolationMode.ON), **addressing)
+    with closing(TaskDB(folders.agent / DATABASE)) as database:
+        database.open()
+        database.write([PutNetwork(network)])
+        for peer in peers:
+            attached = TaskNetwork(network_id="net1", addr=peer.overlay.addr, mac=peer.overlay.mac)
+            database.write(
+                [PutTask(TaskRecord(task=Task(id=peer.name, networks=(attached,)), status=TaskStatus()))]
+            )
+
+
+@pytest.mark.long
+def test_a_network_is_closed_from_the_boot_until_the_daemon_knows_its_containers(tmp_path: Path) -> None:
+    require_root()
+    with three_hosts() as net, ExitStack() as stack:
+        world, host = World(net, stack), net.hosts[0]
+        peers = [world.run(name, host, n) for n, name in enumerate(("shop_web", "shop_db", "blog_db"), 11)]
+        _store_containers(Folders(str(tmp_path), ""), peers)
+        host.sh(sys.executable, "-m", "pyswarm.daemon", f"--data-dir={tmp_path}", "--close-isolated-networks")
+        nothing = allowed_pairs([])
+        assert world.reached(nothing) == nothing
+        host.start()
+        host.tell("check")
+        assert world.reached(nothing) == nothing
+        # No manager is needed, as the table from the boot carries no connection.
+        world.mode = "on"
+        world.tell_members(host)
+        world.assert_isolated()
 
 
 def test_the_table_is_repaired_and_a_saved_ruleset_loads(isolated: World) -> None:

@@ -99,11 +99,28 @@ MUTANTS: tuple[Mutant, ...] = (
         f"{_KERNEL}::test_the_rules_hold_without_the_daemon_and_for_a_reused_address",
     ),
     safeguard(
+        "unknown-ports-exchange-ipv6",
+        "containers that start without the daemon exchange no IPv6",
+        "_common_chains",
+        '                "ether daddr @macs iifname != @elsewhere goto refuse",\n'
+        '                "ether saddr @macs iifname != @elsewhere goto refuse",\n',
+        "",
+        f"{_KERNEL}::test_a_network_is_closed_from_the_boot_until_the_daemon_knows_its_containers",
+    ),
+    safeguard(
+        "daemon-opens-closed-networks",
+        "the daemon's start keeps the tables that were loaded at boot",
+        "remove_leftover_tables",
+        " and not name.startswith(kept_prefixes)",
+        "",
+        f"{_KERNEL}::test_a_network_is_closed_from_the_boot_until_the_daemon_knows_its_containers",
+    ),
+    safeguard(
         "restart-empties-the-filter",
         "an earlier daemon's table stays until the state has arrived",
         "FilterReconciler.keep",
-        "if not is_complete and vni in _loaded_vnis():",
-        "if False:",
+        "if not is_complete and _loaded_ports(vni)",
+        "if False and _loaded_ports(vni)",
         f"{_KERNEL}::test_the_rules_hold_without_the_daemon_and_for_a_reused_address",
     ),
     safeguard(

@@ -41,7 +41,7 @@ def calls(monkeypatch: pytest.MonkeyPatch) -> Calls:
         part(kind)
     part(parts.AntiSpoofing, keep_lease=nothing)
     part(Forwarding, follow=lambda _self, *, at_once: made.followed_at_once.append(at_once))
-    monkeypatch.setattr(parts, "remove_leftover_tables", lambda: None)
+    monkeypatch.setattr(parts, "remove_leftover_tables", lambda _kept: None)
     part(NameService, start=nothing)
     part(NftMonitor, stop=lambda _self: None)
     part(parts.SelfCheck, run=nothing)
