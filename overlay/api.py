@@ -37,6 +37,7 @@ from pyswarm.overlay.host.leftovers import (
 )
 from pyswarm.overlay.isolation.plan import LocalIsolation, LocalMember
 from pyswarm.overlay.isolation.reconcile import close_networks
+from pyswarm.overlay.isolation.saved import SavedRefusals
 from pyswarm.overlay.linux.address import own_addrs, remove_local_addr
 from pyswarm.overlay.linux.netns import entered
 from pyswarm.overlay.linux.tcp_sockets import tcp_listeners
@@ -71,6 +72,7 @@ __all__ = [
     "ResolvConf",
     "RunningContainer",
     "SavedNames",
+    "SavedRefusals",
     "Sender",
     "TunnelPaths",
     "bridge_name",

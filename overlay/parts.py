@@ -36,6 +36,7 @@ from pyswarm.overlay.host.leftovers import (
 )
 from pyswarm.overlay.ipv6.service import Ipv6Relays
 from pyswarm.overlay.isolation.plan import TABLE_PREFIX as ISOLATION_PREFIX
+from pyswarm.overlay.isolation.saved import SavedRefusals
 from pyswarm.overlay.isolation.service import ProjectFilter
 from pyswarm.overlay.linux.address import put_local_addr
 from pyswarm.overlay.loops.kernelthread import KernelThread
@@ -91,6 +92,7 @@ class OverlayParts:
         dns_port: int = RESOLVER_PORT,
         dns_holder_socket: Path | None = None,
         saved_names: SavedNames | None = None,
+        saved_refusals: SavedRefusals | None = None,
         resolv_conf: str = RESOLV_CONF,
         upstream_dns: Sequence[str] = (),
         tunnel_paths: TunnelPaths | None = None,
@@ -140,7 +142,7 @@ class OverlayParts:
         self.vips = VipService(
             collectors, self.name_service.tables_loaded, on_repaired=self._repairs.add, clock=clock
         )
-        self._build_traffic_rules(ask_engine, on_filtering)
+        self._build_traffic_rules(ask_engine, on_filtering, saved_refusals)
         self.name_updates = NameUpdates(
             desired=self.desired,
             order=order,
@@ -223,10 +225,14 @@ class OverlayParts:
             on_change=self._route_to,
         )
 
-    def _build_traffic_rules(self, ask_engine: AskEngine, on_filtering: Callable[[bool], None]) -> None:
+    def _build_traffic_rules(
+        self, ask_engine: AskEngine, on_filtering: Callable[[bool], None], saved_refusals: SavedRefusals | None
+    ) -> None:
         """Builds the parts that limit, filter and admit traffic, including that of volumes' replication."""
         self.shaping = ShapingService(self._collectors, self._repairs.add)
-        self.isolation = ProjectFilter(self.node_id, self._clock, self.desired, self._metrics, self._repairs.add)
+        self.isolation = ProjectFilter(
+            self.node_id, self._clock, self.desired, self._metrics, self._repairs.add, saved_refusals
+        )
         self.antispoof = AntiSpoofing(self._clock, self._repairs.add, self.isolation.follow_ports, on_filtering)
         self._engine_rules = EngineRules(
             clock=self._clock,

@@ -1,4 +1,4 @@
-"""What the hosts have refused on isolated networks. None of it is stored."""
+"""What the hosts have refused on isolated networks. The managers store none of it."""
 
 from datetime import datetime
 

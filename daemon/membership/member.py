@@ -22,7 +22,7 @@ from pyswarm.daemon.addresses import port_of
 from pyswarm.daemon.hostsettings import HostSettings
 from pyswarm.daemon.membership.former_nodes import proofs_for
 from pyswarm.daemon.state import Folders, Membership
-from pyswarm.overlay.api import Overlay, OverlayParts, SavedNames, TunnelPaths
+from pyswarm.overlay.api import Overlay, OverlayParts, SavedNames, SavedRefusals, TunnelPaths
 from pyswarm.overlay.etcd.channel import EtcdTLS
 from pyswarm.overlay.etcd.client import EtcdClient
 from pyswarm.overlay.etcd.controller import EtcdAssignment
@@ -78,6 +78,7 @@ class MemberServices:
             saved_names=SavedNames(
                 folders.saved_names, cluster_id=membership.cluster_id, node_id=membership.node_id, clock=clock
             ),
+            saved_refusals=SavedRefusals(folders.agent / "refusals.msgpack", clock),
             upstream_dns=settings.dns,
             tunnel_paths=TunnelPaths(folders.agent / "wireguard.key", folders.run),
             proxy_run_dir=folders.run,

@@ -5,7 +5,7 @@ The kernel counts by address, and addresses are used again. So its counts are mo
 
 from collections import Counter
 from collections.abc import Iterable
-from typing import NamedTuple
+from typing import NamedTuple, Self
 
 from pyswarm.common.types.network import Party
 from pyswarm.common.types.refusals import HostRefusal, HostRefusals
@@ -49,6 +49,17 @@ class RefusalRecord:
         self._lines: dict[_RecordKey, tuple[int, float]] = {}
         self._lines_of_pair = Counter[tuple[Party, Party]]()
         self._overflowed_at_s: float | None = None
+
+    @classmethod
+    def restored(cls, report: HostRefusals, reported_at_s: float) -> Self:
+        """Returns a record with the lines that `report` has returned at the time ``reported_at_s``."""
+        record = cls(report.network_id)
+        for line in report.refusals:
+            key = _RecordKey(line.source, line.target, line.protocol, line.port)
+            record._count(key, line.packets, reported_at_s - line.age_s)
+        if report.has_overflowed:
+            record._overflowed_at_s = reported_at_s
+        return record
 
     def follow(self, wanted: LocalIsolation, state: OverlayState) -> None:
         """Notes who has the network's addresses now."""

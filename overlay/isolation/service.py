@@ -30,6 +30,7 @@ from pyswarm.overlay.isolation import plan
 from pyswarm.overlay.isolation.plan import LocalIsolation
 from pyswarm.overlay.isolation.reconcile import FilterReconciler, NotYetKnown
 from pyswarm.overlay.isolation.record import RefusalRecord
+from pyswarm.overlay.isolation.saved import SavedRefusals
 from pyswarm.overlay.loops.kernelthread import KernelThread
 from pyswarm.overlay.loops.passloop import PassLoop
 from pyswarm.overlay.reporting.metrics import OverlayMetrics
@@ -49,7 +50,8 @@ _SETTINGS_TIMEOUT_S = 8.0
 class ProjectFilter:
     """Maintains the nftables tables of this host's isolated networks, and its record of refused packets.
 
-    ``on_repaired`` receives the outside changes that were repaired.
+    ``on_repaired`` receives the outside changes that were repaired. ``saved`` keeps the record for the next
+    daemon.
     """
 
     def __init__(
@@ -59,12 +61,14 @@ class ProjectFilter:
         desired: DesiredState,
         metrics: OverlayMetrics,
         on_repaired: Callable[[Iterable[Finding]], None],
+        saved: SavedRefusals | None,
     ) -> None:
         self._node_id = node_id
         self._clock = clock
         self._desired = desired
         self._metrics = metrics
         self._on_repaired = on_repaired
+        self._saved = saved
         self._reconciler = FilterReconciler()
         self._thread = KernelThread("overlay-isolation")
         self._passes = PassLoop("isolation", self._pass, after_failure=self.repair)
@@ -87,6 +91,8 @@ class ProjectFilter:
     def start(self) -> None:
         """Starts the loops that keep the tables and read their counts."""
         self._wake_from_thread = partial(asyncio.get_running_loop().call_soon_threadsafe, self._passes.wake)
+        if self._saved is not None:
+            self._records = self._saved.read()
         self._thread.start()
         self._passes.start()
         self._upkeep.start()
@@ -98,6 +104,8 @@ class ProjectFilter:
         await self._upkeep.stop()
         await self._passes.stop()
         if self._thread.started:
+            await self._read_counts()
+            await self._save(is_urgent=True)
             await self._thread.run(partial(self._reconciler.close, remove=False))
         self._thread.stop()
 
@@ -267,8 +275,13 @@ class ProjectFilter:
         if self._errors:
             self.repair()
         await self._read_counts()
+        await self._save(is_urgent=not self._isolated)
         if self._isolated:
             self._upkeep.wake()
+
+    async def _save(self, *, is_urgent: bool) -> None:
+        if self._saved is not None and not self._has_left:
+            await self._saved.save(self._records.values(), is_urgent=is_urgent)
 
     async def _read_counts(self) -> None:
         for network_id, wanted in self._isolated.items():
