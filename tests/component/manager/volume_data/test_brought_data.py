@@ -85,11 +85,12 @@ def test_a_replica_stays_with_its_volume_although_other_hosts_have_that_name(mov
     assert not mover.world.store.view.services.find("db").spec.task_template.placement.constraints
 
 
-def test_a_replica_that_did_not_run_finds_its_volume(mover: Mover) -> None:
+@pytest.mark.parametrize("number", [1, 2, 3])
+def test_a_replica_that_did_not_run_finds_its_volume(mover: Mover, number: int) -> None:
     mover.has("data", 1, 2, 3)
     mover.send()
-    mover.send(IsWanted=False)
-    assert mover.data() == [(2,)]
+    mover.send(NodeID=mover.world.hosts[number].node_id, IsWanted=False)
+    assert mover.data() == [(number,)]
 
 
 def test_an_anonymous_volume_outlasts_an_update(mover: Mover) -> None:
