@@ -177,7 +177,8 @@ def tell(site: Site, options: argparse.Namespace) -> None:
     with step("swarm create --move-in"):
         site.move_in(list(WAY_IN[:-1]))
         site.check()
-        assert "swarm move-in finish" in site.laptop.sh("pyswarm status || true")
+        said = site.laptop.sh("pyswarm status || true")
+        assert "swarm move-in finish" in said, said
     with step("the stack is deployed again"):
         site.story.check_deploy_restarts_nothing()
         site.write("pyswarm")

@@ -5,7 +5,13 @@ from collections.abc import Collection, Iterable, Iterator
 from msgspec.structs import replace
 
 from pyswarm.common.docker.databases import shared_database_warnings
-from pyswarm.common.docker.image_volumes import added_volumes, clean_path, keeps_image_volumes, mounted_paths
+from pyswarm.common.docker.image_volumes import (
+    added_volumes,
+    clean_path,
+    is_cache,
+    keeps_image_volumes,
+    mounted_paths,
+)
 from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL, PROJECT_LABEL
 from pyswarm.common.docker.update_order import START_FIRST
 from pyswarm.common.docker.volume_drivers import is_off_host_disk
@@ -13,6 +19,7 @@ from pyswarm.common.errors import PyswarmError
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import ImageQuery, Service
 from pyswarm.common.types.container import Mount
+from pyswarm.common.types.service import MoveIn
 from pyswarm.manager.access.users import callers_view
 from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.nodes.queries import QueryBroker
@@ -50,7 +57,7 @@ class VolumeWarnings:
         found += order_warnings(service, written)
         if PROJECT_LABEL in service.spec.labels:
             return [*found, *volume_warnings(service, ()), *_image_volume_warnings(service, declared, written)]
-        return found + volume_warnings(service, declared)
+        return found + volume_warnings(service, declared, _brought_paths(self._store.view, service))
 
     def of_rollback(self, service: Service) -> list[str]:
         """Returns the warnings about the volumes of a service that was just rolled back."""
@@ -79,9 +86,17 @@ class VolumeWarnings:
             return []
 
 
-def volume_warnings(service: Service, image_volumes: Collection[str]) -> list[str]:
+def _brought_paths(view: View, service: Service) -> set[str]:
+    """Returns the paths of the anonymous volumes that a service has brought from Docker Swarm, and keeps."""
+    if service.move_in is MoveIn.NONE or is_cache(service.spec.labels, service.spec.task_template.container_spec):
+        return set()
+    mounts = (volume.spec.image_mount for volume in view.volumes.values())
+    return {mount.target for mount in mounts if mount is not None and mount.service_id == service.id}
+
+
+def volume_warnings(service: Service, image_volumes: Collection[str], kept: Collection[str] = ()) -> list[str]:
     """Returns warnings about a service's anonymous volumes. ``image_volumes`` are the paths that its image
-    declares with ``VOLUME``. Pure.
+    declares with ``VOLUME``, and ``kept`` those whose volumes outlast its tasks. Pure.
     """
     mounts = service.spec.task_template.container_spec.mounts
     writable = [mount for mount in mounts if mount.type == "volume" and not mount.read_only]
@@ -97,7 +112,7 @@ def volume_warnings(service: Service, image_volumes: Collection[str]) -> list[st
     return [
         f"service {service.spec.name} has an anonymous volume at {excerpt(path)}{origin}: every update and "
         "restart replaces it with an empty one. To keep the data, mount a named volume at exactly that path"
-        for path, origin in list(anonymous.items())[:_MAX_SHOWN]
+        for path, origin in [item for item in anonymous.items() if item[0] not in kept][:_MAX_SHOWN]
     ]
 
 

@@ -40,8 +40,9 @@ class Mover:
 
     def send(self, source: str = "data", **start: Any) -> None:
         """Prepares the service, or starts its replica on h2 if ``start`` has that replica's fields."""
-        body = {"Spec": service("db", source)["Spec"]}
+        body = {"Spec": service("db", "data")["Spec"]}
         body["Spec"]["TaskTemplate"]["RestartPolicy"] = {"Condition": "on-failure"}
+        body["Spec"]["TaskTemplate"]["ContainerSpec"]["Mounts"][0]["Source"] = source
         if start:
             body["Start"] = {"Replicas": [{"Slot": 1, "NodeID": self.world.hosts[2].node_id, **start}]}
         self.world.post(f"/pyswarm/move-in/services/{SERVICE_ID}", body)
@@ -50,6 +51,7 @@ class Mover:
     def run(self, command: str) -> None:
         outcome = self.world.pyswarm(*command.split())
         assert outcome.is_ok, outcome.output
+        assert "with an empty one" not in outcome.output
         self.world.wait(SETTLE_S)
 
     def data(self) -> list[Data]:
