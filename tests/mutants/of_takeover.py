@@ -106,6 +106,14 @@ MUTANTS: tuple[Mutant, ...] = (
         f"{STEPS}::test_a_host_refuses_a_client_once_another_has_claimed_it",
     ),
     safeguard(
+        "undo-starts-workers-early",
+        "a worker's engine starts when the managers listen for gossip",
+        "GoingBack._restore",
+        "        journal.each(_wait_for_gossip, managers)\n",
+        "",
+        f"{STEPS}::test_a_swarm_moves_in_again_after_an_undo",
+    ),
+    safeguard(
         "undo-without-pins",
         "a service returns to the host of its data",
         "GoingBack._place",

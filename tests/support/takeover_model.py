@@ -11,6 +11,7 @@ from typing import Any, cast
 
 import msgspec
 
+from pyswarm.cli.provision.takeover.going_back import GOSSIP_PORT
 from pyswarm.cli.provision.takeover.inventory import HostFacts
 from pyswarm.cli.provision.takeover.machine import Machine
 from pyswarm.cli.provision.takeover.record import Record
@@ -84,6 +85,8 @@ class Site:
         self.records: dict[str, bytes] = {}
         self.saved: dict[str, Swarm] = {}
         self.changes_left: float = float("inf")
+        #: Whether the client has seen the manager listen for gossip since its engine was stopped.
+        self.has_gossip = True
         self._started = 0
         for (name, slot), host in HOMES.items():
             self._start(self.docker, name, slot, host)
@@ -220,7 +223,9 @@ class _Machine(Machine):
     def run_doctor(self) -> None: ...
 
     def facts(self, data_root: str) -> HostFacts:
+        self._site.has_gossip |= self.name == HOSTS[0] and self.name in self._site.docker.hosts
         return HostFacts(
+            listening=frozenset({GOSSIP_PORT} if self.name in self._site.docker.hosts else ()),
             mtus={node(self.name)["Status"]["Addr"]: 1500},
             expires_at=datetime.now(UTC) + timedelta(days=90),
             has_saved_state=self.name in self._site.saved,
@@ -250,9 +255,10 @@ class _Machine(Machine):
         site.docker.hosts.discard(self.name)
         if self.name == HOSTS[0]:
             saved.hosts = site.docker.hosts
-            site.docker = saved
+            site.docker, site.has_gossip = saved, False
 
     def start_engine(self) -> None:
         self._site.spend()
+        assert self.name == HOSTS[0] or self._site.has_gossip, "a worker starts before its manager listens"
         self._site.docker.hosts.add(self.name)
         self._site.schedule()

@@ -33,6 +33,7 @@ from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon
 from pyswarm.cli.shared.output import note, warn
 from pyswarm.common.text import abridged
 
+GOSSIP_PORT = "7946/tcp"
 _READY_TIMEOUT_S = 180.0
 
 
@@ -157,19 +158,25 @@ class GoingBack:
         journal = self._journal
         # No manager may start before all have their saved logs, or it would learn entries that the others forget.
         journal.each(lambda machine, member: machine.restore_state(member.data_root))
-        journal.each(lambda machine, _: machine.start_engine())
+        managers = [member for member in journal.inventory.members if member.role == "manager"]
+        workers = [member for member in journal.inventory.members if member.role != "manager"]
+        journal.each(lambda machine, _: machine.start_engine(), managers)
+        journal.each(self._unlock, managers)
+        journal.each(_wait_for_gossip, managers)
+        journal.each(lambda machine, _: machine.start_engine(), workers)
         self._wait_for_docker_swarm()
+
+    def _unlock(self, machine: Machine, _: Member) -> None:
+        """Returns only when the managers have a quorum, so all must be unlocked at once."""
+
+        def attempt() -> None:
+            if machine.engine.get("/info")["Swarm"]["LocalNodeState"] == "locked":
+                machine.engine.post("/swarm/unlock", {"UnlockKey": self._unlock_key})
+
+        actions.retried("unlock Docker Swarm", attempt)
 
     def _wait_for_docker_swarm(self) -> None:
         journal = self._journal
-
-        def unlock(machine: Machine, _: Member) -> None:
-            # The call returns only when the managers have a quorum, so all are unlocked at once.
-            def attempt() -> None:
-                if machine.engine.get("/info")["Swarm"]["LocalNodeState"] == "locked":
-                    machine.engine.post("/swarm/unlock", {"UnlockKey": self._unlock_key})
-
-            actions.retried("unlock Docker Swarm", attempt)
 
         def problem() -> str:
             away = [node["ID"] for node in journal.docker.get("/nodes") if node["Status"]["State"] != "ready"]
@@ -178,7 +185,7 @@ class GoingBack:
                     away.append(node_id)
             return abridged(sorted(set(map(journal.inventory.hostname, away)))) + " is not ready" if away else ""
 
-        journal.each(unlock)
+        journal.each(self._unlock)
         if reason := wait_while(problem, _READY_TIMEOUT_S):
             raise CliError(f"Docker Swarm is not back: {reason}; 'journalctl -u docker' there says why")
 
@@ -252,6 +259,18 @@ class GoingBack:
         if journal.record.has_reached(Step.PAUSE):
             actions.set_availabilities(docker, self._availabilities(keeps_pause=True))
         journal.each(lambda machine, _: actions.remove_helpers(machine))
+
+
+def _wait_for_gossip(machine: Machine, member: Member) -> None:
+    """Waits until a manager takes part in the gossip about containers. A worker that starts earlier fails to join
+    it, and its containers then do not find those on other hosts.
+    """
+
+    def problem() -> str:
+        return "" if GOSSIP_PORT in machine.facts(member.data_root).listening else "its manager does not start"
+
+    if reason := wait_while(problem, _READY_TIMEOUT_S):
+        raise CliError(f"Docker Swarm is not back: {reason}; 'journalctl -u docker' there says why")
 
 
 def _require_outside_pyswarm(machine: Machine) -> None:
