@@ -216,7 +216,8 @@ class Record(Struct, frozen=True, kw_only=True):
     def at(self, step: Step) -> "Record":
         """Returns the record with which a step begins."""
         is_further = step in WAY_IN and not self.has_reached(step)
-        return replace(self, serial=self.serial + 1, step=step, reached=step if is_further else self.reached)
+        progress = {"serial": self.serial + 1, "step": step, "reached": step if is_further else self.reached}
+        return replace(self, **progress)
 
 
 def newest(records: Iterable[Record | None]) -> Record | None:
