@@ -33,6 +33,7 @@ domain zone add app.test --provider rfc2136 --server {closed} --secret app_key; 
 domain zone rm app.test
 image ls; image outdated; image prune -f; image push busybox
 network create -d overlay app_new; network check; network connect app_default c; network disconnect app_default c
+network update --isolate report app_default; network refused app_default
 network inspect app_default; network inspect -v app_default; network ls; network rm app_new; network prune -f
 node add {closed}; node demote h1; node promote h1; node failover --dry-run h1; node inspect self h1
 node inspect --pretty self h1; node ls; node ps; node ps h1 h2; node readmit h1; node rm h1
@@ -47,6 +48,7 @@ service rollback -d app_web; service rm app_new; task inspect app_web.1; task in
 swarm advertise; swarm backup backup; swarm ca; swarm ca --rotate; swarm init; swarm join --token t {closed}
 swarm join-token worker; swarm leave; swarm rebalance --dry-run; swarm restore file; swarm unlock
 swarm unlock-key; swarm update --task-history-limit 3; swarm upgrade {closed}
+swarm move-in undo {closed}; swarm move-in finish {closed}
 user ca; user create bob --role viewer; user ls; user update ann --renew; user rm bob
 volume adopt app_data; volume backup -d app_data; volume failover -f app_data; volume inspect app_data; volume ls
 volume move -d app_data h2; volume prune -f; volume restore -d b app_other; volume update --standby 0 app_data
