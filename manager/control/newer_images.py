@@ -46,15 +46,15 @@ class NewerImageControl:
         await self._store.require_readers(features.IMAGE_CHECKS)
         began_at, until_s = self._began_at(request.resume), self._clock.monotonic() + _CALL_S
         while True:
-            view = self._store.view
-            if (use := next_for_user(view, tag_uses(view, self._services(request.name)), began_at)) is None:
+            view, now = self._store.view, timestamp(self._clock.now())
+            if (use := next_for_user(view, tag_uses(view, self._services(request.name)), began_at, now)) is None:
                 return object_reply(self._outdated(request.name, began_at))
-            if self._clock.monotonic() >= until_s:
-                return object_reply(OutdatedImages(resume=began_at.isoformat()))
             # The answer also holds for the services with this tag and these credentials that the caller has not
             # asked about.
             (shared,) = (each for each in tag_uses(view, view.services.values()) if each.id == use.id)
             await check_tag(self._store, self._queries, shared)
+            if self._clock.monotonic() >= until_s:
+                return object_reply(OutdatedImages(resume=began_at.isoformat()))
 
     def _began_at(self, resume: str) -> datetime:
         """Returns when the check began. That is never in the future, where no answer would count as new."""

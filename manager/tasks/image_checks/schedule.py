@@ -82,23 +82,24 @@ def forgotten_records(view: View, now: datetime) -> list[TagRecord]:
     return [record for record in old if record.id not in used_ids]
 
 
-def next_for_user(view: View, uses: Iterable[TagUse], began_at: datetime) -> TagUse | None:
+def next_for_user(view: View, uses: Iterable[TagUse], began_at: datetime, now: datetime) -> TagUse | None:
     """Returns the tag that a user's check asks for next, or None if the check is over. The tags with the oldest
-    answers come first, so that repeated checks get past a rate limit.
+    answers come first, so that repeated checks get past a rate limit. An answer from the future, which a clock
+    that was ahead has dated, is an old answer.
     """
     last = last_asked(view)
-    halted = {registry for registry, record in last.items() if _halts(record, began_at)}
+    halted = {registry for registry, record in last.items() if _halts(record, began_at, now)}
 
     def checked_at(use: TagUse) -> datetime:
         record = view.tag_records.get(use.id)
-        return EPOCH if record is None else record.checked_at
+        return EPOCH if record is None or record.checked_at > now else record.checked_at
 
     waiting = (use for use in uses if checked_at(use) < began_at and quota_of(use.tag) not in halted)
     return min(waiting, key=checked_at, default=None)
 
 
-def _halts(record: TagRecord, began_at: datetime) -> bool:
-    return record.checked_at >= began_at and (record.is_unanswered or record.rate_limits > 0)
+def _halts(record: TagRecord, began_at: datetime, now: datetime) -> bool:
+    return began_at <= record.checked_at <= now and (record.is_unanswered or record.rate_limits > 0)
 
 
 def unchecked_tags(view: View, uses: Iterable[TagUse], began_at: datetime = EPOCH) -> Iterator[UncheckedTag]:

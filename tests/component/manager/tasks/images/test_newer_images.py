@@ -78,6 +78,15 @@ def test_outdated_lists_services_of_every_kind_and_asks_once_for_each_tag(
     assert "true or false" in run(world, "service update --label-add pyswarm.image.check=no agent", is_ok=False)
 
 
+def test_outdated_asks_again_after_the_clock_was_set_back(world: World, registry: Registry) -> None:
+    world.loop.start_s += 20
+    run(world, "image outdated")
+    world.loop.start_s -= 20
+    registry.publish(WEB, 2)
+    assert "app_web" in run(world, "image outdated")
+    assert len(registry.asked) == 4
+
+
 def test_a_long_check_takes_several_calls(world: World, registry: Registry) -> None:
     registry.publish(WEB, 2)
     with mock.patch.object(newer_images, "_CALL_S", 1e-6):
