@@ -303,12 +303,13 @@ groups:
           summary: The volume {{ $labels.volume }} has lost its host or disk, and has not failed over.
           remedy: "`pyswarm status` says which host it waits for, and how to continue without that."
 
-      # The series begins with the first failure, which increase() cannot see.
+      # The series begins with the first failure, which increase() cannot see. A failed rehearsal is a verdict on
+      # newer images, and no fault of the swarm.
       - alert: PyswarmOperationFailed
         expr: |-
           max by (kind) (
-            increase(pyswarm_operations_total{result="failed"}[15m]) > 0
-              or (pyswarm_operations_total{result="failed"} unless pyswarm_operations_total offset 15m)
+            increase(pyswarm_operations_total{result="failed",kind!="rehearsal"}[15m]) > 0
+              or (pyswarm_operations_total{result="failed",kind!="rehearsal"} unless pyswarm_operations_total offset 15m)
                 and on (instance) pyswarm_raft_term offset 15m
           )
         labels: {severity: warning}

@@ -11,7 +11,7 @@ from pyswarm.manager.volume_data.backups.restoring import read, replacement, res
 from pyswarm.manager.volume_data.backups.verifying import compare, verify
 from pyswarm.manager.volume_data.drills import operation as drill
 from pyswarm.manager.volume_data.operations import conversion, failover, growth, move, standby_change, sync
-from pyswarm.manager.volume_data.operations.steps import DRAIN, DRILL, Kind
+from pyswarm.manager.volume_data.operations.steps import DRAIN, DRILL, REHEARSAL, Kind
 from pyswarm.manager.volume_data.projects import restore as project_restore
 from pyswarm.manager.volume_data.recovery import node_failover
 
@@ -21,6 +21,7 @@ KINDS: dict[str, Kind] = {
     project_restore.KIND: project_restore,
     DRAIN: drain,
     DRILL: drill,
+    REHEARSAL: drill,
     "move": move,
     CONVERSION: conversion,
     standby_change.KIND: standby_change,

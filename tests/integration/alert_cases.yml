@@ -286,13 +286,14 @@ tests:
         exp_samples:
           - {labels: '{alertname="PyswarmDrillFailed",project="shop"}', value: 1}
 
-  - name: the first and a further failure of an operation fire, and an old one does not
+  - name: the first and a further failure of an operation fire, and an old one or a rehearsal does not
     interval: 1m
     input_series:
       - {series: 'pyswarm_raft_term{instance="m1"}', values: 1x25}
       - {series: 'pyswarm_operations_total{instance="m1",kind="move",result="failed"}', values: _x20 1x5}
       - {series: 'pyswarm_operations_total{instance="m1",kind="backup",result="failed"}', values: 1x20 2x4}
       - {series: 'pyswarm_operations_total{instance="m1",kind="restore",result="failed"}', values: 1x25}
+      - {series: 'pyswarm_operations_total{instance="m1",kind="rehearsal",result="failed"}', values: _x20 1x2 2x2}
     promql_expr_test:
       - expr: *firing
         eval_time: 25m

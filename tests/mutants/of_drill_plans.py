@@ -41,7 +41,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "drill-outlasts-a-restore",
         "a failover or a restore interrupts a drill",
         "interrupt_drills",
-        "if op.spec.kind == DRILL and",
+        "if op.spec.kind in DRILL_KINDS and",
         "if False and",
         _DRILLS,
     ),

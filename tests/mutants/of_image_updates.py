@@ -77,6 +77,22 @@ MUTANTS: tuple[Mutant, ...] = (
         _LEFT_OUT,
     ),
     safeguard(
+        "rehearsal-without-undeclared-data",
+        "a rehearsal is refused without data that a changed service without dependencies may use",
+        "_unrestored_peers",
+        "found.add(name)",
+        "pass",
+        f"{_REHEARSALS}::test_a_changed_service_without_dependencies_needs_the_data_that_it_may_use",
+    ),
+    safeguard(
+        "rehearsal-lends-credentials",
+        "a rehearsal lets a user keep another user's credentials only for the rehearsed image",
+        "_has_passed_rehearsal",
+        " and not changes.isdisjoint(last.result.plan.images)",
+        "",
+        f"{_REHEARSALS}::test_an_operators_update_keeps_the_credentials_only_for_the_rehearsed_image",
+    ),
+    safeguard(
         "changed-copy-is-optional",
         "a rehearsal does not pass if a changed service fails",
         "plan_rehearsal",

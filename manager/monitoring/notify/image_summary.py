@@ -49,7 +49,7 @@ def with_summary(view: View, now: datetime) -> Notifications | None:
 
 
 def _awaits_results(view: View, now: datetime) -> bool:
-    is_drilling = any(op.spec.kind == steps.DRILL for op in steps.unfinished(view))
+    is_drilling = any(op.spec.kind in steps.DRILL_KINDS for op in steps.unfinished(view))
     return is_drilling or bool(due_tags(view, now) or due_rehearsal(view))
 
 

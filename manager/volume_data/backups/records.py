@@ -17,11 +17,12 @@ from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.manager.consensus.state import Transaction, View
-from pyswarm.manager.volume_data.operations.steps import DRILL, WaitForChange, completed, data_of, unfinished
+from pyswarm.manager.volume_data.operations.steps import DRILL_KINDS, WaitForChange, completed, data_of, unfinished
 
+_OWN_KINDS = ("backup", "restore", "replacement", "verification", "download", "pruning", "copy", "comparison")
+BACKUP, RESTORE, REPLACE, VERIFY, DOWNLOAD, PRUNE, COPY, COMPARE = _OWN_KINDS
 #: The kinds of operations that use repositories of backups.
-KINDS = ("backup", "restore", "replacement", "verification", "download", "pruning", "copy", "comparison", DRILL)
-BACKUP, RESTORE, REPLACE, VERIFY, DOWNLOAD, PRUNE, COPY, COMPARE, _ = KINDS
+KINDS = (*_OWN_KINDS, *DRILL_KINDS)
 #: How long a node may be down before the backups on its disk count as lost. A reboot is no reason to make them all
 #: again elsewhere.
 _HOLDER_LOST_AFTER = timedelta(minutes=2)

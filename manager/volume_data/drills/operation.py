@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.causes import ErrorCause
 from pyswarm.common.command_lines import quoted_command
-from pyswarm.common.docker.labels import DRILL_PULL_LABEL, STACK_LABEL
+from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.secrets_configs import file_uses
 from pyswarm.common.errors import FailedPrecondition, PyswarmError, causes_of
 from pyswarm.common.types import Config, Secret
@@ -28,7 +28,7 @@ from pyswarm.manager.volume_data.drills import rehearsal, results
 from pyswarm.manager.volume_data.drills.past import file_version
 from pyswarm.manager.volume_data.drills.planner import PlannedDrill
 from pyswarm.manager.volume_data.operations import steps
-from pyswarm.manager.volume_data.operations.steps import DRILL, Order, Run, WaitForChange
+from pyswarm.manager.volume_data.operations.steps import DRILL, DRILL_KINDS, REHEARSAL, Order, Run, WaitForChange
 from pyswarm.proto import jobs as actions
 
 #: The most that the secrets and configs of a drill may weigh, because the leader repeats its order every second.
@@ -56,7 +56,7 @@ def obstacle(view: View, *, is_scheduled: bool) -> Operation | None:
     """
     for op in steps.unfinished(view):
         gives_way = op.spec.is_preemptible or op.state is OperationState.ABORTING
-        if steps.is_recovery(op.spec) or (op.spec.kind == DRILL and (is_scheduled or not gives_way)):
+        if steps.is_recovery(op.spec) or (op.spec.kind in DRILL_KINDS and (is_scheduled or not gives_way)):
             return op
     return None
 
@@ -81,8 +81,8 @@ def begin(tx: Transaction, drill: PlannedDrill, *, is_scheduled: bool, project_k
     users = [records.RepositoryUser(repository=part.backup.repository) for part in drill.restored]
     first, *others = users or [records.RepositoryUser()]
     data = _Data(repository=first.repository, others=tuple(others), drill=drill, project_key=project_key)
-    labels = {STACK_LABEL: drill.project} | ({DRILL_PULL_LABEL: "true"} if project_key else {})
-    spec = OperationSpec(kind=DRILL, name=drill.project, labels=labels, is_preemptible=is_scheduled)
+    kind, labels = REHEARSAL if project_key else DRILL, {STACK_LABEL: drill.project}
+    spec = OperationSpec(kind=kind, name=drill.project, labels=labels, is_preemptible=is_scheduled)
     return steps.begin(tx, spec, data, f"running on {drill.shown.hostname}")
 
 
@@ -98,7 +98,7 @@ def next_step(view: View, op: Operation) -> Run | WaitForChange:
                 tx, op, data, DrillReport(error=data.error, noted_causes=data.noted_causes)
             ),
         )
-    if any(other.spec.kind == DRILL and other.id != op.id for other in steps.unfinished(view)):
+    if any(other.spec.kind in DRILL_KINDS and other.id != op.id for other in steps.unfinished(view)):
         return WaitForChange("the removal of an earlier drill's copy")
 
     def then(tx: Transaction, replies: Sequence[bytes]) -> Operation:
@@ -153,19 +153,18 @@ def _files(view: View, drill: PlannedDrill) -> list[Secret | Config]:
 
 def _ended(tx: Transaction, op: Operation, data: _Data, report: DrillReport) -> Operation:
     """Stores the drill's result, and returns the operation as completed or failed. A rehearsal whose copy has
-    failed goes on to its second job instead.
+    failed goes on to its second job instead. Its failure is stored before, as that job may be cancelled.
     """
     drill = data.drill
     report = results.judged(tx.view, drill, results.bounded(report, drill.shown))
     plan = replace(drill.shown, operation_id=op.id)
-    if data.project_key and data.failed is None and report.cause in _OF_COPY:
-        step = f"trying today's images on {plan.hostname}"
-        return steps.advanced(op, step, replace(data, failed=report))
     report, baseline = (report, None) if data.failed is None else (data.failed, report)
     result = DrillResult(at=tx.now, plan=plan, report=report)
     if data.project_key:
         outcome = Rehearsal(id=drill.project, result=result, baseline=baseline, project_key=data.project_key)
         rehearsal.record(tx, replace(outcome, is_scheduled=op.spec.is_preemptible))
+        if baseline is None and report.cause in _OF_COPY:
+            return steps.advanced(op, f"trying today's images on {plan.hostname}", replace(data, failed=report))
     else:
         results.record(tx, drill.project, result)
     if not report.error:

@@ -4,7 +4,8 @@
    the update only if another service rehearses its image.
 2. The jobs that services wait for are run. So is a job that gets a newer image, because its update runs it.
 3. A rehearsal is refused if it has to leave out a changed service, such a job, or a service with data on which
-   these depend. None of them is optional.
+   these depend. None of them is optional. Without ``depends_on``, they may use the data of any other service, so
+   a service whose data is not restored then counts too.
 4. A copy pulls its newer image by the digest alone, so that no tag moves on its host.
 5. An update may be deployed only while the project has the key that it had in the rehearsal.
 """
@@ -33,7 +34,7 @@ from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.mounts import outlives_task
 from pyswarm.manager.tasks.deployments.history import history_of
 from pyswarm.manager.tasks.image_checks.tags import newer_images
-from pyswarm.manager.volume_data.drills.copies import ProjectBackups
+from pyswarm.manager.volume_data.drills.copies import ProjectBackups, ServiceCopy, copy_of
 from pyswarm.manager.volume_data.drills.past import TODAY, PastService, as_today, present_services
 from pyswarm.manager.volume_data.drills.planner import PlannedDrill, plan_copies, project_backups, require_services
 from pyswarm.manager.volume_data.projects import choice, data
@@ -108,7 +109,7 @@ def plan_rehearsal(
     if data.volumes_of(view, project):
         available = project_backups(view, project, request, withheld)
     drill = plan_copies(view, past, available, usage, TODAY, features.REHEARSALS)
-    required = _required(past, tested.keys())
+    required = _required(past, tested.keys()) | _unrestored_peers(view, past, tested.keys(), available)
     if missing := [f"{left.name}, as {left.reason}" for left in drill.shown.left_out if left.name in required]:
         raise FailedPrecondition(
             f"the update cannot be rehearsed without {abridged(missing, _MAX_NAMED)}. Remove the cause, or keep "
@@ -133,9 +134,19 @@ def with_todays_images(drill: PlannedDrill) -> PlannedDrill:
 
 
 def record(tx: Transaction, rehearsal: Rehearsal) -> None:
-    """Stores the rehearsal as its project's last one. The results of the project's drills stay as they are."""
+    """Stores the rehearsal as its project's last one. The results of the project's drills stay as they are.
+
+    A scheduled rehearsal that could not run only dates the record of a pass of the same update, as a user may have
+    rehearsed it with ``--all``.
+    """
     if (stored := tx.view.rehearsals.get(rehearsal.id)) is None:
         tx.create(rehearsal)
+    elif (
+        rehearsal.is_scheduled
+        and (stored.result.outcome, rehearsal.result.outcome) == ("passed", "not run")
+        and stored.update_id == rehearsal.update_id
+    ):
+        tx.update(replace(stored, updated_at=tx.now))
     else:
         tx.update(replace(rehearsal, version=stored.version, created_at=stored.created_at))
 
@@ -176,6 +187,23 @@ def _required(past: Mapping[str, PastService], changed: Iterable[str]) -> set[st
                 seen.add(name)
                 waiting.append(name)
     return required | {name for name in seen if _writes_data(past[name].task)}
+
+
+def _unrestored_peers(
+    view: View, past: Mapping[str, PastService], changed: Collection[str], available: ProjectBackups
+) -> set[str]:
+    """Returns the services that get no copy only because their data is not restored, and which a changed service
+    or a job may use because it names no dependencies.
+    """
+    tested = (name for name, service in past.items() if name in changed or service.is_run)
+    undeclared = {name for name in tested if not past[name].spec.pyswarm.depends_on}
+    found = set()
+    for name, service in past.items():
+        if undeclared - {needed.service for needed in service.spec.pyswarm.depends_on}:
+            copy = copy_of(view, service, available._replace(obstacles={}))
+            if isinstance(copy, ServiceCopy) and any(each.id in available.obstacles for each in copy.volumes):
+                found.add(name)
+    return found
 
 
 def _writes_data(task: Task) -> bool:

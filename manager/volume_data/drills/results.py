@@ -19,7 +19,7 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from pyswarm.common.compatibility import features
-from pyswarm.common.docker.labels import DRILL_PULL_LABEL, STACK_LABEL
+from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.services.drill_labels import check_command, drill_interval_s, is_skipped
 from pyswarm.common.text import one_line
@@ -33,7 +33,7 @@ from pyswarm.manager.consensus.state.isolation import Isolate, no_isolation
 from pyswarm.manager.tasks.image_checks.tags import newer_images, rehearsing_projects
 from pyswarm.manager.volume_data.drills.past import present_services
 from pyswarm.manager.volume_data.drills.planner import PlannedDrill
-from pyswarm.manager.volume_data.operations.steps import DRILL
+from pyswarm.manager.volume_data.operations.steps import DRILL, REHEARSAL
 from pyswarm.manager.volume_data.projects import choice, data
 
 RETRY_AFTER = timedelta(hours=1)
@@ -182,9 +182,9 @@ def due_rehearsal(view: View, isolate: Isolate = no_isolation) -> str:
         with isolate(FailedObject("project", project)) as has_failed:
             if has_failed or (drills := view.drills.get(project)) is None or not intervals_s(view).get(project):
                 continue
-            tried_at = [op.created_at for op in _operations(view, project, of_rehearsals=True)]
+            tried_at = [op.created_at for op in _operations(view, project, REHEARSAL)]
             if (last := view.rehearsals.get(project)) is not None:
-                tried_at.append(last.result.at)
+                tried_at.append(last.updated_at)
             known = newer_images(view, present_services(view, project))
             if all(at < drills.last.at for at in tried_at) and any(each.since <= drills.last.at for each in known):
                 return project
@@ -193,14 +193,12 @@ def due_rehearsal(view: View, isolate: Isolate = no_isolation) -> str:
 
 def _due_at(view: View, project: str, interval: timedelta) -> datetime:
     retry_after = min(interval, RETRY_AFTER)
-    times = [op.updated_at + retry_after for op in _operations(view, project, of_rehearsals=False)]
+    times = [op.updated_at + retry_after for op in _operations(view, project, DRILL)]
     if (drills := view.drills.get(project)) is not None:
         was_refused = not drills.last.plan.backups
         times.append(drills.last.at + (retry_after if drills.shortfalls == 1 or was_refused else interval))
     return max(times, default=EPOCH)
 
 
-def _operations(view: View, project: str, *, of_rehearsals: bool) -> list[Operation]:
-    """Returns the operations of the project's rehearsals, or else those of its other drills."""
-    own = (op for op in view.operations.values() if op.spec.kind == DRILL and op.spec.name == project)
-    return [op for op in own if (DRILL_PULL_LABEL in op.spec.labels) == of_rehearsals]
+def _operations(view: View, project: str, kind: str) -> list[Operation]:
+    return [op for op in view.operations.values() if op.spec.kind == kind and op.spec.name == project]

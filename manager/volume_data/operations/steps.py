@@ -33,7 +33,9 @@ T = TypeVar("T")
 MAX_RUNNING = 200
 #: Operations that have ended are listed for a day, but only the latest of them.
 KEEP_FOR, MAX_KEPT = timedelta(days=1), 200
-DRAIN, DRILL = "drain", "drill"
+DRAIN, DRILL, REHEARSAL = "drain", "drill", "rehearsal"
+#: The kinds that start a sealed copy. A rehearsal has its own kind, as its failure says nothing about the backups.
+DRILL_KINDS = (DRILL, REHEARSAL)
 #: The kind of operation that only reports backups which were deleted for lack of space. Later operations do not
 #: push it out of the list.
 EVICTION = "eviction"
@@ -142,7 +144,7 @@ def is_recovery(spec: OperationSpec) -> bool:
 def interrupt_drills(tx: Transaction, cause: str) -> None:
     """Aborts the drill that is running, if there is one. ``cause`` completes the words "it was interrupted by"."""
     for op in unfinished(tx.view):
-        if op.spec.kind == DRILL and op.state is OperationState.RUNNING:
+        if op.spec.kind in DRILL_KINDS and op.state is OperationState.RUNNING:
             tx.update(aborted(op, f"it was interrupted by {cause}"))
 
 

@@ -16,12 +16,15 @@ from support.simulated.world import World, simulated_swarm
 
 from pyswarm.cli.deploy.project_data.capture import DeploymentBackup
 from pyswarm.common.compatibility.node_formats import with_format
-from pyswarm.common.types import NodeDescription, TaskState, User
+from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.types import GivenAuth, NodeDescription, TaskState, User
 from pyswarm.common.types.drill_order import CopyReport, DrillCause, DrillCopyState, DrillLevel, DrillReport
 from pyswarm.common.types.image_checks import TagLookup
 from pyswarm.common.types.usage import Usage
 from pyswarm.common.types.volume import ImageMount
+from pyswarm.manager.access.registries import ANONYMOUS
 from pyswarm.manager.tasks.image_checks.loop import ImageCheckLoop
+from pyswarm.manager.volume_data.drills import rehearsal
 from pyswarm.manager.volume_data.drills.loop import DrillLoop
 
 pytestmark = pytest.mark.slow
@@ -220,6 +223,59 @@ def test_a_failed_copy_is_tried_with_todays_images_and_is_never_deployed(
     assert "hush" not in shop.run("status --format json") + shop.run("operation ls")
     assert not shop.world.store.view.drills
     assert "has not passed its last rehearsal" in shop.run(command, is_ok=False)
+    assert [op.spec.kind for op in shop.world.store.view.operations.values() if op.error] == ["rehearsal"]
+
+
+def test_a_failure_counts_although_the_try_with_todays_images_is_cancelled(shop: Shop) -> None:
+    shop.deploy()
+    command = shop.rehearse()
+    shop.hosts.duration_s = 20
+    with shop.fail_with(FAILED, None):
+        operation_id = shop.world.post("/pyswarm/projects/app/drill?pull=1", None)["OperationID"]
+        shop.world.wait(30)
+        assert shop.world.store.view.operations.find(operation_id).step.startswith("trying today's images")
+        shop.run(f"operation cancel {operation_id}")
+    assert "has not passed its last rehearsal" in shop.run(command, is_ok=False)
+
+
+@pytest.mark.parametrize("auth", [GivenAuth(), GivenAuth(value="password", given_by="ann")])
+def test_an_operators_update_keeps_the_credentials_only_for_the_rehearsed_image(
+    shop: Shop, auth: GivenAuth
+) -> None:
+    shop.deploy()
+    store = shop.world.store
+    shop.world.run(store.update(lambda tx: tx.update(replace(tx.view.services.find("app_web"), pull_auth=auth))))
+    with shop.world.as_user(User(name="bob", role="operator", stacks=("app",))):
+        shop.run(shop.rehearse())
+        assert (shop.image("web"), store.view.services.find("app_web").pull_auth) == (shop.new, auth)
+        shop.run("compose rollback --data --force")
+        assert (shop.image("web"), store.view.services.find("app_web").pull_auth) == (shop.old, auth)
+        shop.run(f"service update -d --image {shop.registry.publish(APP, 3)} app_web")
+        assert store.view.services.find("app_web").pull_auth.value == ANONYMOUS.value
+
+
+@pytest.mark.parametrize(
+    ("web", "store", "is_refused"),
+    [
+        ({}, {}, True),
+        ({"depends_on": ["db"]}, {}, False),
+        ({}, {"depends_on": ["web"]}, False),
+        ({}, {"labels": {"pyswarm.drill.skip": "true"}}, False),
+    ],
+)
+def test_a_changed_service_without_dependencies_needs_the_data_that_it_may_use(
+    shop: Shop, web: dict[str, Any], store: dict[str, Any], is_refused: bool
+) -> None:
+    services = {"db": SERVICES["db"], "web": {"image": APP, **web}}
+    shop.world.write_project(services, {"data": {}})
+    shop.run("compose up")
+    shop.run("compose backup")
+    services["store"] = {"image": TOOL, "volumes": ["more:/data"], **store}
+    shop.world.write_project(services, {"data": {}, "more": {}})
+    shop.run("compose up")
+    shop.registry.publish(APP, 2)
+    output = shop.run("compose drill --pull", is_ok=not is_refused)
+    assert ("cannot be rehearsed without app_store" in output) == is_refused
 
 
 @pytest.mark.parametrize("key", ["web", "migrate", "db"])
@@ -319,6 +375,17 @@ def test_only_a_labelled_project_is_rehearsed_once_after_each_scheduled_drill(sh
     shop.run("compose down")
     shop.world.wait(100)
     assert not shop.world.store.view.rehearsals
+
+
+def test_a_scheduled_rehearsal_that_cannot_run_is_tried_once_and_leaves_a_pass(shop: Shop) -> None:
+    shop.deploy(web={"labels": {"pyswarm.drill.pull": "true", "pyswarm.drill.every": "7d"}})
+    command = shop.rehearse()
+    with mock.patch.object(rehearsal, "plan_rehearsal", side_effect=FailedPrecondition("needs --all")) as plan:
+        shop.start_loops()
+        shop.world.wait(320)
+    assert plan.call_count == 1
+    shop.run(command)
+    assert shop.image("web") == shop.new
 
 
 def test_a_rehearsal_does_not_put_off_the_scheduled_drill(shop: Shop) -> None:
