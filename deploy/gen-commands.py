@@ -37,9 +37,9 @@ _API_DIFFERENCES_HEAD = """\
 
 <!-- Generated from cli/composefile/cluster/differences.py by `make docs`. Do not edit. -->
 
-A test sends the same services, networks, secrets and configs to pyswarm and to the swarm mode of Docker Engine 28,
-and compares every field of the answers. They differ only in the rows below, and in values that each swarm chooses,
-such as IDs, addresses and the words of an error. [Differences from Docker](docker.md) lists what is refused.
+For the same services, networks, secrets and configs, the answers of pyswarm and of the swarm mode of Docker
+Engine 28 differ only in the rows below, and in values that each swarm chooses, such as IDs, addresses and the
+words of an error. [Differences from Docker](docker.md) lists what is refused.
 """
 _NOTICE = "<!-- Generated from the help texts by `make docs`. Do not edit. -->"
 _INTRODUCTION = (
