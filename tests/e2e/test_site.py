@@ -26,8 +26,6 @@ SEARCHES = {
     "firewall ports": "guides/firewalls",
     "changelog": "upgrade-notes",
 }
-#: These pages only forward the readers of earlier releases, and no page links to them.
-LEFT_OUT = {ROOT / "docs/install.md", ROOT / "docs/monitoring.md"}
 
 
 @pytest.fixture(scope="module")
@@ -65,7 +63,7 @@ def test_the_search_has_the_right_page_among_its_first_three_results(site: Path,
 
 
 def test_every_page_is_there_with_the_anchors_that_it_has_on_github(site: Path) -> None:
-    for source in sorted(set(PAGES) - LEFT_OUT):
+    for source in PAGES:
         name = "index.html" if source.name == "README.md" else f"{source.stem}.html"
         html = (site / source.relative_to(ROOT)).with_name(name).read_text()
         assert not [anchor for anchor in anchors(source) if f' id="{anchor}"' not in html], source
