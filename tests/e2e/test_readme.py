@@ -1,4 +1,4 @@
-"""The README's two examples work as they are written.
+"""The README's cluster by hand and its way in on new servers work as they are written.
 
 ``swarm create`` needs hosts with systemd: its line runs on hosts in memory, in
 ``tests/unit/cli/provision/test_commands.py``, and ``make test-ssh`` has real ones.
@@ -55,7 +55,7 @@ def test_a_compose_project_is_deployed_from_a_laptop(by_hand: tuple[Cluster, str
     lab = by_hand[0].lab
     laptop = Laptop(lab, tmp_path / "laptop")
     project = shutil.copytree(ROOT / "deploy/hits", laptop.home / "hits")
-    _create, up, _move_in = commands(section(README, "## A Compose project from a laptop"))
+    _create, up = commands(section(README, "### On new servers"))
     with ssh_access(laptop, "h1", tmp_path / "sshd"):
         laptop.env["PYSWARM_HOST"] = f"ssh://root@manager{lab.socket('h1')}"
         printed = laptop.run("env", f"--chdir={project}", "pyswarm", *up, timeout_s=180).stdout
