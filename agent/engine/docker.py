@@ -68,7 +68,7 @@ from pyswarm.common.docker.image import with_tag
 from pyswarm.common.docker.labels import OURS_LABEL, VOLUME_LABEL
 from pyswarm.common.docker.ownership import task_of_container
 from pyswarm.common.docker.registry_refusals import RegistryRefusal, refusal_in
-from pyswarm.common.docker.swarm_mode import MOVE_IN_ADVICE
+from pyswarm.common.docker.swarm_mode import SWARM_MODE_ADVICE
 from pyswarm.common.nodes.engine_support import unsupported_message, with_lacking
 from pyswarm.common.system.data_dirs import engine_dirs
 from pyswarm.common.types import NodeDescription, RegistryAuth, Task, VolumeInfo
@@ -149,7 +149,7 @@ class DockerEngine:
         state = (info.get("Swarm") or {}).get("LocalNodeState", "inactive")
         if state not in ("", "inactive"):
             raise NativeSwarmActive(
-                f"the engine on this host is part of Docker's own swarm (state {state}); {MOVE_IN_ADVICE}"
+                f"the engine on this host is part of Docker's own swarm (state {state}); {SWARM_MODE_ADVICE}"
             )
 
     async def info(self) -> Mapping[str, Any]:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from pyswarm.cli.provision.facts import CONFIG_FILE, ServerFacts
 from pyswarm.common.docker.labels import SSH_LABEL
-from pyswarm.common.docker.swarm_mode import MOVE_IN_ADVICE
+from pyswarm.common.docker.swarm_mode import SWARM_MODE_ADVICE
 from pyswarm.common.text import abridged, is_hostname
 from pyswarm.common.version import VERSION
 
@@ -102,7 +102,7 @@ def _newcomer_problems(host: ServerFacts, nodes: Sequence[Node]) -> Iterator[str
         return
     yield from install_problems(host)
     if host.docker_swarm_state not in ("", "inactive"):
-        yield f"its engine is in Docker's swarm mode: {MOVE_IN_ADVICE}"
+        yield f"its engine is in Docker's swarm mode: {SWARM_MODE_ADVICE}"
     if not host.addresses:
         yield "'ip addr' shows no IPv4 address that other hosts could reach"
     if not is_hostname(host.hostname):

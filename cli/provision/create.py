@@ -177,7 +177,7 @@ def _move_in(
     first = takeover.first
     name = _context_name(given["name"], first, hosts.facts[first])
     if given["dry_run"]:
-        emit("Nothing is in the way, and nothing was changed.")
+        takeover.end_dry_run()
         return
     takeover.ask()
     token = "" if options.metrics_token is False else _metrics_token(first, hosts.facts[first])

@@ -8,6 +8,8 @@
 Each step may be repeated.
 """
 
+import asyncio
+
 from msgspec.structs import replace
 
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument
@@ -70,7 +72,9 @@ class MoveInControl:
         """Asks the nodes of the service's replicas for their volumes and paths."""
         view = self._store.view
         nodes = [view.nodes.find(node_id) for node_id in {replica.node_id for replica in start.replicas}]
-        paths = {node.id: await inspect_paths(self._queries, node.id, start.paths) for node in nodes}
+        # The service is down meanwhile, so all nodes are asked at once.
+        reports = await asyncio.gather(*(inspect_paths(self._queries, node.id, start.paths) for node in nodes))
+        paths = {node.id: report for node, report in zip(nodes, reports, strict=True)}
         has_mounts = bool(former.spec.task_template.container_spec.mounts)
         if not has_mounts and not any(replica.anonymous_volumes for replica in start.replicas):
             return FoundData({}, paths)

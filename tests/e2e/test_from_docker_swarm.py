@@ -38,6 +38,9 @@ def test_everything_arrives_and_returns_with_its_data(lab: Lab) -> None:
     story.check_deploy_restarts_nothing()
     story.write("pyswarm")
 
-    assert takeover_lab.undo(machines) == []
+    changes = takeover_lab.undo(machines)
+    # The forced updates have set --update-monitor.
+    assert "service app_cache gets its former update settings back" in changes
+    assert all(change.endswith("its former update settings back") for change in changes), changes
     story.client = "docker"
     story.check()

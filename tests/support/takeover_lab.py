@@ -68,12 +68,12 @@ def move_in(machines: Sequence[Machine], unlock_key: str = "") -> None:
     moving_in.MovingIn(journal, swarm_settings(ProvisionOptions(1)), {}, unlock_key).run(steps_in(record))
 
 
-def undo(machines: Sequence[Machine], unlock_key: str = "") -> list[str]:
+def undo(machines: Sequence[Machine], unlock_key: str = "", *, force: bool = False) -> list[str]:
     """Does what ``swarm move-in undo`` does, and returns the changes that it would list."""
     record = read_record(machines)
     assert record is not None
     journal = Journal(machines, record)
-    going_back = GoingBack(journal, unlock_key)
+    going_back = GoingBack(journal, unlock_key, force=force)
     found = going_back.check()
     assert not found.obstacles, found.obstacles
     journal.claim()

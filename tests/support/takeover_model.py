@@ -15,7 +15,7 @@ from pyswarm.cli.provision.takeover.going_back import GOSSIP_PORT
 from pyswarm.cli.provision.takeover.inventory import HostFacts
 from pyswarm.cli.provision.takeover.machine import Machine
 from pyswarm.cli.provision.takeover.record import Record
-from pyswarm.cli.shared.errors import DaemonError
+from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.common.docker.labels import TASK_ID_LABEL
 
 HOSTS = ("h1", "h2", "h3")
@@ -56,6 +56,7 @@ class Swarm:
         self.tasks: list[dict[str, Any]] = []
         #: The hosts that are in the swarm.
         self.hosts: set[str] = set()
+        self.manager = HOSTS[0]
         #: In pyswarm, the host that is recorded for each replica.
         self.homes: dict[tuple[str, int], str] | None = None
 
@@ -84,19 +85,25 @@ class Site:
         self.docker.services = {"db": service("db", "data"), "shards": service("shards", "s{{.Task.Slot}}", 3)}
         self.records: dict[str, bytes] = {}
         self.saved: dict[str, Swarm] = {}
+        self.owners: dict[str, str] = {}
+        #: The replicas that have started without their data; None if that fails the test.
+        self.strays: list[tuple[str, int]] | None = None
         self.changes_left: float = float("inf")
         #: Whether the client has seen the manager listen for gossip since its engine was stopped.
         self.has_gossip = True
         self._started = 0
         for (name, slot), host in HOMES.items():
             self._start(self.docker, name, slot, host)
-        self.machines = [_Machine(self, host) for host in HOSTS]
+        self.machines = self.another_client()
 
     def spend(self) -> None:
         """Counts a change that the client is about to make."""
         if self.changes_left <= 0:
             raise Died
         self.changes_left -= 1
+
+    def another_client(self) -> list[Machine]:
+        return [_Machine(self, host) for host in HOSTS]
 
     def schedule(self) -> None:
         """Lets both swarms stop and start tasks."""
@@ -110,7 +117,9 @@ class Site:
                         self._start(swarm, name, slot, host)
 
     def _start(self, swarm: Swarm, name: str, slot: int, host: str) -> None:
-        assert host == HOMES[name, slot], f"{name}.{slot} starts on {host}, without its data"
+        if host != HOMES[name, slot]:
+            assert self.strays is not None, f"{name}.{slot} starts on {host}, without its data"
+            self.strays.append((name, slot))
         assert (name, slot) not in self.docker.running() | self.pyswarm.running(), f"{name}.{slot} runs twice"
         self._started += 1
         swarm.tasks.append(
@@ -143,7 +152,7 @@ class _Api:
             "NodeID": host if is_in else "",
             "NodeAddr": node(host)["Status"]["Addr"],
             "LocalNodeState": "active" if is_in else "inactive",
-            "ControlAvailable": is_in and host == HOSTS[0],
+            "ControlAvailable": is_in and host == swarm.manager,
         }
         tasks = [] if "filters" in query else self._site.docker.tasks + self._site.pyswarm.tasks
         answers: dict[str, Any] = {
@@ -156,7 +165,7 @@ class _Api:
                 if (t["NodeID"], t["DesiredState"]) == (host, "running")
             ],
         }
-        if path not in answers and not path.startswith("/networks/"):
+        if path not in answers and not path.startswith(("/networks/", "/images/")):
             if not about["ControlAvailable"]:
                 raise DaemonError(503, "this node is not a swarm manager")
             answers = self._managers_answers(json.loads(query.get("filters", "{}")))
@@ -235,6 +244,18 @@ class _Machine(Machine):
         stored = self._site.records.get(self.name)
         return msgspec.json.decode(stored, type=Record) if stored else None
 
+    def claim(self, owner: str) -> Record | None:
+        self._owner = self._site.owners[self.name] = owner
+        return self.read_record()
+
+    def _change(self, script: str, files: Mapping[str, bytes] | None = None) -> None:
+        if self._site.owners.get(self.name) != self._owner:
+            raise CliError("another command has continued the takeover")
+
+    def leave_docker_swarm(self) -> None:
+        self.require_owner()
+        self.engine.post("/swarm/leave")
+
     def write_record(self, record: Record) -> None:
         self._site.spend()
         self._site.records[self.name] = msgspec.json.encode(record)
@@ -243,6 +264,7 @@ class _Machine(Machine):
         self._site.spend()
         self._site.records.pop(self.name, None)
         self._site.saved.pop(self.name, None)
+        self._site.owners.pop(self.name, None)
 
     def save_state(self, data_root: str) -> None:
         self._site.spend()

@@ -61,7 +61,9 @@ class Site:
                     shutil.copy(program, server.path(path))
             server.sh("systemctl start docker")
         assert server.sh("docker version -f '{{.Server.Version}}'").startswith(version)
-        server.sh("mkdir -m 1777 /srv/image/tmp && tar -C /srv/image -c . | docker import - busybox")
+        # A takeover refuses hosts that have different images of one name.
+        pack = "tar --sort=name --mtime=@0 --owner=0 --group=0 -C /srv/image -c ."
+        server.sh(f"mkdir -m 1777 /srv/image/tmp && {pack} | docker import - busybox")
 
     def form_docker_swarm(self, *, autolock: bool) -> None:
         """All hosts but the last are managers. The provider's network is where Docker's default pool begins."""
@@ -149,6 +151,13 @@ class Site:
         self.run(f"pyswarm swarm move-in undo --yes {self.hosts if self.kills else ''}", steps)
         self.story.client = "docker"
 
+    def status(self) -> str:
+        """Returns the report of ``status``, whose exit code does not tell an unhealthy swarm from a failure."""
+        said = self.laptop.sh("pyswarm status || true")
+        print(said, flush=True)
+        assert "The swarm is " in said, f"status has given no report: {said}"
+        return said
+
     def check_dry_run(self) -> None:
         """One run names a host that is left out, a spec that would be refused, and a running job."""
         create = "docker service create -d --no-resolve-image --endpoint-mode dnsrr"
@@ -177,7 +186,7 @@ def tell(site: Site, options: argparse.Namespace) -> None:
     with step("swarm create --move-in"):
         site.move_in(list(WAY_IN[:-1]))
         site.check()
-        said = site.laptop.sh("pyswarm status || true")
+        said = site.status()
         assert "swarm move-in finish" in said, said
     with step("the stack is deployed again"):
         site.story.check_deploy_restarts_nothing()
@@ -191,9 +200,8 @@ def tell(site: Site, options: argparse.Namespace) -> None:
         site.check()
     with step("swarm move-in finish"):
         site.laptop.sh("pyswarm swarm move-in finish --yes")
-        said = site.laptop.sh("pyswarm status || true")
-        assert "move-in" not in said, said
-        print(said, flush=True)
+        # The leader may reuse its last report for a moment.
+        wait_until(lambda: "move-in" not in site.status(), 30, "the notice is gone", 1.0)
         assert not any(each.sh("ls /var/lib | grep move-in", check=False) for each in site.servers.values())
 
 

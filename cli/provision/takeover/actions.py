@@ -8,6 +8,7 @@ from contextlib import contextmanager, suppress
 from copy import deepcopy
 from functools import partial
 from http import HTTPStatus
+from itertools import compress
 from typing import Any
 
 from pyswarm.cli.provision.health import wait_while
@@ -23,7 +24,7 @@ from pyswarm.cli.shared.pacing import rounds
 from pyswarm.common.errors import WrongMembership
 from pyswarm.common.text import abridged, one_line
 
-POLL_S = 0.1
+POLL_S = 0.05
 #: How long a change is retried, which outlasts an election.
 RETRY_S = 60.0
 #: How long services may take to come up.
@@ -55,34 +56,38 @@ def retried(what: str, action: Callable[[], object], timeout_s: float = RETRY_S)
     raise CliError(f"cannot {what}: {failure}")
 
 
-def change(api: Api, path: str, edit: Callable[[Any], object]) -> None:
-    """Lets ``edit`` change the spec of a node or service in place, and stores it. A missing object is skipped."""
+def change(journal: Journal | None, api: Api, path: str, edit: Callable[[Any], object]) -> None:
+    """Lets ``edit`` change the spec of a node or service in place, and stores it. A missing object is skipped.
+    With a journal, nothing is stored once another command has claimed its hosts.
+    """
 
     def attempt() -> None:
         if (stored := found(api, path)) is not None:
             edit(edited := deepcopy(stored["Spec"]))
             if edited != stored["Spec"]:
+                if journal is not None:
+                    journal.require_owner()
                 api.post(f"{path}/update", edited, version=str(stored["Version"]["Index"]))
 
     retried(f"update {path.lstrip('/')}", attempt)
 
 
-def set_availabilities(api: Api, wanted: Mapping[str, str]) -> None:
+def set_availabilities(journal: Journal, api: Api, wanted: Mapping[str, str]) -> None:
     """Gives nodes, by their IDs, these availabilities."""
     for node_id, availability in wanted.items():
-        change(api, f"/nodes/{node_id}", partial(dict.update, Availability=availability))
+        change(journal, api, f"/nodes/{node_id}", partial(dict.update, Availability=availability))
 
 
-def pause(api: Api) -> None:
+def pause(journal: Journal, api: Api) -> None:
     """Pauses the active nodes, so that no task changes its host."""
     active = (node["ID"] for node in api.get("/nodes") if node["Spec"]["Availability"] == "active")
-    set_availabilities(api, dict.fromkeys(active, "pause"))
+    set_availabilities(journal, api, dict.fromkeys(active, "pause"))
 
 
 def drain(journal: Journal, api: Api, services: Iterable[MovedService]) -> None:
     """Stops all tasks of a swarm, and waits until the engines show that."""
-    pause(api)  # or the tasks of the first node would start on the others
-    set_availabilities(api, dict.fromkeys(journal.machines, "drain"))
+    pause(journal, api)  # or the tasks of the first node would start on the others
+    set_availabilities(journal, api, dict.fromkeys(journal.machines, "drain"))
     grace_s = max((parsed(service).task_template.stop_grace_s for service in services), default=0.0)
 
     def wait(machine: Machine, _: Member) -> None:
@@ -224,10 +229,16 @@ def leave_pyswarm(journal: Journal) -> list[str]:
                 raise
             return []
 
+    def is_manager(machine: Machine, member: Member) -> bool:
+        about = machine.swarm.get("/info")["Swarm"]
+        # Roles may have changed, but a node that is locked or joining does not show its role.
+        return bool(about["ControlAvailable"]) if about["LocalNodeState"] == "active" else member.role == "manager"
+
     members = journal.inventory.members
-    journal.each(leave, [member for member in members if member.role != "manager"])
+    managers = list(compress(members, journal.each(is_manager)))
+    journal.each(leave, [member for member in members if member not in managers])
     warnings: list[str] = []
-    for member in reversed([member for member in members if member.role == "manager"]):
+    for member in reversed(managers):
         (warnings,) = journal.each(leave, [member])
     return warnings
 

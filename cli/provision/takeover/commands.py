@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import dataclasses
 import hmac
+import posixpath
 import sys
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from typing import TYPE_CHECKING
 
@@ -25,7 +26,7 @@ from pyswarm.cli.provision.port_plan import PlannedHost
 from pyswarm.cli.provision.takeover import actions, moving_in, plan
 from pyswarm.cli.provision.takeover.going_back import GoingBack
 from pyswarm.cli.provision.takeover.journal import Journal, on_each, read_record
-from pyswarm.cli.provision.takeover.machine import Engine, Machine
+from pyswarm.cli.provision.takeover.machine import DIRECTORY, Engine, Machine
 from pyswarm.cli.provision.takeover.record import (
     MANAGER_PORT,
     Inventory,
@@ -36,12 +37,12 @@ from pyswarm.cli.provision.takeover.record import (
     steps_in,
 )
 from pyswarm.cli.shared.errors import CliError, Detached
-from pyswarm.cli.shared.output import emit, emit_lines, note
+from pyswarm.cli.shared.output import emit, emit_lines, note, warn
 from pyswarm.common.command_lines import command_line, in_quotes, option, quoted_command
 from pyswarm.common.docker.labels import UNDO_UNTIL_LABEL
 from pyswarm.common.docker.swarm_mode import MOVE_IN_ADVICE
 from pyswarm.common.ids import new_id
-from pyswarm.common.text import escaped
+from pyswarm.common.text import abridged, escaped
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import SwarmSpec
@@ -83,8 +84,21 @@ def _machines(hosts: Hosts) -> list[SshMachine]:
     return [SshMachine(host, facts) for host, facts in hosts.facts.items()]
 
 
-def _undo_command(machines: Sequence[Machine]) -> str:
-    return command_line("pyswarm swarm move-in undo", *(machine.name for machine in machines))
+def _undo_command(machines: Iterable[Machine], *, force: bool = False) -> str:
+    options = [option("--force")] if force else []
+    return command_line("pyswarm swarm move-in undo", *options, *(machine.name for machine in machines))
+
+
+def _advice(journal: Journal, *, again: str = "the same command again", can_go_on: bool = True) -> str:
+    """Returns what state an unfinished takeover has left, and what the user can do."""
+    undo_command = in_quotes(_undo_command(journal.machines.values()))
+    if journal.record.has_reached(Step.STOP):
+        state = "The services may be down"
+    elif journal.record.has_reached(Step.PAUSE):
+        state = "Docker Swarm still serves, but its nodes are paused, so it replaces no task"
+    else:
+        state = "Docker Swarm still serves"
+    return f"{state}. Run {again} to go on, or {undo_command}" if can_go_on else f"{state}. Run {undo_command}"
 
 
 def _unlock_key(record: Record) -> str:
@@ -107,11 +121,11 @@ def _require_consent(*, is_given: bool) -> None:
         raise CliError("nothing was changed")
 
 
-def _refuse(obstacles: Sequence[str]) -> None:
+def _refuse(obstacles: Sequence[str], advice: str = "") -> None:
     for text in obstacles:
         note(escaped(f"error: {text}"))
     if obstacles:
-        raise CliError("nothing was changed, because of the errors above")
+        raise CliError(f"nothing was changed, because of the errors above{advice and f'. {advice}'}")
 
 
 class Takeover:
@@ -147,6 +161,8 @@ class Takeover:
         if record is not None and not starts_over(record):
             hosts.stop_if_failed("nothing was changed")
             emit(f"An earlier command has come this far, and its options stay in force: {record.step.value}.")
+            if not record.has_reached(Step.STOP):
+                self._check_again(record)
             return record
         self._check_hosts(record)
         if not self._machines:
@@ -164,6 +180,13 @@ class Takeover:
         _refuse(obstacles)
         hosts.stop_if_failed("nothing was changed")
         return found.record
+
+    def _check_again(self, record: Record) -> None:
+        """Prints the plan for a Docker Swarm that an earlier command has paused, and refuses obstacles."""
+        advice = _advice(Journal(self._machines, record))
+        found = moving_in.check(self._machines, record, encrypted=self._encrypted)
+        emit_lines(map(escaped, found.plan))
+        _refuse(found.obstacles, advice)
 
     def _check_hosts(self, record: Record | None) -> None:
         own_ids = {member.id for member in record.inventory.members} if record and is_open(record) else set()
@@ -187,7 +210,7 @@ class Takeover:
 
     def ask(self) -> None:
         """Asks for the user's consent and for the unlock key, as far as they are needed. Raises CliError."""
-        _require_consent(is_given=self._is_confirmed or self.is_prepared)
+        _require_consent(is_given=self._is_confirmed or self._record.has_reached(Step.STOP))
         if self._record.step is not Step.MOVED:
             self._key = _unlock_key(self._record)
 
@@ -211,35 +234,44 @@ class Takeover:
     def _offering_way_back(self) -> Iterator[None]:
         journal = self._journal
 
-        def advice() -> str:
-            state = "Docker Swarm still serves. " if not journal.record.has_reached(Step.STOP) else ""
-            return f"{state}Run the same command again to go on, or {in_quotes(_undo_command(self._machines))}"
-
         try:
             yield
         except KeyboardInterrupt:
-            note(f"\nInterrupted. {advice()}")
+            note(f"\nInterrupted. {_advice(journal)}")
             raise Detached from None
         except CliError as exc:
             may_ask = sys.stdin.isatty() and not self._is_confirmed and journal.record.has_reached(Step.PAUSE)
             if may_ask:
                 note(f"error: {exc}")
             if not (may_ask and click.confirm("Go back to Docker Swarm now?", default=True)):
-                raise CliError(f"{str(exc).rstrip('.')}. {advice()}") from exc
+                advice = _advice(journal, can_go_on=not isinstance(exc, moving_in.MustGoBack))
+                raise CliError(f"{str(exc).rstrip('.')}. {advice}") from exc
             _go_back(journal, self._key, is_confirmed=True, force=False)
             raise CliError("the takeover has failed, and was undone") from exc
+
+    def end_dry_run(self) -> None:
+        """Prints the result of a dry run. Raises CliError if an earlier command has left the takeover half done."""
+        if not self.is_prepared:
+            emit("Nothing is in the way, and nothing was changed.")
+        elif self._record.step is Step.MOVED:
+            emit("The swarm has moved in already, and nothing was changed.")
+        else:
+            emit(f"These steps remain: {'; '.join(step.value for step in steps_in(self._record)[:-1])}.")
+            advice = _advice(self._journal, again="the command without --dry-run")
+            raise CliError(f"nothing was changed, but the takeover is not complete. {advice}")
 
     def print_next_steps(self, context_name: str) -> None:
         """Prints how to reach the swarm, and what is left to do."""
         inventory = self._journal.inventory
         context = quoted_command("docker context use", context_name)
+        directory = posixpath.dirname(DEFAULT_SOCKET)
         emit_lines(
             [
                 "",
                 f"'docker' reaches the swarm after {context} on this machine, and on a manager",
                 f"with DOCKER_HOST=unix://{DEFAULT_SOCKET}. Without that, it reaches only the engine.",
-                "Portainer and Traefik need no change as services that mount /var/run/docker.sock. A",
-                f"standalone container has to mount {DEFAULT_SOCKET} in its place.",
+                "Services that mount /var/run/docker.sock, such as Portainer and Traefik, reach the swarm.",
+                f"Other containers need -v {directory}:{directory} -e DOCKER_HOST=unix://{DEFAULT_SOCKET}.",
                 plan.firewall_ports(inventory, encrypted=is_encrypted(self.first.client.get("/swarm"))),
                 "'pyswarm stack deploy' takes your stack files as they are. 'pyswarm compose up --take-over'",
                 "makes a stack a project, which has a history and rollbacks.",
@@ -251,7 +283,7 @@ class Takeover:
 
 def _go_back(journal: Journal, key: str, *, is_confirmed: bool, force: bool) -> None:
     """Checks an undo, shows what it does, and carries it out."""
-    going_back, is_resumed = GoingBack(journal, key), journal.record.is_going_back
+    going_back, is_resumed = GoingBack(journal, key, force=force), journal.record.is_going_back
     actions.unlock(journal, key)
     found = going_back.check()
     if found.changes:
@@ -262,10 +294,11 @@ def _go_back(journal: Journal, key: str, *, is_confirmed: bool, force: bool) -> 
     if found.containers:
         emit(escaped(f"These containers restart with them: {', '.join(found.containers)}."))
     risky = [change.text for change in found.changes if change.needs_force and not force]
-    _refuse([*found.obstacles, *(f"{text}, which may not suit its data: add --force" for text in risky)])
+    refusals = [*found.obstacles, *(f"{text}, which may not suit its data: add --force" for text in risky)]
+    _refuse(refusals, "An undo is under way, so the services may be down" if is_resumed else "")
     _require_consent(is_given=is_confirmed or is_resumed)
     journal.claim()
-    advice = f"Run {in_quotes(_undo_command(list(journal.machines.values())))} to go on"
+    advice = f"Run {in_quotes(_undo_command(journal.machines.values(), force=force))} to go on"
     try:
         going_back.run()
     except KeyboardInterrupt:
@@ -274,6 +307,7 @@ def _go_back(journal: Journal, key: str, *, is_confirmed: bool, force: bool) -> 
     except CliError as exc:
         raise CliError(f"{str(exc).rstrip('.')}. {advice}") from exc
     emit("Docker Swarm is back. pyswarm stays installed, and is in no swarm.")
+    emit("The swarm's context no longer works: run 'pyswarm context use default', and the same with 'docker'.")
 
 
 @contextmanager
@@ -323,20 +357,40 @@ def finish(client: Client, destinations: tuple[str, ...], yes: bool) -> None:
     arguments, it works on all nodes of the swarm.
     """
     with _logged_in(client, destinations, "pyswarm swarm move-in finish") as machines:
-        record = read_record(machines)
-        if record is not None and record.step is not Step.MOVED:
-            again = quoted_command("pyswarm swarm create", option("--move-in"), *(m.name for m in machines))
-            raise CliError(
-                f"the takeover is not complete: go on with {again}, or go back with "
-                f"{in_quotes(_undo_command(machines))}"
-            )
-        manager = next((m.swarm for m in machines if m.swarm.get("/info")["Swarm"]["ControlAvailable"]), None)
-        if manager is None:
-            raise CliError("none of these hosts is a manager of the swarm: name all its hosts")
-        emit("After this, the swarm cannot return to Docker Swarm.")
-        _require_consent(is_given=yes)
-        owner = new_id()
-        on_each(machines, lambda machine: machine.claim(owner))
-        on_each(machines, lambda machine: machine.forget())
-        actions.change(manager, "/swarm", lambda spec: (spec.get("Labels") or {}).pop(UNDO_UNTIL_LABEL, None))
+        delete_way_back(machines, is_confirmed=yes)
+
+
+def delete_way_back(machines: Sequence[Machine], *, is_confirmed: bool) -> None:
+    """Deletes the hosts' copies of Docker Swarm's state, and the notice in ``status``. Raises CliError."""
+    record = read_record(machines)
+    if record is not None and record.step is not Step.MOVED:
+        again = quoted_command("pyswarm swarm create", option("--move-in"), *(m.name for m in machines))
+        raise CliError(
+            f"the takeover is not complete: go on with {again}, or go back with "
+            f"{in_quotes(_undo_command(machines))}"
+        )
+    manager = next((m.swarm for m in machines if m.swarm.get("/info")["Swarm"]["ControlAvailable"]), None)
+    if manager is None:
+        raise CliError("none of these hosts is a manager of the swarm: name all its hosts")
+    named = {machine.swarm.get("/info")["Swarm"]["NodeID"] for machine in machines}
+    others = {n["ID"]: n["Description"]["Hostname"] for n in manager.get("/nodes") if n["ID"] not in named}
+    members = record.inventory.members if record is not None else ()
+    # Without a record, any other node may have a copy.
+    if missing := [others[m.id] for m in members if m.id in others] if members else list(others.values()):
+        raise CliError(f"nothing was changed, because all hosts are needed: name {abridged(missing)} too")
+    emit("After this, the swarm cannot return to Docker Swarm.")
+    _require_consent(is_given=is_confirmed)
+    owner = new_id()
+    on_each(machines, lambda machine: machine.claim(owner))
+    on_each(machines, lambda machine: machine.forget())
+    actions.change(None, manager, "/swarm", lambda spec: (spec.get("Labels") or {}).pop(UNDO_UNTIL_LABEL, None))
+    hostnames = {machine.hostname for machine in machines}
+    if gone := [
+        member.hostname for member in members if member.id not in named and member.hostname not in hostnames
+    ]:
+        remove = in_quotes(f"rm -r {DIRECTORY}")
+        warn(
+            None,
+            [f"Docker Swarm's secrets may remain on {', '.join(gone)}, outside the swarm: run {remove} there"],
+        )
     emit("The way back is deleted.")

@@ -33,17 +33,18 @@ def written_paths(service: MovedService) -> list[str]:
     return sorted({path for path in paths if path and may_hold_data(path)})
 
 
+def keepable_paths(service: MovedService) -> list[str]:
+    """Returns the paths of a replicated service that a swarm can keep like volumes."""
+    return [path for path in written_paths(service) if not why_left_out(path)] if service.count is not None else []
+
+
 def kept_paths(service: MovedService, services: Iterable[MovedService]) -> list[str]:
     """Returns the paths that the new swarm is to keep like volumes for a service. A path that lies in a path of
     another replicated service shares that one's record.
     """
-
-    def keepable(each: MovedService) -> list[str]:
-        return [path for path in written_paths(each) if not why_left_out(path)] if each.count is not None else []
-
-    if not (own := keepable(service)):
+    if not (own := keepable_paths(service)):
         return []
-    everywhere = {path for other in services for path in keepable(other)}
+    everywhere = {path for other in services for path in keepable_paths(other)}
     return sorted({min((outer for outer in everywhere if is_within(path, outer)), key=len) for path in own})
 
 
@@ -51,6 +52,15 @@ def data_of(service: MovedService, replica: Replica) -> list[str]:
     """Returns what a text calls the volumes and paths in which a replica keeps data."""
     anonymous = (f"an anonymous volume at {target}" for target in sorted(replica.anonymous))
     return [*named_volumes(service, replica.slot), *written_paths(service), *anonymous]
+
+
+def renumbered_slots(service: MovedService) -> list[int]:
+    """Returns the slots of a service whose data depends on them, if they have a gap. Docker Swarm would close that
+    gap when it starts the service again.
+    """
+    slots = [replica.slot for replica in service.replicas]
+    has_gap = service.count is not None and slots != list(range(1, len(slots) + 1))
+    return slots if has_gap and ".Task.Slot" in service.spec_json and has_data(service) else []
 
 
 def has_data(service: MovedService) -> bool:

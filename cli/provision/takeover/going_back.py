@@ -23,7 +23,7 @@ from pyswarm.cli.provision.takeover.inventory import (
     merged_attachments,
     merged_services,
 )
-from pyswarm.cli.provision.takeover.journal import Journal
+from pyswarm.cli.provision.takeover.journal import Journal, on_each
 from pyswarm.cli.provision.takeover.machine import Machine
 from pyswarm.cli.provision.takeover.moving_in import pause_docker_swarm
 from pyswarm.cli.provision.takeover.record import Member, MovedService, ReplicaState, Returning, Step, steps_back
@@ -35,6 +35,10 @@ from pyswarm.common.text import abridged
 
 GOSSIP_PORT = "7946/tcp"
 _READY_TIMEOUT_S = 180.0
+#: How often the services are placed before an undo gives up on those that stray.
+_PLACINGS = 3
+#: How long the rounds wait for the services that start before them.
+_HEAD_START_S = 10.0
 
 
 class Check(NamedTuple):
@@ -49,8 +53,9 @@ class Check(NamedTuple):
 class GoingBack:
     """Checks an undo, and takes its steps."""
 
-    def __init__(self, journal: Journal, unlock_key: str) -> None:
+    def __init__(self, journal: Journal, unlock_key: str, *, force: bool = False) -> None:
         self._journal = journal
+        self._force = force
         self._unlock_key = unlock_key
 
     def check(self) -> Check:
@@ -79,8 +84,8 @@ class GoingBack:
         steps = steps_back(journal.record)
         if Step.HALT in steps and self._answers():
             name = f"before-undo-{datetime.now(UTC):%Y%m%d-%H%M%S}.backup"
-            (path,) = journal.each(lambda machine, _: machine.back_up_swarm(name), journal.inventory.members[:1])
-            note(f"saved a backup of the swarm as {path} on {journal.first.name}")
+            (path,) = on_each([journal.manager], lambda machine: machine.back_up_swarm(name))
+            note(f"saved a backup of the swarm as {path} on {journal.manager.name}")
         methods: dict[Step, Callable[[], None]] = {
             Step.FREEZE: self._freeze,
             Step.HALT: self._halt,
@@ -97,14 +102,25 @@ class GoingBack:
         return dict(zip(self._journal.machines, contents, strict=True))
 
     def _answers(self) -> bool:
-        """Returns whether the new swarm answers. If it has once served, its data may have moved, so it must."""
-        try:
-            self._journal.swarm.get("/swarm")
-        except (DaemonError, NoDaemon) as exc:
-            if self._journal.record.has_reached(Step.CONFIRM):
-                raise CliError(f"only the swarm knows where the data is now, and it fails: {exc}") from exc
+        """Finds a manager of the new swarm that answers, and returns whether there is one. If the swarm has once
+        served, its data may have moved, so there must be one.
+        """
+        journal, failure = self._journal, "no host is a manager"
+        for machine in dict.fromkeys((journal.manager, *journal.machines.values())):
+            try:
+                if machine.swarm.get("/info")["Swarm"]["ControlAvailable"]:
+                    machine.swarm.get("/swarm")
+                    journal.manager = machine
+                    return True
+            except (DaemonError, NoDaemon) as exc:
+                failure = str(exc)
+        if journal.record.has_reached(Step.MOVED):
+            remedy = "bring its managers back; 'pyswarm status' on a manager shows how"
+        elif journal.record.has_reached(Step.CONFIRM) and not self._force:
+            remedy = "if you have moved no data since the takeover, run the undo with --force"
+        else:
             return False
-        return True
+        raise CliError(f"only the swarm knows where the data is now, and it fails ({failure}): {remedy}")
 
     def _new_swarm(self) -> way_back.NewSwarm | None:
         has_started = self._journal.record.has_reached(Step.START)
@@ -127,7 +143,7 @@ class GoingBack:
             now, _ = pause_docker_swarm(journal)
             services, attachments = now.services, now.attachments
         elif journal.record.has_reached(Step.START) and self._answers():
-            actions.pause(journal.swarm)
+            actions.pause(journal, journal.swarm)
         hosts = self._hosts()
         if (swarm := self._new_swarm()) is not None:
             services = self._services_in(swarm, hosts)
@@ -200,6 +216,31 @@ class GoingBack:
         return wanted
 
     def _place(self) -> None:
+        for _ in range(_PLACINGS):
+            self._place_once()
+            if not (strayed := self._strayed()):
+                return
+            warn(None, [f"a replica of {each.name} has restarted on another replica's host" for each in strayed])
+        self._stop_strayed(strayed)
+
+    def _strayed(self) -> list[MovedService]:
+        tasks = self._journal.docker.get("/tasks", filters=json.dumps({"desired-state": ["running", "ready"]}))
+        return way_back.strayed(self._returning.services, tasks)
+
+    def _stop_strayed(self, services: Sequence[MovedService]) -> None:
+        """Scales these services to 0. Without ``force``, raises CliError, and the next undo places them again."""
+        journal = self._journal
+        if not self._force:
+            journal.run([Step.PLACE], {})
+        for service in services:
+            actions.change(journal, journal.docker, f"/services/{service.id}", partial(_scale, count=0))
+        names = abridged([each.name for each in services])
+        text = f"{names} is scaled to 0, as a replica restarted away from its data"
+        if not self._force:
+            raise CliError(f"{text}; with --force, the undo leaves it so")
+        warn(None, [text])
+
+    def _place_once(self) -> None:
         journal, returning = self._journal, self._returning
         docker, inventory = journal.docker, journal.inventory
         journal.each(lambda machine, _: _require_outside_pyswarm(machine))
@@ -209,34 +250,38 @@ class GoingBack:
         for service, held in zip(services, without_empty_volumes(services, journal.machines), strict=True):
             # The pins must be those that the last step removes.
             edit = partial(way_back.hold, service=held, added=way_back.pins(service, inventory))
-            actions.change(docker, f"/services/{service.id}", edit)
+            actions.change(journal, docker, f"/services/{service.id}", edit)
         wanted = self._availabilities(keeps_pause=False)
-        actions.set_availabilities(docker, wanted)
+        actions.set_availabilities(journal, docker, wanted)
         journal.each(self._start_containers)
         former = {network["Name"] for network in inventory.networks}
         actions.connect(journal, [a for a in returning.attachments if a.network in former], to_pyswarm=False)
+        settled = {s.id: s.count for s in services if s.count and len({r.node_id for r in s.replicas}) == 1}
+        if settled and way_back.spread_homes(services):
+            for service_id, count in settled.items():
+                actions.change(journal, docker, f"/services/{service_id}", partial(_scale, count=count))
+            # A task that has no node by then gets one after the rounds.
+            wait_while(partial(self._unassigned, settled), _HEAD_START_S)
         for node_id, counts in way_back.rounds_for(services):
             others = {other: "pause" for other, value in wanted.items() if other != node_id and value == "active"}
-            actions.set_availabilities(docker, {**others, node_id: "active"})
+            actions.set_availabilities(journal, docker, {**others, node_id: "active"})
             for service_id, count in counts.items():
-                actions.change(docker, f"/services/{service_id}", partial(_scale, count=count))
-            self._wait_until_assigned(counts)
-        actions.set_availabilities(docker, wanted)
+                actions.change(journal, docker, f"/services/{service_id}", partial(_scale, count=count))
+            if reason := wait_while(partial(self._unassigned, counts), actions.RETRY_S):
+                raise CliError(f"{reason}: 'docker service ps' says why")
+        actions.set_availabilities(journal, docker, wanted)
         for service in services:
             if service.count is not None:
-                actions.change(docker, f"/services/{service.id}", partial(_scale, count=service.count))
+                actions.change(journal, docker, f"/services/{service.id}", partial(_scale, count=service.count))
 
-    def _wait_until_assigned(self, counts: dict[str, int]) -> None:
-        def problem() -> str:
-            wanted = json.dumps({"service": list(counts), "desired-state": ["running", "ready"]})
-            tasks = [task for task in self._journal.docker.get("/tasks", filters=wanted) if task.get("NodeID")]
-            for service in (service for service in self._returning.services if service.id in counts):
-                if len({task["Slot"] for task in tasks if task["ServiceID"] == service.id}) < counts[service.id]:
-                    return f"Docker Swarm does not place {service.name} on the host of its data"
-            return ""
-
-        if reason := wait_while(problem, actions.RETRY_S):
-            raise CliError(f"{reason}: 'docker service ps' says why")
+    def _unassigned(self, counts: dict[str, int]) -> str:
+        """Returns a text about a service that has fewer replicas with a node than these, or an empty text."""
+        wanted = json.dumps({"service": list(counts), "desired-state": ["running", "ready"]})
+        tasks = [task for task in self._journal.docker.get("/tasks", filters=wanted) if task.get("NodeID")]
+        for service in (service for service in self._returning.services if service.id in counts):
+            if len({task["Slot"] for task in tasks if task["ServiceID"] == service.id}) < counts[service.id]:
+                return f"Docker Swarm does not place {service.name} on the host of its data"
+        return ""
 
     def _start_containers(self, machine: Machine, member: Member) -> None:
         """Starts the standalone containers that have stopped with their engine."""
@@ -253,11 +298,13 @@ class GoingBack:
         remove_reader(docker)
         if services:
             actions.wait_until_up(docker, services)
+            if strayed := self._strayed():
+                self._stop_strayed(strayed)
         for service in services:
             if added := way_back.pins(service, journal.inventory):
-                actions.change(docker, f"/services/{service.id}", partial(way_back.unpin, added=added))
+                actions.change(journal, docker, f"/services/{service.id}", partial(way_back.unpin, added=added))
         if journal.record.has_reached(Step.PAUSE):
-            actions.set_availabilities(docker, self._availabilities(keeps_pause=True))
+            actions.set_availabilities(journal, docker, self._availabilities(keeps_pause=True))
         journal.each(lambda machine, _: actions.remove_helpers(machine))
 
 

@@ -2,7 +2,7 @@
 
 1. A replica has its data where its latest container is. If that container does not run, and only one host has the
    replica's named volumes, the data is on that host.
-2. A service without tasks has its data on the only host that has its named volumes.
+2. A service without tasks has its data on the only host that has its named volumes, or else content in its paths.
 3. A stopped swarm no longer shows what ran. So what was recorded before stays, unless a later task has run.
 4. A network keeps its subnet unless a host has a route there, and its MTU unless the tunnel has no room.
 """
@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from pyswarm.cli.api.types.objects import Network, NetworkSpec, Node, SecretOrConfig, Service, Swarm, Task
 from pyswarm.cli.api.types.specs import ServiceSpec
 from pyswarm.cli.provision.takeover.anonymous import unname_volumes
-from pyswarm.cli.provision.takeover.data import named_volumes
+from pyswarm.cli.provision.takeover.data import keepable_paths, named_volumes
 from pyswarm.cli.provision.takeover.record import (
     Attachment,
     Inventory,
@@ -58,6 +58,7 @@ class HostFacts(NamedTuple):
     can_restart_engine: bool = True
     has_live_restore: bool = False
     has_python: bool = True
+    has_docker_command: bool = True
     has_saved_state: bool = False
 
 
@@ -72,11 +73,21 @@ class HostContents(NamedTuple):
     tasks: Sequence[Mapping[str, Any]] = ()
     standalone: Sequence[Mapping[str, Any]] = ()
     volumes: frozenset[str] = frozenset()
+    #: The paths with content, among those to which services write.
+    filled_paths: frozenset[str] = frozenset()
+    #: The layers of the images that services name without a digest, and of those that tasks run, by name or ID.
+    layers: Mapping[str, tuple[str, ...]] = {}
 
     @property
     def node_id(self) -> str:
         """The host's ID in Docker Swarm, or an empty text."""
         return str(self.info["Swarm"].get("NodeID") or "")
+
+    @property
+    def removed_on_restart(self) -> list[str]:
+        """The names of the running standalone containers that were started with ``--rm``."""
+        running = (container for container in self.standalone if container["State"]["Running"])
+        return [each["Name"].lstrip("/") for each in running if each["HostConfig"].get("AutoRemove")]
 
 
 class Survey(NamedTuple):
@@ -255,9 +266,12 @@ def _anonymous(spec: ServiceSpec, container: Mapping[str, Any]) -> dict[str, str
 
 
 def holders(service: MovedService, slot: int, hosts: Mapping[str, HostContents]) -> list[str]:
-    """Returns the IDs of the nodes that have one of a replica's named volumes."""
-    names = named_volumes(service, slot)
-    return [node_id for node_id, host in hosts.items() if not host.volumes.isdisjoint(names)]
+    """Returns the IDs of the nodes that have one of a replica's named volumes. If none has, and no task has shown
+    a host, returns those that have content in one of the service's paths.
+    """
+    names, paths = named_volumes(service, slot), [] if service.replicas else keepable_paths(service)
+    found = [node_id for node_id, host in hosts.items() if not host.volumes.isdisjoint(names)]
+    return found or [node_id for node_id, host in hosts.items() if not host.filled_paths.isdisjoint(paths)]
 
 
 def _with_volumes_found(

@@ -55,6 +55,9 @@ class Journal:
             raise CliError(f"nothing was changed, because all hosts are needed: name {abridged(missing)} too")
         #: By the IDs of their nodes. The managers come first.
         self.machines = {member.id: named[member.hostname] for member in members}
+        #: The host through which the new swarm is reached. An undo looks for one that is still a manager.
+        self.manager = self.first
+        self._has_claimed = False
 
     @property
     def inventory(self) -> Inventory:
@@ -62,7 +65,7 @@ class Journal:
 
     @property
     def first(self) -> Machine:
-        """The host of a manager of both swarms."""
+        """The host of Docker Swarm's first manager, which forms the new swarm."""
         return self.machines[self.inventory.members[0].id]
 
     @property
@@ -73,12 +76,24 @@ class Journal:
     @property
     def swarm(self) -> Client:
         """The API of the new swarm."""
-        return self.first.swarm
+        return self.manager.swarm
 
     def each(self, work: Callable[[Machine, Member], T], members: Iterable[Member] | None = None) -> list[T]:
-        """Does the work on the hosts of all members, or of these, as ``on_each`` does."""
+        """Does the work on the hosts of all members, or of these, as ``on_each`` does. Once the hosts are claimed,
+        it fails on those that another command has claimed since.
+        """
         chosen = {self.machines[m.id]: m for m in (self.inventory.members if members is None else members)}
-        return on_each(list(chosen), lambda machine: work(machine, chosen[machine]))
+
+        def guarded(machine: Machine) -> T:
+            if self._has_claimed:
+                machine.require_owner()
+            return work(machine, chosen[machine])
+
+        return on_each(list(chosen), guarded)
+
+    def require_owner(self) -> None:
+        """Raises CliError if another command has claimed the hosts since this one."""
+        self.first.require_owner()
 
     def claim(self) -> None:
         """Takes the hosts from any other command. Raises CliError if one has gone on since the record was read."""
@@ -86,6 +101,7 @@ class Journal:
         found = newest(self.each(lambda machine, _: machine.claim(owner)))
         if (found.serial if found is not None else 0) != self.record.serial:
             raise CliError("another command has just worked on this takeover: run this one again")
+        self._has_claimed = True
 
     def run(self, steps: Iterable[Step], actions: Mapping[Step, Callable[[], None]]) -> None:
         """Records and takes one step after the other. A step without an action is only recorded."""

@@ -1,12 +1,14 @@
 """What a takeover does on one host: it calls the engine's API, and runs shell scripts as root.
 
 A command *claims* the hosts before it changes them. Each script that changes the host waits for the scripts of
-earlier commands, and refuses to run once a later command has claimed the host.
+earlier commands, and refuses to run once a later command has claimed the host. Calls of an API cannot do
+that, so ``require_owner`` comes before them.
 """
 
 import base64
 import json
 import shlex
+import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
@@ -26,6 +28,8 @@ from pyswarm.common.network.host_addresses import ip_objects, is_local_interface
 DIRECTORY = "/var/lib/pyswarm-move-in"
 #: Long enough for an engine to leave its swarm.
 _ENGINE_TIMEOUT_S = 120.0
+#: For how long a host's word that this command owns it is trusted. No other command gets far in that time.
+_OWNER_TRUSTED_S = 3.0
 #: Made before any thread runs: msgspec can crash the process if two threads use a type for the first time.
 _RECORD_DECODER = msgspec.json.Decoder(Record)
 _FACTS = """
@@ -39,6 +43,7 @@ fact certificate "$(base64 -w0 {root}/swarm/certificates/swarm-node.crt)"
 systemctl cat docker.service >/dev/null && fact unit
 grep -Eq '"live-restore" *: *true' {config} && fact live_restore
 command -v python3 >/dev/null && fact python
+command -v docker >/dev/null && fact docker
 [ ! -d {directory}/swarm ] || fact saved
 """
 #: The managers still write to their logs, so a copy counts only if nothing has changed while it was made.
@@ -53,6 +58,28 @@ test -s {directory}/swarm.new/certificates/swarm-node.key
 rm -rf {directory}/swarm
 mv {directory}/swarm.new {directory}/swarm
 find {directory} -exec sync {{}} +
+"""
+#: An engine deletes the rule of a port in the routing mesh only with the port's last backend, and only if all goes
+#: well. A rule that stays would lead the port's connections into a namespace that is gone.
+_LEAVE = """
+test -s {directory}/swarm/certificates/swarm-node.key || {{ echo "its copy of the state is gone"; exit 1; }}
+for attempt in $(seq 30); do
+  said=$(docker -H {engine} swarm leave --force 2>&1) && break
+  [ "$(docker -H {engine} info -f '{{{{.Swarm.LocalNodeState}}}}' 2>/dev/null)" != inactive ] || break
+  [ "$attempt" -lt 30 ] || {{ echo "cannot leave Docker Swarm: $said"; exit 1; }}
+  sleep 1
+done
+iptables -w 5 -t nat -F DOCKER-INGRESS >/dev/null 2>&1 || true
+"""
+_ENGINE_LISTENERS = """
+ss -lntupH 2>/dev/null | awk '/"dockerd"/ { n = split($5, part, ":"); print part[n] "/" $1 }'
+"""
+#: All hosts see the same files on a network file system, so those say nothing about a host.
+_FILLED = """
+for path in {paths}; do
+  case $(stat -f -c %T "$path" 2>/dev/null) in nfs*|cifs|smb*|ceph|fuse*|gfs*|ocfs*|lustre) continue ;; esac
+  find -H "$path" -maxdepth 0 ! -empty 2>/dev/null || true
+done
 """
 _RESTORE = """
 test -s {directory}/swarm/certificates/swarm-node.key
@@ -140,6 +167,7 @@ class Machine(ABC):
         self.engine = engine
         self.swarm = swarm
         self._owner = ""
+        self._confirmed_s = 0.0
 
     @abstractmethod
     def run(self, script: str, files: Mapping[str, bytes] | None = None) -> list[str]:
@@ -160,6 +188,10 @@ class Machine(ABC):
         script = _FACTS.format(root=shlex.quote(data_root), directory=self.directory, config=self.engine_config)
         return parse_facts(self.run(script))
 
+    def engine_listeners(self) -> set[str]:
+        """Returns the ports on which the engine's own process listens, such as ``80/tcp``."""
+        return set(self.run(_ENGINE_LISTENERS))
+
     def read_record(self) -> Record | None:
         """Returns the host's copy of the record, or None."""
         return _decoded(self.run(f"[ ! -e {self.directory}/record ] || base64 {self.directory}/record"))
@@ -169,6 +201,12 @@ class Machine(ABC):
         self._owner = owner
         self.run(f"mkdir -p -m 700 {self.directory}\n{self._locked()}\necho {owner} >{self.directory}/owner")
         return self.read_record()
+
+    def require_owner(self) -> None:
+        """Raises CliError if a later command has claimed the host."""
+        # The monotonic clock stands still while a laptop sleeps.
+        if abs(time.time() - self._confirmed_s) >= _OWNER_TRUSTED_S:
+            self._change("true")
 
     def write_record(self, record: Record) -> None:
         """Replaces the host's copy of the record, so that it outlasts a power cut."""
@@ -183,6 +221,10 @@ class Machine(ABC):
     def save_state(self, data_root: str) -> None:
         """Copies the engine's state as a node of Docker Swarm to a safe place, and flushes the copy."""
         self._change(_SAVE.format(root=shlex.quote(data_root), directory=self.directory))
+
+    def leave_docker_swarm(self) -> None:
+        """Makes the engine leave Docker Swarm, which deletes its state. Refuses unless that state is saved."""
+        self._change(_LEAVE.format(directory=self.directory, engine=self.engine_url))
 
     def restore_state(self, data_root: str) -> None:
         """Stops the engine, and gives it the saved state."""
@@ -202,7 +244,17 @@ class Machine(ABC):
     def read_files(self, pid: int, paths: Iterable[str]) -> list[bytes]:
         """Returns the content of files in the container that has the process ``pid``."""
         commands = (f"printf =; base64 -w0 {shlex.quote(f'/proc/{pid}/root{path}')}; echo" for path in paths)
-        return [base64.b64decode(line.removeprefix("=")) for line in self.run("\n".join(commands))]
+        try:
+            lines = self.run("\n".join(commands))
+        except CliError:
+            # The error quotes the last lines of the output, which are secrets.
+            raise CliError(f"cannot read the secrets from the task of {HELPER} on {self.name}") from None
+        return [base64.b64decode(line.removeprefix("=")) for line in lines]
+
+    def filled_among(self, paths: Iterable[str]) -> frozenset[str]:
+        """Returns those of the paths that have content on the host's own disks."""
+        listed = shlex.join(paths)
+        return frozenset(self.run(_FILLED.format(paths=listed)) if listed else ())
 
     def empty_among(self, directories: Iterable[str]) -> set[str]:
         """Returns those of the directories that exist and are empty."""
@@ -221,7 +273,10 @@ class Machine(ABC):
     def _change(self, script: str, files: Mapping[str, bytes] | None = None) -> None:
         is_own = f'[ "$(cat {self.directory}/owner 2>/dev/null)" = {shlex.quote(self._owner)} ]'
         refuse = "echo 'another command has continued the takeover, so this one stops'; exit 1"
-        self.run(f"{self._locked()}\n{is_own} || {{ {refuse}; }}\n{script}", files)
+        lock = f"[ -d {self.directory} ] || {{ {refuse}; }}\n{self._locked()}"
+        asked_s = time.time()
+        self.run(f"{lock}\n{is_own} || {{ {refuse}; }}\n{script}", files)
+        self._confirmed_s = asked_s
 
 
 def _decoded(lines: Iterable[str]) -> Record | None:
@@ -251,5 +306,6 @@ def parse_facts(lines: Iterable[str]) -> HostFacts:
         can_restart_engine="unit" in values,
         has_live_restore="live_restore" in values,
         has_python="python" in values,
+        has_docker_command="docker" in values,
         has_saved_state="saved" in values,
     )

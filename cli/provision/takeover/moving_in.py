@@ -7,8 +7,8 @@ Docker Swarm, and none runs a task.
 import base64
 import hashlib
 import json
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from functools import partial
 from http import HTTPStatus
@@ -41,6 +41,7 @@ from pyswarm.cli.provision.takeover.record import (
     ReplicaState,
     Step,
     is_open,
+    starts_over,
 )
 from pyswarm.cli.provision.takeover.secrets import read_secrets
 from pyswarm.cli.provision.takeover.survey import (
@@ -59,6 +60,10 @@ from pyswarm.common.docker.labels import UNDO_UNTIL_LABEL
 from pyswarm.common.ids import new_id
 from pyswarm.common.security.join_token import secret_digest, with_secret
 from pyswarm.common.text import abridged
+
+
+class MustGoBack(CliError):
+    """A failure after which only an undo can go on."""
 
 
 class Check(NamedTuple):
@@ -96,9 +101,14 @@ def check(machines: Sequence[Machine], before: Record | None, *, encrypted: bool
         f"All services stop during the switch. You can go back until {inventory.undo_until}.",
     ]
     key = docker.get("/swarm/unlockkey")["UnlockKey"] if inventory.has_autolock else ""
+    judged = inventory
+    if before is not None and not starts_over(before):
+        # An earlier command has paused the nodes.
+        former = {member.id: member for member in before.inventory.members}
+        judged = replace(inventory, members=tuple(former.get(member.id, member) for member in inventory.members))
     return Check(
         Record(serial=before.serial if before else 0, inventory=inventory, unlock_digest=key_digest(key)),
-        [*obstacles(survey, inventory, datetime.now(UTC), prepared), *logins.obstacles],
+        [*obstacles(survey, judged, datetime.now(UTC), prepared), *logins.obstacles],
         lines,
         logins.auths,
         all(host.facts.has_python for host in survey.hosts),
@@ -114,7 +124,7 @@ def pause_docker_swarm(journal: Journal) -> tuple[Inventory, list[str]]:
 
     The members in the result have their present availability, and not the one that is to be restored.
     """
-    actions.pause(journal.docker)
+    actions.pause(journal, journal.docker)
     survey = survey_docker_swarm(list(journal.machines.values()))
     now, before = make_inventory(survey, encrypted=False), journal.inventory
     if journal.record.has_reached(Step.STOP):
@@ -168,7 +178,7 @@ class MovingIn:
         for member in journal.inventory.members:
             if member is not first:
                 journal.each(join, [member])
-            actions.change(journal.swarm, f"/nodes/{member.id}", partial(_label, member=member))
+            actions.change(journal, journal.swarm, f"/nodes/{member.id}", partial(_label, member=member))
             journal.each(lambda machine, member: machine.complete_join(journal.swarm, member.role), [member])
         journal.each(lambda machine, _: machine.run_doctor())
         health.check_overlay(journal.swarm)
@@ -225,15 +235,35 @@ class MovingIn:
 
     def _pause(self) -> None:
         journal = self._journal
-        now, problems = pause_docker_swarm(journal)
-        if changed := differences(journal.inventory, now):
-            raise CliError(f"Docker Swarm has changed since it was copied ({abridged(changed)}): go back first")
-        if problems:
-            raise CliError("; ".join(problems))
-        if away := [node["ID"] for node in journal.swarm.get("/nodes") if node["Status"]["State"] != "ready"]:
-            raise CliError(f"pyswarm is not ready on {abridged([*map(journal.inventory.hostname, away)])}")
+        with self._starting_over_on_failure():
+            now, problems = pause_docker_swarm(journal)
+            if changed := differences(journal.inventory, now):
+                kind = MustGoBack if journal.record.has_reached(Step.STOP) else CliError
+                raise kind(f"Docker Swarm has changed since it was copied ({abridged(changed)})")
+            if problems:
+                raise CliError("; ".join(problems))
+            if away := [node["ID"] for node in journal.swarm.get("/nodes") if node["Status"]["State"] != "ready"]:
+                raise CliError(f"pyswarm is not ready on {abridged([*map(journal.inventory.hostname, away)])}")
         inventory = replace(journal.inventory, services=now.services, attachments=now.attachments)
         journal.record = replace(journal.record, inventory=inventory)
+
+    @contextmanager
+    def _starting_over_on_failure(self) -> Iterator[None]:
+        """After a failure while Docker Swarm still serves, activates its nodes again, and takes the record back to
+        the preparation. So the next command copies the swarm anew.
+        """
+        journal = self._journal
+        active = {node["ID"] for node in journal.docker.get("/nodes") if node["Spec"]["Availability"] == "active"}
+        try:
+            yield
+        except CliError:
+            if not journal.record.has_reached(Step.STOP):
+                active |= {member.id for member in journal.inventory.members if member.availability == "active"}
+                paused = (n["ID"] for n in journal.docker.get("/nodes") if n["Spec"]["Availability"] == "pause")
+                actions.set_availabilities(journal, journal.docker, {k: "active" for k in paused if k in active})
+                journal.record = replace(journal.record, reached=Step.COPY)
+                journal.run([Step.COPY], {})
+            raise
 
     def _stop(self) -> None:
         actions.disconnect(self._journal, self._journal.inventory.attachments)
@@ -252,7 +282,7 @@ class MovingIn:
         journal.each(lambda machine, _: _require_outside_docker_swarm(machine))
         # A paused node has kept its tasks, so it is paused again only when they run.
         wanted = {m.id: "drain" if m.availability == "drain" else "active" for m in inventory.members}
-        actions.set_availabilities(swarm, wanted)
+        actions.set_availabilities(journal, swarm, wanted)
         # The containers come first, so that no task takes their addresses.
         actions.connect(journal, inventory.attachments, to_pyswarm=True)
         services = without_empty_volumes(inventory.services, journal.machines)
@@ -268,14 +298,25 @@ class MovingIn:
         journal.record = replace(journal.record, baseline=summary(survey_objects(swarm)))
 
     def _start_service(self, service: MovedService, body: JsonObject) -> None:
+        self._journal.require_owner()
         warn(self._journal.swarm.post(_path_of(service), body))
 
     def _confirm(self) -> None:
         journal = self._journal
         actions.wait_until_up(journal.swarm, journal.inventory.services)
+        journal.each(self._warn_of_listeners)
         paused = (member.id for member in journal.inventory.members if member.availability == "pause")
-        actions.set_availabilities(journal.swarm, dict.fromkeys(paused, "pause"))
+        actions.set_availabilities(journal, journal.swarm, dict.fromkeys(paused, "pause"))
         journal.each(lambda machine, _: actions.remove_helpers(machine))
+
+    def _warn_of_listeners(self, machine: Machine, _: Member) -> None:
+        """Warns of the routing mesh's ports that an engine still holds, which only its restart ends."""
+        ports = [port for service in self._journal.inventory.services for port in json.loads(service.ports_json)]
+        meshed = (port for port in ports if port.get("PublishMode", "ingress") == "ingress")
+        wanted = {f"{port.get('PublishedPort')}/{port.get('Protocol', 'tcp')}" for port in meshed}
+        if held := sorted(wanted & machine.engine_listeners()) if wanted else []:
+            text = f"the engine on {machine.hostname} still holds {abridged(held)} of Docker Swarm's routing mesh"
+            warn(None, [f"{text}: run 'systemctl restart docker' there, which restarts its containers"])
 
 
 def _addresses(member: Member) -> JsonObject:
@@ -332,12 +373,7 @@ def _require_outside_docker_swarm(machine: Machine) -> None:
 def _leave_docker_swarm(machine: Machine) -> None:
     """Makes an engine leave Docker Swarm, and removes what it sometimes leaves behind of the overlay networks."""
     engine = machine.engine
-
-    def leave() -> None:
-        if _is_in_docker_swarm(machine):
-            engine.post("/swarm/leave", force="1")
-
-    actions.retried("leave Docker Swarm", leave)
+    machine.leave_docker_swarm()
     leftovers = [network["Id"] for network in engine.get("/networks") if network["Driver"] == "overlay"]
     for ref in (*leftovers, EGRESS_NETWORK):
         endpoints = ((found(engine, f"/networks/{ref}") or {}).get("Containers") or {}).items()

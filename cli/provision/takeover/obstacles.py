@@ -6,12 +6,19 @@ from datetime import datetime, timedelta
 
 from pyswarm.cli.api.types.objects import NetworkSpec, Service
 from pyswarm.cli.provision.takeover import rules
-from pyswarm.cli.provision.takeover.data import named_volumes, written_paths
+from pyswarm.cli.provision.takeover.data import (
+    has_data,
+    keepable_paths,
+    named_volumes,
+    renumbered_slots,
+    written_paths,
+)
 from pyswarm.cli.provision.takeover.inventory import MTU_OPTION, HostContents, Survey, holders, is_job
 from pyswarm.cli.provision.takeover.record import MANAGER_PORT, Inventory, MovedService, ReplicaState
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.encrypted_option import ENCRYPTED_OPTION
 from pyswarm.common.docker.host_paths import why_left_out
+from pyswarm.common.docker.labels import TASK_ID_LABEL
 from pyswarm.common.text import abridged
 
 _ETCD_PORTS = (2379, 2380)
@@ -77,6 +84,8 @@ def _of_host(host: HostContents, ports: Collection[str], now: datetime) -> Itera
         yield f"it advertises {addr}, which is on none of its interfaces: have it join with an address of its own"
     if not facts.can_restart_engine:
         yield "an undo could not restart its engine, as there is no docker.service: install the engine with apt"
+    if not facts.has_docker_command:
+        yield "it lacks the command 'docker', with which it leaves Docker Swarm: install Docker's client there"
     if facts.expires_at is None or facts.expires_at < now + _SHORTEST_WAY_BACK:
         renew = quoted_command("docker swarm ca", option("--rotate"), option("--cert-expiry", "2160h"))
         yield f"its certificate in Docker Swarm expires too soon for an undo: run {renew} on a manager"
@@ -111,6 +120,42 @@ def _of_service(service: MovedService, survey: Survey, inventory: Inventory) -> 
     if service.count is not None:
         yield from _unclear_data(service, survey, inventory)
         yield from _loose_paths(service, inventory)
+    if slots := renumbered_slots(service):
+        scale = quoted_command("docker service scale", f"{service.name}={max(slots)}")
+        yield (
+            f"an undo would renumber its replicas {abridged([str(slot) for slot in slots])}, and so give them "
+            f"other data: run {scale}, and wait until all run"
+        )
+    if has_data(service):
+        yield from _unclear_image(service, survey, inventory)
+
+
+def _unclear_image(service: MovedService, survey: Survey, inventory: Inventory) -> Iterator[str]:
+    """Yields an obstacle if a replica might open its data with another image than it runs. For a name without a
+    digest, the new swarm takes one image for all replicas: a manager's, or else a worker's.
+    """
+    name, hosts = rules.parsed(service).image, survey.by_node
+    if "@" in name:
+        return
+    task_ids = {task["ID"] for task in survey.tasks if task["ServiceID"] == service.id}
+    running = {
+        host.hostname: host.layers.get(container.get("ImageID", ""))
+        for host in hosts.values()
+        for container in host.tasks
+        if container["State"] == "running" and container["Labels"][TASK_ID_LABEL] in task_ids
+    }
+    homes = {hosts[replica.node_id].hostname: hosts[replica.node_id] for replica in service.replicas}
+    used = {**{key: host.layers[name] for key, host in homes.items() if name in host.layers}, **running}
+    having = [member for member in inventory.members if name in hosts[member.id].layers]
+    sources = [member for member in having if member.role == "manager"] or having
+    for hostname, layers in sorted(used.items()):
+        if others := [member.hostname for member in sources if hosts[member.id].layers[name] != layers]:
+            yield (
+                f"on {hostname} it uses another image than {name} is on {abridged(others)}, and might open its "
+                "data with that one: give the right image that name on all these hosts, with 'docker tag' or with "
+                "'docker save' and 'docker load', and make all replicas run it"
+            )
+            return
 
 
 def _unclear_data(service: MovedService, survey: Survey, inventory: Inventory) -> Iterator[str]:
@@ -123,9 +168,11 @@ def _unclear_data(service: MovedService, survey: Survey, inventory: Inventory) -
         candidates = set(holders(service, slot, survey.by_node)) - used
         if len(candidates) > 1:
             hostnames = abridged(sorted(map(inventory.hostname, candidates)))
+            is_volume = any(not survey.by_node[key].volumes.isdisjoint(names) for key in candidates)
+            what = f"a volume {abridged(names)}" if is_volume else f"files in {abridged(keepable_paths(service))}"
             yield (
-                f"{hostnames} each have a volume {abridged(names)}, and no running task shows which has the data: "
-                "make the service run on the right host, or remove the other volumes"
+                f"{hostnames} each have {what}, and no running task shows which has the data: make the service "
+                "run on the right host, or remove the other copies"
             )
             return
 

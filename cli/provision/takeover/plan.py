@@ -6,6 +6,7 @@ from pyswarm.cli.provision.takeover.data import data_of, has_data
 from pyswarm.cli.provision.takeover.inventory import MTU_OPTION, Survey, is_job
 from pyswarm.cli.provision.takeover.record import MANAGER_PORT, Inventory, MovedService, ReplicaState
 from pyswarm.cli.provision.takeover.rules import allowed_nodes, parsed
+from pyswarm.common.docker.engine_socket import KEEP_LABEL, leads_to_swarm
 from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL
 from pyswarm.common.network.interfaces import mentions_eth0
 from pyswarm.common.text import abridged
@@ -73,6 +74,14 @@ def differences(survey: Survey, inventory: Inventory) -> Iterator[str]:
             yield f"Network {name} gets a smaller MTU, which fits into the tunnel between the hosts."
     if containers := sorted({attached.container_name for attached in inventory.attachments}):
         yield f"These containers keep running, but are cut off during the switch: {', '.join(containers)}."
+    if redirected := [service.name for service in services if _gets_swarm_socket(service)]:
+        yield (
+            f"In {', '.join(redirected)}, the mounted docker.sock leads to pyswarm. The label {KEEP_LABEL}=true "
+            "gives a service its host's engine instead."
+        )
+    for host in survey.hosts:
+        if names := host.removed_on_restart:
+            yield f"An undo is refused while {abridged(names)} on {host.hostname} runs, which has --rm."
     if (inventory.swarm["Spec"].get("CAConfig") or {}).get("ExternalCAs"):
         yield "The new swarm has a CA of its own, and does not use the external one."
 
@@ -87,7 +96,14 @@ def firewall_ports(inventory: Inventory, *, encrypted: bool) -> str:
 
 
 def _gets_tied(service: MovedService, inventory: Inventory) -> bool:
-    return service.count is not None and has_data(service) and len(allowed_nodes(service, inventory.members)) > 1
+    has_home = service.count is not None and bool(service.replicas) and has_data(service)
+    return has_home and len(allowed_nodes(service, inventory.members)) > 1
+
+
+def _gets_swarm_socket(service: MovedService) -> bool:
+    spec = parsed(service)
+    container = spec.task_template.container_spec
+    return any(leads_to_swarm(m.type, m.source, spec.labels, container.labels) for m in container.mounts)
 
 
 def _relies_on_eth0(service: MovedService) -> bool:

@@ -9,7 +9,9 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.provision.takeover.inventory import HELPER, HostContents, Survey, is_task_container
+from pyswarm.cli.api.types.objects import Service
+from pyswarm.cli.provision.takeover.data import keepable_paths
+from pyswarm.cli.provision.takeover.inventory import HELPER, HostContents, Survey, count_of, is_task_container
 from pyswarm.cli.provision.takeover.journal import on_each
 from pyswarm.cli.provision.takeover.machine import Api, Engine, Machine
 from pyswarm.cli.provision.takeover.record import MovedService
@@ -21,6 +23,7 @@ from pyswarm.common.docker.image import registry_of
 from pyswarm.common.docker.ownership import is_keeper, is_of_drill
 from pyswarm.common.docker.registry_refusals import RegistryRefusal, refusal_in
 from pyswarm.common.security.registry_auth import address_of
+from pyswarm.common.text import abridged
 
 _REGISTRY_TIMEOUT_S = 10.0
 
@@ -80,10 +83,11 @@ def survey_docker_swarm(machines: Sequence[Machine]) -> Survey:
         for attached in service["Spec"]["TaskTemplate"].get("Networks") or ():
             if attached["Target"] not in names:
                 names[attached["Target"]] = docker.get(f"/networks/{attached['Target']}")["Name"]
+    contents = dict(zip(machines, hosts, strict=True))
     return Survey(
         swarm=docker.get("/swarm"),
         nodes=docker.get("/nodes"),
-        hosts=hosts,
+        hosts=on_each(machines, lambda machine: _with_paths_and_images(machine, contents[machine], services)),
         services=services,
         tasks=docker.get("/tasks"),
         networks=networks,
@@ -91,6 +95,19 @@ def survey_docker_swarm(machines: Sequence[Machine]) -> Survey:
         configs=listed("configs"),
         network_names=names,
     )
+
+
+def _with_paths_and_images(machine: Machine, host: HostContents, services: Sequence[Service]) -> HostContents:
+    """Adds what a host has of the paths and images of these services."""
+    paths, images = set[str](), {container.get("ImageID", "") for container in host.tasks}
+    for spec in (service["Spec"] for service in services):
+        paths.update(
+            keepable_paths(MovedService(id="", name="", spec_json=json.dumps(spec), count=count_of(spec)))
+        )
+        images.add(spec["TaskTemplate"].get("ContainerSpec", {}).get("Image", ""))
+    inspected = {ref: found(machine.engine, f"/images/{ref}/json") for ref in images if ref and "@" not in ref}
+    layers = {ref: tuple(image["RootFS"].get("Layers") or ()) for ref, image in inspected.items() if image}
+    return host._replace(filled_paths=machine.filled_among(sorted(paths)), layers=layers)
 
 
 def survey_objects(swarm: Client) -> NewSwarm:
@@ -147,7 +164,7 @@ def find_logins(docker: Engine, images: Iterable[str]) -> Logins:
     """Tries the user's credentials for the images that a registry does not give to everybody.
 
     Docker Swarm does not show the credentials that it has. An image without a digest may be in no registry at all,
-    so it needs no login.
+    so a missing login is only noted.
     """
     auths, obstacles, silent = {}, [], set[str]()
 
@@ -164,10 +181,18 @@ def find_logins(docker: Engine, images: Iterable[str]) -> Logins:
         silent.add(registry_of(image))
         return True
 
-    unchecked = set()
+    unchecked, without_login = set(), []
     for image in sorted(set(images)):
         registry = registry_of(image)
-        has_login = any(credentials(address_of(registry)).values())
+        try:
+            has_login = any(credentials(address_of(registry)).values())
+        except CliError as exc:
+            obstacles.append(
+                f"cannot read the login for {registry} ({exc}): repair this machine's Docker settings"
+            )
+            continue
+        if not (has_login or "@" in image or image.startswith("sha256:")):
+            without_login.append(image)
         if not (has_login or "@" in image) or not (result := refusal(image, "")):
             continue
         if has_login:
@@ -181,4 +206,9 @@ def find_logins(docker: Engine, images: Iterable[str]) -> Logins:
     notes = [
         f"{name} has not said whether its images need a login. The hosts use theirs." for name in sorted(unchecked)
     ]
-    return Logins(auths, obstacles, notes)
+    if without_login:
+        notes.append(
+            f"Docker Swarm's stored logins do not move, and this machine has none for {abridged(without_login)}. "
+            "If such an image comes from a private registry, run 'docker login' here first."
+        )
+    return Logins(auths, list(dict.fromkeys(obstacles)), notes)

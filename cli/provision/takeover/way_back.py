@@ -6,6 +6,8 @@ Docker Swarm knows nothing of data. So the undo has to lead each replica to its 
    hosts but its own. The pins are removed once all services run.
 2. If a service has data on several hosts, it is scaled up in *rounds*. In each round only one node is active, and
    the service gets the next replicas if they belong there. Docker Swarm fills the lowest free slot.
+3. Pins allow all of a service's hosts, so a replica that exits may restart on another's host. The service has then
+   *strayed*, and is placed again. Services with one host start before the rounds, as the others may need them.
 """
 
 import json
@@ -16,14 +18,16 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from pyswarm.cli.api.types.objects import Network, Node, SecretOrConfig, Service, Task, Volume
-from pyswarm.cli.api.types.specs import ServiceSpec
+from pyswarm.cli.api.types.specs import Mount, ServiceSpec
 from pyswarm.cli.provision.takeover.anonymous import name_volumes
-from pyswarm.cli.provision.takeover.data import data_of, has_data, named_volumes, written_paths
+from pyswarm.cli.provision.takeover.data import data_of, has_data, named_volumes, renumbered_slots, written_paths
 from pyswarm.cli.provision.takeover.inventory import HostContents, count_of, is_job, replicas_of
 from pyswarm.cli.provision.takeover.record import Inventory, MovedService, Record, Replica, ReplicaState, Step
 from pyswarm.cli.provision.takeover.rules import allowed_nodes, parsed
+from pyswarm.cli.shared.json_objects import without_keys
 from pyswarm.cli.specs.file_versions import newest_version
 from pyswarm.common.command_lines import quoted_command
+from pyswarm.common.docker.host_paths import may_hold_data
 from pyswarm.common.docker.recorded_paths import is_within
 from pyswarm.common.text import abridged
 from pyswarm.common.types.copies import CopyState
@@ -31,6 +35,22 @@ from pyswarm.common.volumes.names import is_path, on_host
 
 #: Earlier settings may not suit the data that a service has now.
 _RISKY = ("image", "mounts", "secrets")
+#: The entry of a service's summary that is no setting: it is empty unless the service can write to a mount.
+_WRITES = "writes"
+#: The fields that are aspects of their own, or no settings.
+_OWN_IN_CONTAINER = (
+    "Image",
+    "Mounts",
+    "Secrets",
+    "Configs",
+    "Env",
+    "Command",
+    "Args",
+    "Labels",
+    "Healthcheck",
+    "Isolation",
+)
+_OWN_IN_TEMPLATE = ("ContainerSpec", "Networks", "Placement", "Resources", "ForceUpdate", "Runtime")
 _USABLE = (None, CopyState.CURRENT.value, CopyState.UNMANAGED.value)
 Summary = dict[str, dict[str, str]]
 
@@ -83,6 +103,15 @@ def summary(swarm: NewSwarm) -> Summary:
             "placement": _text(template.get("Placement")),
             "resources": _text(template.get("Resources")),
             "health check": _text(container.get("Healthcheck")),
+            "update settings": _text({"update": spec.get("UpdateConfig"), "rollback": spec.get("RollbackConfig")}),
+            "other settings": _text(
+                {
+                    "container": without_keys(container, _OWN_IN_CONTAINER),
+                    "task": without_keys(template, _OWN_IN_TEMPLATE),
+                    "endpoint": (spec.get("EndpointSpec") or {}).get("Mode") or "vip",
+                }
+            ),
+            _WRITES: "yes" if any(map(_may_get_data, container.get("Mounts") or ())) else "",
         }
     for kind, files in (("secret", swarm.secrets), ("config", swarm.configs)):
         found |= {f"{kind} {file['Spec']['Name']}": {"content": str(newest_version(file))} for file in files}
@@ -91,6 +120,12 @@ def summary(swarm: NewSwarm) -> Summary:
         labels = {k: v for k, v in (node["Spec"].get("Labels") or {}).items() if not k.startswith("pyswarm.")}
         found[f"node {node['Description']['Hostname']}"] = {"labels": _text(labels), "role": node["Spec"]["Role"]}
     return found
+
+
+def _may_get_data(mount: Mount) -> bool:
+    """Returns whether a service can write data to a mount, wherever that data lies."""
+    is_lasting = may_hold_data(mount.get("Source", "")) if mount["Type"] == "bind" else mount["Type"] != "tmpfs"
+    return is_lasting and not mount.get("ReadOnly")
 
 
 def _text(value: object) -> str:
@@ -111,12 +146,15 @@ def changes(record: Record, now: Summary) -> Iterator[Change]:
     """Yields what has changed since the services started in the new swarm."""
     before = record.baseline
     with_data = {f"service {service.name}" for service in record.inventory.services if has_data(service)}
+    with_data |= {name for found in (before, now) for name, aspects in found.items() if aspects.get(_WRITES)}
     for name in sorted(before.keys() | now.keys()) if before else ():
         if name not in before:
             yield Change(f"{name} is new, and is removed")
         elif name not in now:
             yield Change(f"{name} was removed, and comes back", name in with_data)
-        elif aspects := [aspect for aspect, text in before[name].items() if now[name].get(aspect) != text]:
+        elif aspects := [
+            key for key, text in before[name].items() if key != _WRITES and now[name].get(key) != text
+        ]:
             is_risky = name in with_data and any(aspect in _RISKY for aspect in aspects)
             yield Change(f"{name} gets its former {', '.join(aspects)} back", is_risky)
 
@@ -194,12 +232,11 @@ def host_obstacles(record: Record, hosts: Mapping[str, HostContents], now: datet
                 f"host {host.hostname} has live-restore, with which Docker Swarm does not start: turn it off in "
                 "/etc/docker/daemon.json, and run 'systemctl reload docker'"
             )
-        for container in host.standalone:
-            if container["State"]["Running"] and container["HostConfig"].get("AutoRemove"):
-                yield (
-                    f"container {container['Name'].lstrip('/')} on {host.hostname} was started with --rm, and "
-                    "would be lost when the engine restarts: stop it first"
-                )
+        for name in host.removed_on_restart:
+            yield (
+                f"container {name} on {host.hostname} was started with --rm, and would be lost when the engine "
+                "restarts: stop it first"
+            )
 
 
 def swarm_obstacles(inventory: Inventory, swarm: NewSwarm, services: Iterable[MovedService]) -> Iterator[str]:
@@ -228,9 +265,13 @@ def _of_service(service: MovedService, inventory: Inventory, volumes: Sequence[V
             about = volume["Pyswarm"]
             ref = on_host(about["Hostname"], volume["Name"])
             if (about.get("Settings") or {}).get("SizeBytes"):
+                stop = quoted_command("pyswarm service scale", f"{service.name}=0")
+                remove = quoted_command("pyswarm volume rm", ref)
+                create = quoted_command("docker volume create", volume["Name"])
                 yield (
-                    f"{ref} has a size, and Docker Swarm cannot mount it: stop {service.name}, and copy the files "
-                    "into a plain volume of that name"
+                    f"{ref} has a size, and Docker Swarm cannot mount it: run {stop}, save its files, run "
+                    f"{remove} and on {about['Hostname']} {create}, copy the files there, and scale up "
+                    "after the undo"
                 )
             elif about.get("State") not in _USABLE:
                 why = quoted_command("pyswarm service why", service.name)
@@ -243,9 +284,7 @@ def _of_service(service: MovedService, inventory: Inventory, volumes: Sequence[V
             elif replica.node_id not in allowed and allowed:
                 move = quoted_command("pyswarm volume move", ref, inventory.hostname(min(allowed)))
                 yield f"Docker Swarm's constraints keep {service.name} away from {ref}: run {move}"
-    slots = [replica.slot for replica in service.replicas]
-    has_gaps = service.count is not None and slots != list(range(1, len(slots) + 1))
-    if has_gaps and ".Task.Slot" in service.spec_json and has_data(service):
+    if slots := renumbered_slots(service):
         scale = quoted_command("pyswarm service scale", f"{service.name}={max(slots)}")
         numbers = abridged([str(slot) for slot in slots])
         yield f"Docker Swarm would renumber the replicas {numbers} of {service.name}: run {scale}"
@@ -290,13 +329,37 @@ def unpin(spec: ServiceSpec, added: Sequence[str]) -> None:
         placement["Constraints"] = [text for text in placement["Constraints"] if text not in added]
 
 
-def rounds_for(services: Iterable[MovedService]) -> list[Round]:
-    """Returns the rounds of rule 2."""
+def spread_homes(services: Iterable[MovedService]) -> dict[str, list[str]]:
+    """Returns the node of each replica in order, by the IDs of the services that have data on several hosts."""
     homes = {}
     for service in services:
         node_ids = [replica.node_id for replica in service.replicas][: service.count or 0]
         if len(set(node_ids)) > 1 and is_restarted(service) and any(data_of(service, r) for r in service.replicas):
             homes[service.id] = node_ids
+    return homes
+
+
+def strayed(services: Sequence[MovedService], tasks: Iterable[Task]) -> list[MovedService]:
+    """Returns the services of rule 3. ``tasks`` are those that Docker Swarm runs, or is about to run."""
+    homes = spread_homes(services)
+    wanted = {
+        (service.id, number): replica.node_id
+        for service in services
+        for number, replica in enumerate(service.replicas, 1)
+        if service.id in homes and replica.state is ReplicaState.RUNS
+    }
+    placed = (task for task in tasks if task.get("NodeID"))
+    ids = {
+        t["ServiceID"]
+        for t in placed
+        if wanted.get((t["ServiceID"], t.get("Slot", 0)), t["NodeID"]) != t["NodeID"]
+    }
+    return [service for service in services if service.id in ids]
+
+
+def rounds_for(services: Iterable[MovedService]) -> list[Round]:
+    """Returns the rounds of rule 2."""
+    homes = spread_homes(services)
     placed, rounds = dict.fromkeys(homes, 0), []
     while waiting := [key for key in homes if placed[key] < len(homes[key])]:
         node_id, counts = homes[waiting[0]][placed[waiting[0]]], {}

@@ -4,6 +4,7 @@ import json
 import subprocess
 import sys
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -15,7 +16,7 @@ from pyswarm.cli.provision.takeover import plan, way_back
 from pyswarm.cli.provision.takeover.inventory import HostFacts, Survey, make_inventory
 from pyswarm.cli.provision.takeover.obstacles import obstacles
 from pyswarm.cli.provision.takeover.record import Record, Step
-from pyswarm.cli.provision.takeover.survey import survey_docker_swarm
+from pyswarm.cli.provision.takeover.survey import find_logins, survey_docker_swarm
 
 NOW = datetime.now(UTC)
 
@@ -85,6 +86,77 @@ def test_data_in_a_system_directory_needs_a_constraint() -> None:
     assert "--constraint-add node.id==h3" in obstacles_of(surveyed(services=[db]))
     db["Spec"]["TaskTemplate"]["Placement"] = {"Constraints": ["node.id==h3"]}
     assert not obstacles_of(surveyed(services=[db]))
+
+
+def mounting(mount: dict[str, Any], count: int = 1, **container: Any) -> dict[str, Any]:
+    return service("db", count=count, Mounts=[{"Target": "/data", **mount}], **container)
+
+
+def notes_of(survey: Survey) -> str:
+    return "\n".join(plan.differences(survey, make_inventory(survey, encrypted=True)))
+
+
+def test_a_service_without_a_task_needs_files_in_its_path_on_one_host_only() -> None:
+    idle = surveyed(services=[mounting({"Type": "bind", "Source": "/srv/pg"}, 0)], tasks=[])
+    assert "wait for it" not in notes_of(idle)
+    single = with_hosts(idle, "h2", filled_paths=frozenset({"/srv/pg"}))
+    assert [replica.node_id for replica in make_inventory(single, encrypted=True).services[0].replicas] == ["h2"]
+    assert not obstacles_of(single)
+    both = with_hosts(single, "h3", filled_paths=frozenset({"/srv/pg"}))
+    assert "each have files in /srv/pg" in obstacles_of(both)
+
+
+def test_replicas_that_an_undo_would_renumber_are_an_obstacle() -> None:
+    tasks = [task for task in surveyed().tasks if task["Slot"] > 1]
+    survey = surveyed(services=[service("shards", "s{{.Task.Slot}}", 2)], tasks=tasks)
+    assert "docker service scale shards=3" in obstacles_of(survey)
+
+
+def test_a_service_with_data_must_run_the_image_that_the_swarm_would_take() -> None:
+    survey = surveyed()
+    containers = [{**container, "ImageID": "sha256:15"} for container in survey.by_node["h3"].tasks]
+    survey = with_hosts(survey, "h3", tasks=containers, layers={"db": ("15",), "sha256:15": ("15",)})
+    assert not obstacles_of(survey)
+    assert not obstacles_of(with_hosts(survey, "h1", layers={"db": ("15",)}))
+    assert "on h3 it uses another image than db is on h1" in obstacles_of(
+        with_hosts(survey, "h1", layers={"db": ("16",)})
+    )
+    pulled = with_hosts(survey, "h3", layers={"db": ("16",), "sha256:15": ("15",)})
+    assert "on h3 it uses another image than db is on h3" in obstacles_of(pulled)
+
+
+def test_the_plan_names_the_socket_and_what_would_block_an_undo() -> None:
+    tool = {"Name": "/tool", "State": {"Running": True}, "HostConfig": {"AutoRemove": True}, "NetworkSettings": {}}
+    survey = surveyed(services=[mounting({"Type": "bind", "Source": "/var/run/docker.sock"})])
+    notes = notes_of(with_hosts(survey, "h2", standalone=[tool]))
+    assert "In db, the mounted docker.sock leads to pyswarm. The label pyswarm.engine-socket=true" in notes
+    assert "An undo is refused while tool on h2 runs" in notes
+
+
+def test_a_missing_login_is_noted_and_an_unreadable_one_is_an_obstacle(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
+    engine, images = Site().machines[0].engine, ["registry.example.org/app", "registry.example.org/db"]
+    assert "has none for registry.example.org/app" in find_logins(engine, images).notes[0]
+    (tmp_path / "config.json").write_text('{"credsStore": "that-is-not-installed"}')
+    (obstacle,) = find_logins(engine, images).obstacles
+    assert obstacle.startswith("cannot read the login for registry.example.org")
+
+
+def test_any_writable_mount_makes_a_change_risky_and_all_settings_are_compared() -> None:
+    def changes(before: Any, now: Any) -> list[way_back.Change]:
+        first, second = (way_back.summary(way_back.NewSwarm(services=[each])) for each in (before, now))
+        inventory = make_inventory(surveyed(services=[before]), encrypted=True)
+        return list(way_back.changes(Record(inventory=inventory, baseline=first), second))
+
+    driver = {"Name": "local", "Options": {"type": "nfs", "o": "addr=192.0.2.9", "device": ":/db"}}
+    nfs = {"Type": "volume", "Source": "data", "VolumeOptions": {"DriverConfig": driver}}
+    assert changes(mounting(nfs), mounting(nfs, Image="db:2")) == [("service db gets its former image back", True)]
+    assert changes(service("db"), service("db", "data")) == [("service db gets its former mounts back", True)]
+    assert changes(service("db"), service("db", User="9")) == [
+        ("service db gets its former other settings back", False)
+    ]
 
 
 def volume(host: str, **about: Any) -> Any:

@@ -3,16 +3,19 @@
 The model fails as soon as a replica starts without its data, or runs in both swarms.
 """
 
+import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import count
 from pathlib import Path
 from subprocess import run
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 from support.takeover_lab import move_in, undo
 from support.takeover_model import HOMES, HOSTS, Died, Site
 
-from pyswarm.cli.provision.takeover import actions, journal
+from pyswarm.cli.provision.takeover import actions, commands, going_back, journal, moving_in
 from pyswarm.cli.provision.takeover.journal import Journal, read_record
 from pyswarm.cli.provision.takeover.machine import Machine
 from pyswarm.cli.provision.takeover.record import Record, Step
@@ -25,6 +28,7 @@ Command = Callable[[Sequence[Machine]], object]
 @pytest.fixture(autouse=True)
 def _one_change_after_the_other(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(journal, "_MAX_PARALLEL", 1)
+    monkeypatch.setattr(going_back, "_HEAD_START_S", 0.0)
     for name in ("_STEADY_S", "RETRY_S", "UP_TIMEOUT_S"):
         monkeypatch.setattr(actions, name, 0.0)
 
@@ -102,7 +106,10 @@ def test_a_swarm_that_has_changed_since_it_was_copied_is_not_stopped() -> None:
     site.docker.services["db"]["Spec"]["Labels"] = {"new": "label"}
     with pytest.raises(CliError, match=r"has changed since it was copied \(service db\)"):
         move_in(site.machines)
-    assert site.docker.running() == HOMES
+    assert (site.docker.running(), site.docker.nodes) == (HOMES, Site().docker.nodes)
+    move_in(site.machines)
+    check_moved_in(site)
+    assert site.pyswarm.services["db"]["Spec"]["Labels"] == {"new": "label"}
 
 
 def test_no_service_starts_while_an_engine_is_in_docker_swarm() -> None:
@@ -127,6 +134,122 @@ def test_a_client_with_an_outdated_record_stops() -> None:
         slow.claim()
 
 
+@pytest.mark.parametrize("step", ["_stop", "_leave"])
+def test_a_client_that_wakes_after_an_undo_changes_nothing(step: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    site, real = Site(), getattr(moving_in.MovingIn, step)
+
+    def late(mover: moving_in.MovingIn) -> None:
+        undo(site.another_client())
+        real(mover)
+
+    monkeypatch.setattr(moving_in.MovingIn, step, late)
+    with pytest.raises(CliError, match="another command has continued"):
+        move_in(site.machines)
+    check_back(site)
+
+
+def test_a_superseded_client_changes_neither_swarm() -> None:
+    site = Site()
+    move_in(site.machines)
+    slow = Journal(site.machines, record_of(site))
+    slow.claim()
+    Journal(site.another_client(), record_of(site)).claim()
+    with pytest.raises(CliError, match="another command has continued"):
+        actions.leave_pyswarm(slow)
+    with pytest.raises(CliError, match="another command has continued"):
+        actions.drain(slow, slow.swarm, ())
+    assert site.pyswarm.running() == HOMES
+
+
+def crashing(times: int) -> Site:
+    """Returns a site that has moved in, on which ``shards.1`` will exit while only another's host is active."""
+    site = Site()
+    move_in(site.machines)
+    site.strays, schedule = [], site.schedule
+
+    def with_crash() -> None:
+        schedule()
+        running = site.docker.running()
+        if len(site.strays or ()) < times and ("shards", 2) in running and running["shards", 1] == "h2":
+            assert ("db", 1) in running, "the database starts before the rounds"
+            for task in site.docker.tasks:
+                if (task["ServiceID"], task["Slot"]) == ("shards", 1):
+                    task["DesiredState"] = task["Status"]["State"] = "shutdown"
+            schedule()
+
+    site.schedule = with_crash  # type: ignore[method-assign]
+    return site
+
+
+def test_a_replica_that_restarts_on_another_host_is_led_back() -> None:
+    site = crashing(1)
+    undo(site.machines)
+    assert site.strays == [("shards", 1)]
+    check_back(site)
+
+
+def test_a_service_that_keeps_straying_is_stopped_until_the_next_undo() -> None:
+    site = crashing(3)
+    with pytest.raises(CliError, match="shards is scaled to 0"):
+        undo(site.machines)
+    assert site.docker.running() == {("db", 1): "h3"}
+    undo(site.machines)
+    check_back(site)
+
+
+def test_an_undo_finds_a_manager_after_the_first_was_demoted() -> None:
+    site = Site()
+    move_in(site.machines)
+    site.pyswarm.manager = "h2"
+    undo(site.machines)
+    check_back(site)
+
+
+def test_without_a_manager_only_an_unconfirmed_takeover_is_undone_and_by_force() -> None:
+    moved = Site()
+    move_in(moved.machines)
+    site = next(each for each in interrupted(move_in) if each.records and record_of(each).step is Step.CONFIRM)
+    site.pyswarm.manager = moved.pyswarm.manager = ""
+    with pytest.raises(CliError, match="bring its managers back"):
+        undo(moved.machines, force=True)
+    with pytest.raises(CliError, match="with --force"):
+        undo(site.machines)
+    undo(site.machines, force=True)
+    check_back(site)
+
+
+def test_finish_needs_all_hosts_and_names_those_that_have_left(capsys: pytest.CaptureFixture[str]) -> None:
+    site = Site()
+    move_in(site.machines)
+    with pytest.raises(CliError, match="name h3 too"):
+        commands.delete_way_back(site.machines[:2], is_confirmed=True)
+    assert len(site.saved) == len(HOSTS)
+    del site.pyswarm.nodes["h3"]
+    commands.delete_way_back(site.machines[:2], is_confirmed=True)
+    assert list(site.saved) == ["h3"]
+    assert "secrets may remain on h3" in capsys.readouterr().err
+
+
+def resumed(site: Site, monkeypatch: pytest.MonkeyPatch) -> commands.Takeover:
+    monkeypatch.setattr(commands, "_machines", lambda _: site.machines)
+    hosts: Any = SimpleNamespace(stop_if_failed=lambda _: None)
+    return commands.Takeover(hosts, {"Pyswarm": {"Encrypted": True}}, is_confirmed=False)
+
+
+def test_a_dry_run_says_that_a_takeover_is_half_done(monkeypatch: pytest.MonkeyPatch) -> None:
+    with pytest.raises(CliError, match=r"not complete\. The services may be down"):
+        resumed(stopped_in(Step.LEAVE), monkeypatch).end_dry_run()
+
+
+def test_a_takeover_that_has_stopped_nothing_checks_and_asks_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    site = stopped_in(Step.PAUSE)
+    with pytest.raises(CliError, match="add --yes"):
+        resumed(site, monkeypatch).ask()
+    site.docker.nodes["h2"]["Status"]["State"] = "down"
+    with pytest.raises(CliError, match=r"errors above.*its nodes are paused"):
+        resumed(site, monkeypatch)
+
+
 class LocalMachine(Machine):
     """Runs the real scripts in a directory of the test's own."""
 
@@ -137,7 +260,9 @@ class LocalMachine(Machine):
     def run(self, script: str, files: Mapping[str, bytes] | None = None) -> list[str]:
         for name, content in (files or {}).items():
             (self._folder / name).write_bytes(content)
-        done = run(["sh", "-ec", script], cwd=self._folder, capture_output=True, text=True, check=False)
+        # The tests must reach neither the machine's engine nor its firewall.
+        mocks = "".join(f'{name}() {{ echo {name} "$@" >>calls; }}\n' for name in ("docker", "iptables"))
+        done = run(["sh", "-ec", mocks + script], cwd=self._folder, capture_output=True, text=True, check=False)
         if done.returncode:
             raise CliError(done.stdout)
         return done.stdout.splitlines()
@@ -155,3 +280,38 @@ def test_a_host_refuses_a_client_once_another_has_claimed_it(tmp_path: Path) -> 
     with pytest.raises(CliError, match="another command has continued"):
         first.write_record(record.at(Step.PAUSE))
     assert second.read_record() == record
+
+
+def test_an_engine_leaves_only_for_the_owner_and_with_a_copy_of_its_state(tmp_path: Path) -> None:
+    first, second = LocalMachine(tmp_path), LocalMachine(tmp_path)
+    first.claim("first")
+    with pytest.raises(CliError, match="copy of the state is gone"):
+        first.leave_docker_swarm()
+    (folder := tmp_path / "move-in/swarm/certificates").mkdir(parents=True)
+    (folder / "swarm-node.key").write_text("key")
+    second.claim("second")
+    with pytest.raises(CliError, match="another command has continued"):
+        first.leave_docker_swarm()
+    assert not (tmp_path / "calls").exists()
+    second.leave_docker_swarm()
+    leave, flush = (tmp_path / "calls").read_text().splitlines()
+    assert leave.endswith("swarm leave --force")
+    assert flush.endswith("-t nat -F DOCKER-INGRESS")
+    second.forget()
+    with pytest.raises(CliError, match="another command has continued"):
+        first.leave_docker_swarm()
+
+
+def test_no_secret_gets_into_an_error(tmp_path: Path) -> None:
+    (tmp_path / "secret").write_text("hunter2")
+    paths = [str(tmp_path / "secret"), str(tmp_path / "gone")]
+    assert LocalMachine(tmp_path).read_files(os.getpid(), paths[:1]) == [b"hunter2"]
+    with pytest.raises(CliError, match=r"^cannot read the secrets from the task of pyswarm-move-in on h1$"):
+        LocalMachine(tmp_path).read_files(os.getpid(), paths)
+
+
+def test_only_paths_with_content_count(tmp_path: Path) -> None:
+    for name in ("empty", "has files/inner"):
+        (tmp_path / name).mkdir(parents=True)
+    paths = [str(tmp_path / name) for name in ("empty", "has files", "missing")]
+    assert LocalMachine(tmp_path).filled_among(paths) == {paths[1]}
