@@ -250,7 +250,7 @@ class Takeover:
             raise CliError("the takeover has failed, and was undone") from exc
 
     def end_dry_run(self) -> None:
-        """Prints the result of a dry run. Raises CliError if an earlier command has left the takeover half done."""
+        """Prints the result of a dry run. Raises CliError if the takeover is half done."""
         if not self.is_prepared:
             emit("Nothing is in the way, and nothing was changed.")
         elif self._record.step is Step.MOVED:
@@ -317,7 +317,7 @@ def _logged_in(client: Client, destinations: Sequence[str], start: str) -> Itera
         try:
             nodes = client.listed("nodes")
         except CliError as exc:
-            raise CliError(f"{exc} Name the hosts, as in {quoted_command(start, 'root@HOST...')}") from exc
+            raise CliError(f"{exc} Add the hosts to the command, each as root@HOST") from exc
         client.host.announce()
         destinations = known_destinations(nodes, start)
     with closing(Hosts(destinations)) as hosts:

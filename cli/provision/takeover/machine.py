@@ -23,6 +23,7 @@ from pyswarm.cli.api.http import HttpConnection, SocketLike
 from pyswarm.cli.provision.takeover.inventory import HELPER, HostFacts
 from pyswarm.cli.provision.takeover.record import Record
 from pyswarm.cli.shared.errors import CliError, DaemonError, NoAnswer, NoDaemon
+from pyswarm.common.command_lines import command_line
 from pyswarm.common.network.host_addresses import ip_objects, is_local_interface
 
 DIRECTORY = "/var/lib/pyswarm-move-in"
@@ -264,7 +265,7 @@ class Machine(ABC):
     def back_up_swarm(self, name: str) -> str:
         """Saves a backup of the new swarm on this manager's host, and returns its path."""
         path = f"{self.backups}/{name}"
-        self._change(f"mkdir -p -m 700 {self.backups}\npyswarm swarm backup {path}")
+        self._change(f"mkdir -p -m 700 {self.backups}\n{command_line('pyswarm swarm backup', path)}")
         return path
 
     def _locked(self) -> str:
