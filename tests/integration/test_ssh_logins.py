@@ -3,6 +3,7 @@
 import os
 import shutil
 import subprocess
+import sys
 import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
@@ -145,6 +146,24 @@ def test_missing_rights_new_groups_and_new_settings_each_cause_a_new_login(tmp_p
     with (tmp_path / "ssh_config").open("a") as config:
         config.write("Compression yes\n")
     assert len({*ports, port_of_command()}) == 4
+
+
+@pytest.mark.usefixtures("server")
+def test_no_login_from_before_a_new_group_is_reused_even_if_the_command_is_killed() -> None:
+    program = f"""
+import os, signal
+from pyswarm.cli.api.remote.ssh import SshTransport
+transports = [SshTransport("{URL}") for _ in range(2)]
+for transport in transports:
+    print(transport.start("echo $SSH_CLIENT", 30).makefile("rb").read().split()[1].decode(), flush=True)
+transports[0].stop_sharing()
+os.kill(os.getpid(), signal.SIGKILL)
+"""
+    environment = {**os.environ, "TMPDIR": tempfile.gettempdir()}
+    killed = subprocess.run([sys.executable, "-c", program], env=environment, capture_output=True, check=False)
+    with closing(SshTransport(URL)) as first:
+        ports = {*map(int, killed.stdout.split()), port_of(first), port_of_command()}
+    assert len(ports) == 4
 
 
 @pytest.mark.usefixtures("server")

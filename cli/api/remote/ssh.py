@@ -194,8 +194,9 @@ class SshTransport:
 
     def stop_sharing(self) -> None:
         """Makes later commands log in again instead of using the shared connection. Open sessions continue."""
-        self._keeps_login = False
-        if not self._login:
+        if self._login:
+            self._login.retire()
+        else:
             run_ssh("-O", "stop", *self._destination)
 
 

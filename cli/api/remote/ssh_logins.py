@@ -4,7 +4,7 @@
 
 1. A connection outlasts its command, and the next command with the same ssh settings and agent takes it over.
 2. Only one command uses a connection at a time, because sshd limits the sessions on a connection.
-3. A connection that does not answer when it is taken over is ended.
+3. A connection that does not answer when it is taken over is ended, and so is a connection that was retired.
 4. After a host has refused a connection, a command pauses before it connects to that host again.
 """
 
@@ -35,6 +35,8 @@ _MAX_TMPDIR_BYTES = 53
 #: The pause after a refused connection. ufw counts each connection that it refuses twice, so it would never lift
 #: its block with a shorter pause.
 _REFUSED_PAUSE_S = 11.0
+#: A file of this name in a connection's directory says that no further command may use the connection.
+_RETIRED = "retired"
 _REFUSED = re.compile(r"connect to host .*: Connection refused")
 
 
@@ -47,15 +49,26 @@ class SharedLogin:
 
     def __init__(self, settings: str, destination: list[str]) -> None:
         digest = hashlib.sha256(repr((settings, destination)).encode()).hexdigest()
-        self._directory, self._lock_fd = _claim_directory(f"pyswarm-{digest[:12]}")
+        self._prefix = f"pyswarm-{digest[:12]}"
+        self._directory, self._lock_fd = _claim_directory(self._prefix)
+        self._retired = self._directory / _RETIRED
         self._socket = self._directory / "ctl"
         path = str(self._socket).replace("%", "%%")
         #: The options with which ssh uses the connection, or logs in if there is none.
         self.options = ["-oControlMaster=auto", f"-oControlPersist={_PERSIST_S}", "-S", path]
         #: The arguments with which ssh uses the connection, or fails if there is none.
         self._without_login = ["-F", os.devnull, "-oProxyCommand=false", "-S", path, *destination]
-        if self._socket.exists() and self._is_stuck():
+        if self._socket.exists() and (self._retired.exists() or self._is_stuck()):
             self._log_out()
+        self._retired.unlink(missing_ok=True)
+
+    def retire(self) -> None:
+        """Keeps later commands from using this connection, or any other with the same settings. That also holds if
+        this command is killed.
+        """
+        for directory, _ in _private_directories(self._directory.parent, self._prefix):
+            with suppress(FileNotFoundError):
+                (directory / _RETIRED).touch()
 
     def _is_stuck(self) -> bool:
         """Returns whether the connection is silent, or has no room for another session. ssh itself takes minutes
@@ -92,7 +105,7 @@ class SharedLogin:
 
     def release(self, *, keep: bool) -> None:
         """Unlocks the directory. With ``keep``, an open connection is left for the next command."""
-        if not (keep and self._socket.exists()):
+        if not (keep and self._socket.exists()) or self._retired.exists():
             self.end()
         fd, self._lock_fd = self._lock_fd, -1
         os.close(fd)
@@ -104,18 +117,28 @@ def _claim_directory(prefix: str) -> tuple[Path, int]:
     """
     is_short = len(os.fsencode(tempfile.gettempdir())) <= _MAX_TMPDIR_BYTES
     parent = Path(tempfile.gettempdir() if is_short else "/tmp")  # noqa: S108
-    # Directories with a connection come first.
-    for directory in sorted(parent.glob(f"{prefix}*"), key=lambda path: not os.path.exists(path / "ctl")):
+    for directory, found in _private_directories(parent, prefix):
         with suppress(OSError):
-            found = directory.lstat()
-            # Another user could have made a directory of this name, to receive the sessions.
-            if found.st_uid == os.geteuid() and stat.filemode(found.st_mode) == "drwx------":
-                return directory, _lock(directory, found)
+            return directory, _lock(directory, found)
     while True:
         directory = Path(tempfile.mkdtemp(prefix=prefix, dir=parent))
         # Another command may claim the new directory first.
         with suppress(BlockingIOError, FileNotFoundError):
             return directory, _lock(directory, directory.lstat())
+
+
+def _private_directories(parent: Path, prefix: str) -> list[tuple[Path, os.stat_result]]:
+    """Returns this user's private directories whose names begin with ``prefix``, each with its status. Directories
+    with a connection come first.
+    """
+    directories = []
+    for directory in sorted(parent.glob(f"{prefix}*"), key=lambda path: not os.path.exists(path / "ctl")):
+        with suppress(OSError):
+            found = directory.lstat()
+            # Another user could have made a directory of this name, to receive the sessions.
+            if found.st_uid == os.geteuid() and stat.filemode(found.st_mode) == "drwx------":
+                directories.append((directory, found))
+    return directories
 
 
 def _lock(directory: Path, expected: os.stat_result) -> int:
