@@ -185,7 +185,8 @@ def test_a_good_release_is_deployed_as_rehearsed_and_a_bad_migration_harms_nothi
     def verdict() -> str:
         return str(site.swarm.get("/pyswarm/status")["NewerImages"][0]["Verdict"])
 
-    wait_until(verdict, _TIMEOUT_S, "the scheduled rehearsal", interval_s=3)
+    # The failure is reported before today's images have been tried.
+    wait_until(lambda: "today's images" in verdict(), _TIMEOUT_S, "the scheduled rehearsal", interval_s=3)
     assert verdict().endswith("With today's images, the copy passes.")
     assert "duplicated" not in site.run("pyswarm status")
     assert ([last["Outcome"] for last in site.swarm.get("/pyswarm/drills")], site.images()) == (
