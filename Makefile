@@ -161,7 +161,7 @@ bench: ## Measure the main job
 	@deploy/setup.sh iperf
 	@$(PY) benchmarks/main_job.py
 
-bench-services: setup ## Measure services, beside the last release and Docker Swarm
+bench-services: setup ## Measure services, beside Docker Swarm
 	@$(PY) benchmarks/services.py $(if $(ONLY),--only $(ONLY)) $(if $(REPEAT),--repeat $(REPEAT)) \
 		$(if $(REPLICAS),--replicas $(REPLICAS)) $(if $(HOSTS),--hosts $(HOSTS)) \
 		$(if $(SYSTEMS),--systems $(SYSTEMS))

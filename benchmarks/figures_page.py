@@ -2,7 +2,8 @@
 
 - A table stands between the lines ``<!-- table NAME -->`` and ``<!-- end -->``, and a run replaces it as a whole.
 - A caption gives the release, the processor, the number of rounds and the command.
-- Every run prints its tables and samples. Only a run with ``WRITE_FIGURES=1`` changes the page.
+- Every run prints its tables and samples. Only a run with ``WRITE_FIGURES=1`` changes the page, and only
+  those tables that have a place there.
 """
 
 import json
@@ -38,11 +39,11 @@ def is_for_the_page() -> bool:
 
 
 def with_table(page: str, name: str, table: str) -> str:
-    """Returns the page's text with ``table`` in the place of that name, or at the end if it has no such place."""
+    """Returns the page's text with ``table`` in the place of that name, if the page has such a place."""
     marker = _marker(name)
     before, found, rest = page.partition(marker)
     if not found:
-        return f"{page}\n{marker}\n\n{table}\n\n{_END}\n"
+        return page
     return f"{before}{marker}\n\n{table}\n\n{rest[rest.index(_END) :]}"
 
 

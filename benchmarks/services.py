@@ -1,13 +1,13 @@
-"""Measures services in this checkout, an earlier release and Docker Swarm, on real engines and in one run.
+"""Measures services in this checkout, in Docker Swarm and in earlier releases, on real engines and in one run.
 
-Prints each part's table and samples as soon as the part ends. Timings on shared machines are noisy, so what counts
-are the ratios, and with --repeat the medians.
+Only one cluster is on the machine at a time, and each round makes it anew. Timings on shared machines are noisy,
+so what counts are the ratios, and with --repeat the medians.
 """
 
 import argparse
 import asyncio
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 import uvloop
@@ -20,7 +20,7 @@ from servicebench import agents  # noqa: E402
 from servicebench.certificates import bench_certificates  # noqa: E402
 from servicebench.chart import redraw_chart  # noqa: E402
 from servicebench.create_remove import bench_create  # noqa: E402
-from servicebench.elections import ELECTIONS_PER_ROUND, bench_elections  # noqa: E402
+from servicebench.elections import bench_elections  # noqa: E402
 from servicebench.engines import bench_engines  # noqa: E402
 from servicebench.false_alarms import bench_leader_lost, bench_paused  # noqa: E402
 from servicebench.growth import bench_growth  # noqa: E402
@@ -28,28 +28,34 @@ from servicebench.heartbeats import bench_heartbeats  # noqa: E402
 from servicebench.idle import bench_idle  # noqa: E402
 from servicebench.lost import bench_firewall, bench_lost  # noqa: E402
 from servicebench.rotate import bench_rotate, bench_traffic  # noqa: E402
-from servicebench.systems import PREFIXES, Clusters, clusters_of  # noqa: E402
+from servicebench.systems import ENCRYPTED, SYSTEMS, cluster_of, order_of_round  # noqa: E402
 from servicebench.table import SampleTable  # noqa: E402
+from servicebench.turn import Turn  # noqa: E402
 from servicebench.update import bench_update  # noqa: E402
 from storebench.figures import log, some_of  # noqa: E402
 from storebench.run import interruptible  # noqa: E402
 
 HOSTS = 4
 CERTIFIED_AGENTS = 100
-#: These parts share one cluster of each system, and run in this order.
-ON_SHARED_CLUSTERS: dict[str, Callable[[Clusters, argparse.Namespace], SampleTable]] = {
-    "idle": lambda clusters, args: bench_idle(clusters, args.repeat),
-    "update": lambda clusters, args: bench_update(clusters, args.repeat),
-    "rotate": lambda clusters, args: bench_rotate(clusters, args.repeat, args.replicas),
-    "traffic": lambda clusters, args: bench_traffic(clusters, args.repeat, args.replicas),
-    "create": lambda clusters, args: bench_create(clusters, args.repeat, args.replicas),
-    "lost": lambda clusters, args: bench_lost(clusters, args.repeat),
-    "firewall": lambda clusters, args: bench_firewall(clusters, args.repeat),
-    "paused": lambda clusters, args: bench_paused(clusters, args.repeat),
-    "elections": lambda clusters, args: bench_elections(clusters, ELECTIONS_PER_ROUND * args.repeat),
+Part = Callable[[Turn], None]
+#: This part has one host, and a service of half the size.
+ON_ONE_HOST: dict[str, Part] = {"single": bench_rotate}
+#: These parts share a cluster of ``HOSTS`` hosts, and run in this order.
+ON_SEVERAL_HOSTS: dict[str, Part] = {
+    "idle": bench_idle,
+    "update": bench_update,
+    "rotate": bench_rotate,
+    "traffic": bench_traffic,
+    "create": bench_create,
+    "lost": bench_lost,
+    "firewall": bench_firewall,
+    "paused": bench_paused,
+    "elections": bench_elections,
 }
+#: The parts that show the cost of encryption. The encrypted cluster runs no others.
+ENCRYPTED_PARTS = ("idle", "rotate")
 ON_OWN_LABS: dict[str, Callable[[argparse.Namespace], SampleTable]] = {
-    "leader": lambda args: bench_leader_lost(args.systems, args.hosts),
+    "leader": lambda args: bench_leader_lost([each for each in args.systems if each != ENCRYPTED], args.hosts),
     "engines": lambda args: bench_engines(args.engine, args.repeat),
     "growth": lambda _args: bench_growth(),
     "heartbeats": lambda args: asyncio.run(bench_heartbeats(args.agents)),
@@ -61,28 +67,43 @@ def main() -> None:
     """Measures the chosen parts on labs of its own, and publishes their tables."""
     args = _arguments()
     with interruptible():
-        if shared := [part for part in ON_SHARED_CLUSTERS if part in args.only]:
-            with clusters_of(args.systems, HOSTS) as clusters:
-                for part in shared:
-                    log(f"measuring: {part}")
-                    _publish(part, ON_SHARED_CLUSTERS[part](clusters, args))
+        _compare(ON_ONE_HOST, args, hosts=1, replicas=max(1, args.replicas // 2))
+        _compare(ON_SEVERAL_HOSTS, args, hosts=HOSTS, replicas=args.replicas)
         for part, measure in ON_OWN_LABS.items():
             if part in args.only:
                 log(f"measuring: {part}")
                 _publish(part, measure(args))
 
 
+def _compare(parts: Mapping[str, Part], args: argparse.Namespace, *, hosts: int, replicas: int) -> None:
+    """Measures those of the parts that were chosen, in rounds in which the systems take turns."""
+    tables = {part: SampleTable() for part in parts if part in args.only}
+    for number in range(args.repeat):
+        for system in order_of_round(args.systems, number):
+            if chosen := _parts_of(system, list(tables)):
+                with cluster_of(system, hosts) as cluster:
+                    for part in chosen:
+                        log(f"measuring: {part}")
+                        parts[part](Turn(system, cluster, tables[part], replicas))
+    for part, table in tables.items():
+        _publish(part, table)
+
+
+def _parts_of(system: str, parts: Sequence[str]) -> list[str]:
+    return [part for part in parts if system != ENCRYPTED or part in ENCRYPTED_PARTS]
+
+
 def _arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     for option, choices, default in (
-        ("--only", (*ON_SHARED_CLUSTERS, *ON_OWN_LABS), "idle,update,rotate,traffic,lost"),
-        ("--systems", tuple(PREFIXES), "pyswarm,0.8,swarm"),
+        ("--only", (*ON_ONE_HOST, *ON_SEVERAL_HOSTS, *ON_OWN_LABS), "single,idle,update,rotate,lost"),
+        ("--systems", SYSTEMS, f"pyswarm,swarm,{ENCRYPTED}"),
     ):
         parser.add_argument(
             option, type=some_of(choices), default=default, help=f"some of {','.join(choices)} [{default}]"
         )
     parser.add_argument("--repeat", type=int, default=1, help="rounds of each comparison [1]")
-    parser.add_argument("--replicas", type=int, default=100, help="of 'rotate', 'traffic' and 'create' [100]")
+    parser.add_argument("--replicas", type=int, default=100, help="of a large service; one host gets half [100]")
     parser.add_argument("--engine", default="own,26,28", help="for 'engines': as 'lab up' takes them [own,26,28]")
     parser.add_argument("--agents", type=int, default=1_000, help="how many send heartbeats [1000]")
     parser.add_argument("--hosts", type=int, default=30, help="for 'leader', at least 3 [30]")

@@ -9,7 +9,13 @@ from html import escape
 from figures_page import PAGE, is_for_the_page, rows_on_page, with_table
 
 #: The tables that the chart shows, each with the number of its first rows that it shows.
-_SHOWN_ROWS = {"services-lost": 1, "services-update": 1, "services-rotate": 2, "services-idle": 2}
+_SHOWN_ROWS = {
+    "services-lost": 1,
+    "services-update": 1,
+    "services-single": 2,
+    "services-rotate": 2,
+    "services-idle": 2,
+}
 _FILE = "figures/services.svg"
 _WIDTH_PX, _LEFT_PX, _LONGEST_BAR_PX, _LINE_PX = 600, 120, 380, 20
 _OUR_COLOUR, _PEER_COLOUR = "#1f77b4", "#b0b7bf"
@@ -25,13 +31,17 @@ def redraw_chart() -> None:
 
 
 def charted_cells(page: str) -> dict[str, dict[str, str]]:
-    """Returns the cells that the chart shows, such as ``4.0 s``, by the title of their row and by system."""
+    """Returns the medians that the chart shows, such as ``4.0 s``, by the title of their row and by system."""
     groups = {}
     for name, count in _SHOWN_ROWS.items():
         rows = rows_on_page(page, name)
         for title, *cells in rows[1 : 1 + count]:
             columns = zip(rows[0][1:], cells, strict=True)
-            groups[title] = {system: cell for system, cell in columns if cell and not system.startswith("Ratio")}
+            groups[title] = {
+                system: cell.partition(" (")[0]
+                for system, cell in columns
+                if cell and not system.startswith("Ratio")
+            }
     return groups
 
 

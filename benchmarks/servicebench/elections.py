@@ -9,8 +9,7 @@ from support.cluster import Cluster
 
 from pyswarm.common.ids import new_id
 from servicebench.operations import poll
-from servicebench.systems import Clusters, in_turn, only_pyswarm
-from servicebench.table import SampleTable
+from servicebench.turn import Turn
 
 #: The election timeout is random, so elections are measured more often than anything else.
 ELECTIONS_PER_ROUND = 3
@@ -18,15 +17,14 @@ ELECTIONS_PER_ROUND = 3
 _STARTED_S = 3.0
 
 
-def bench_elections(clusters: Clusters, rounds: int) -> SampleTable:
-    """Measures the time to the next change after the leader's process is killed, and after its host is lost."""
-    measured = SampleTable()
+def bench_elections(turn: Turn) -> None:
+    """Measures the time to pyswarm's next change after the leader is killed, and after its host is lost."""
+    if not turn.is_pyswarm:
+        return
     for event, is_host_lost in (("killing the leader", False), ("losing the leader's host", True)):
-        for number in range(rounds):
-            for system, cluster in in_turn(only_pyswarm(clusters), number):
-                took_s = _lose_leader(cluster, is_host_lost=is_host_lost)
-                measured.add(f"From {event} until the next change is stored", system, took_s, "s")
-    return measured
+        for _ in range(ELECTIONS_PER_ROUND):
+            took_s = _lose_leader(turn.cluster, is_host_lost=is_host_lost)
+            turn.add(f"From {event} until the next change is stored", took_s, "s")
 
 
 def _lose_leader(cluster: Cluster, *, is_host_lost: bool) -> float:

@@ -10,8 +10,9 @@ from support.cluster import Cluster
 from support.docker_swarm import DockerSwarm
 
 from servicebench.operations import create_service, must, poll, remove_service, spec_of
-from servicebench.systems import Clusters, cluster_of, in_turn
+from servicebench.systems import cluster_of
 from servicebench.table import SampleTable
+from servicebench.turn import Turn
 
 NAME = "steady"
 PAUSE_S = 8.0
@@ -21,37 +22,29 @@ POLL_S = 2.0
 WATCHED_S = 45.0
 
 
-def bench_paused(clusters: Clusters, repeat: int) -> SampleTable:
-    """Pauses the process that sends a worker's heartbeats, and returns how many tasks each system replaced in each
-    round.
-    """
-    measured = SampleTable()
-    for number in range(repeat):
-        for name, cluster in in_turn(clusters, number):
-            host, process = cluster.hosts[-1], "engine" if isinstance(cluster, DockerSwarm) else "daemon"
-            create_service(cluster, NAME, 3 * len(cluster.hosts))
-            before = _wanted(cluster)
-            cluster.lab.kill(host, process, "STOP")
-            time.sleep(PAUSE_S)
-            cluster.lab.kill(host, process, "CONT")
-            time.sleep(PAUSE_S)
-            replaced = len(before.keys() - _wanted(cluster).keys())
-            measured.count(f"Tasks replaced when a worker's daemon is paused for {PAUSE_S:g} s", name, replaced)
-            remove_service(cluster, NAME)
-    return measured
+def bench_paused(turn: Turn) -> None:
+    """Pauses the process that sends a worker's heartbeats, and counts the tasks that the system replaced."""
+    cluster = turn.cluster
+    host, process = cluster.hosts[-1], "daemon" if turn.is_pyswarm else "engine"
+    create_service(cluster, NAME, 3 * len(cluster.hosts))
+    before = _wanted(cluster)
+    cluster.lab.kill(host, process, "STOP")
+    time.sleep(PAUSE_S)
+    cluster.lab.kill(host, process, "CONT")
+    time.sleep(PAUSE_S)
+    replaced = len(before.keys() - _wanted(cluster).keys())
+    turn.count(f"Tasks replaced when a worker's daemon is paused for {PAUSE_S:g} s", replaced)
+    remove_service(cluster, NAME)
 
 
 def bench_leader_lost(systems: Sequence[str], hosts: int) -> SampleTable:
-    """Cuts off the leader's host several times, and counts the tasks on other hosts that each system replaced. The
-    systems run one after the other, as so many hosts keep the machine busy.
-    """
+    """Cuts off the leader's host several times, and counts the tasks on other hosts that each system replaced."""
     measured = SampleTable()
     what = f"Tasks replaced on other hosts when the leader of {hosts} hosts is cut off"
     for system in systems:
         with cluster_of(system, hosts) as cluster:
             # Docker Swarm's routing mesh needs IPVS, which not every machine's kernel has.
             if not isinstance(cluster, DockerSwarm):
-                cluster.wait_etcd()
                 _publish_everywhere(cluster)
             must(cluster, "POST", "/services/create", spec_of(NAME, 2 * hosts))
             for _ in range(CUTS):

@@ -1,16 +1,14 @@
-"""Measures the processor time and the memory of hosts on which nothing happens, in all systems at once."""
+"""Measures the processor time and the memory of hosts on which nothing happens."""
 
 import time
 
 from storebench.figures import log
 from support.cluster import Cluster
-from support.docker_swarm import DockerSwarm
 
 from servicebench.accounts import ENGINE_KINDS, Accounts, of_control_plane
 from servicebench.memory import private_mib
 from servicebench.operations import SLEEPER, poll, remove_service, spec_of, start_service
-from servicebench.systems import Clusters, on_all, only_pyswarm
-from servicebench.table import SampleTable
+from servicebench.turn import Turn
 
 SERVICES = 10
 _SETTLE_S = 10.0
@@ -18,42 +16,39 @@ _SETTLE_S = 10.0
 _ROUND_S = 30.0
 
 
-def bench_idle(clusters: Clusters, repeat: int) -> SampleTable:
+def bench_idle(turn: Turn) -> None:
     """Measures hosts that run ``SERVICES`` idle services. One service has a domain, so the HTTPS proxy runs."""
-    measured = SampleTable()
-    on_all(clusters, _start_services)
-    on_all(only_pyswarm(clusters), _wait_for_proxies)
-    on_all(clusters, _keep_gateways_running)
+    cluster = turn.cluster
+    _start_services(cluster)
+    if turn.is_pyswarm:
+        _wait_for_proxies(cluster)
+    _keep_gateways_running(cluster)
     time.sleep(_SETTLE_S)
-    for _ in range(repeat):
-        on_all(clusters, _keep_gateways_running)
-        accounts = {system: Accounts(cluster.lab.prefix) for system, cluster in clusters.items()}
-        time.sleep(_ROUND_S)
-        percent = {system: opened.percent() for system, opened in accounts.items()}
-        for system, cluster in clusters.items():
-            _add_round(measured, system, cluster, percent[system])
-    on_all(clusters, _remove_services)
-    return measured
+    accounts = Accounts(cluster.lab.prefix)
+    time.sleep(_ROUND_S)
+    _add_round(turn, accounts.percent())
+    _remove_services(cluster)
 
 
-def _add_round(measured: SampleTable, system: str, cluster: Cluster, percent: dict[str, float]) -> None:
+def _add_round(turn: Turn, percent: dict[str, float]) -> None:
     """Records a system's percentages of a core, which are given by kind of process, and its present memory."""
+    cluster = turn.cluster
     memory = {host: private_mib(cluster, host) for host in cluster.hosts}
-    log(f"idle, {system}: % of a core {percent}, MiB {memory}")
+    log(f"idle, {turn.system}: % of a core {percent}, MiB {memory}")
     gateway_mib = max(used.pop("gateway", 0.0) for used in memory.values())
     total_mib = sum(sum(used.values()) for used in memory.values())
-    measured.add("Share of a core that four idle hosts use, with their engines", system, percent["together"], "%")
-    measured.add("Memory of four idle hosts, with their engines", system, total_mib, "MiB")
-    if isinstance(cluster, DockerSwarm):
+    turn.add_headline("Share of a core that four idle hosts use, with their engines", percent["together"], "%")
+    turn.add_headline("Memory of four idle hosts, with their engines", total_mib, "MiB")
+    if not turn.is_pyswarm:
         return
     own_mib = {
         host: sum(mib for kind, mib in used.items() if kind not in ENGINE_KINDS) for host, used in memory.items()
     }
     manager_mib = max(own_mib[host] for host in cluster.managers)
-    measured.add("Share of a core that the control plane uses", system, of_control_plane(percent), "%")
-    measured.add("Memory of the largest manager, without its engine", system, manager_mib, "MiB")
-    measured.add("Memory of the worker, without its engine", system, own_mib[cluster.hosts[-1]], "MiB")
-    measured.add("Further memory while a host's gateway runs", system, gateway_mib, "MiB")
+    turn.add("Share of a core that the control plane uses", of_control_plane(percent), "%")
+    turn.add("Memory of the largest manager, without its engine", manager_mib, "MiB")
+    turn.add("Memory of the worker, without its engine", own_mib[cluster.hosts[-1]], "MiB")
+    turn.add("Further memory while a host's gateway runs", gateway_mib, "MiB")
 
 
 def _start_services(cluster: Cluster) -> None:

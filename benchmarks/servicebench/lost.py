@@ -1,14 +1,13 @@
 """Measures how long after a worker's cable is pulled its tasks run elsewhere."""
 
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 
 from storebench.figures import log, timed
 from support.cluster import Cluster
 
 from servicebench.operations import create_service, poll, remove_service
-from servicebench.systems import Clusters, in_turn
-from servicebench.table import SampleTable
+from servicebench.turn import Turn
 
 REPLICAS = 8
 NAME = "moving"
@@ -36,27 +35,21 @@ def lose_worker(cluster: Cluster) -> tuple[float, int]:
     return took_s, moving
 
 
-def bench_lost(clusters: Clusters, repeat: int) -> SampleTable:
+def bench_lost(turn: Turn) -> None:
     """Measures how soon a lost worker's tasks run elsewhere."""
-    return _rounds(clusters, repeat, "From losing a host until its tasks run elsewhere")
+    _measure(turn, "From losing a host until its tasks run elsewhere")
 
 
-def bench_firewall(clusters: Clusters, repeat: int) -> SampleTable:
+def bench_firewall(turn: Turn) -> None:
     """Measures how soon a lost worker's tasks run elsewhere, if its firewall drops the leader's probes."""
-    with ExitStack() as firewalls:
-        for cluster in clusters.values():
-            firewalls.enter_context(_firewall(cluster))
-        return _rounds(clusters, repeat, "From losing a worker behind a firewall until its tasks run elsewhere")
+    with _firewall(turn.cluster):
+        _measure(turn, "From losing a worker behind a firewall until its tasks run elsewhere")
 
 
-def _rounds(clusters: Clusters, repeat: int, what: str) -> SampleTable:
-    measured = SampleTable()
-    for number in range(repeat):
-        for system, cluster in in_turn(clusters, number):
-            took_s, moving = lose_worker(cluster)
-            log(f"{system}: {moving} tasks had to move")
-            measured.add(what, system, took_s, "s")
-    return measured
+def _measure(turn: Turn, what: str) -> None:
+    took_s, moving = lose_worker(turn.cluster)
+    log(f"{turn.system}: {moving} tasks had to move")
+    turn.add(what, took_s, "s")
 
 
 @contextmanager

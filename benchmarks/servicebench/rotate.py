@@ -5,8 +5,7 @@ With pyswarm the secret gets a new version. Docker Swarm needs another secret, a
 
 import base64
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from functools import partial
 from typing import Any
 
@@ -28,12 +27,11 @@ from servicebench.operations import (
     replace_tasks,
     spec_of,
     start_service,
-    wait_for_update,
 )
-from servicebench.systems import Clusters, in_turn, on_all, only_pyswarm
-from servicebench.table import SampleTable
+from servicebench.turn import Turn
 
 NAME, SECRET = "holder", "password"
+PARALLELISM = 20
 _PORT = 8080
 #: Hosts go on with work that they have put off, so processor time is counted for this much longer.
 _AFTERWARDS_S = 2.0
@@ -44,68 +42,59 @@ _GRACEFUL_SERVER = (
 )
 
 
-def bench_rotate(clusters: Clusters, repeat: int, replicas: int) -> SampleTable:
-    """Starts a service and replaces its tasks, in each cluster in turn. Measures the time of both steps, and
-    pyswarm's work.
+def bench_rotate(turn: Turn) -> None:
+    """Starts a service and replaces its tasks. Measures the time and the processor time of both steps, and
+    pyswarm's writes and passes for each replaced task.
     """
-    times, work = SampleTable(), SampleTable()
-    for number in range(repeat):
-        for system, cluster in in_turn(clusters, number):
-            spec = _spec_with_new_secret(cluster, SECRET, replicas)
-            with _processor_time(work, system, cluster, "starting"):
-                times.add(f"Starting {replicas} tasks", system, start_service(cluster, spec), "s")
-            with _counts(work, system, cluster, replicas), _processor_time(work, system, cluster, "replacing"):
-                _rotate(times, system, cluster, replicas)
-            _remove(cluster)
-    times.extend(work)
-    return times
+    cluster, replicas = turn.cluster, turn.replicas
+    spec = _spec_with_new_secret(cluster, SECRET, replicas)
+    started_s, starting = _accounted(turn, partial(start_service, cluster, spec))
+    counted_before = work_counts(cluster) if turn.is_pyswarm else None
+    replaced_s, replacing = _accounted(turn, partial(_rotate, cluster, replicas))
+    where = "one host" if len(cluster.hosts) == 1 else f"{len(cluster.hosts)} hosts"
+    turn.add_headline(f"Starting {replicas} tasks on {where}", started_s, "s")
+    turn.add_headline(f"Replacing {replicas} tasks on {where}, {PARALLELISM} at a time", replaced_s, "s")
+    _add_processor_time(turn, "starting", starting)
+    _add_processor_time(turn, "replacing", replacing)
+    if counted_before is not None:
+        for what, count in work_counts(cluster).items():
+            turn.add(f"For each replaced task: {what}", (count - counted_before[what]) / replicas)
+    _remove(cluster)
 
 
-def bench_traffic(clusters: Clusters, repeat: int, replicas: int) -> SampleTable:
+def bench_traffic(turn: Turn) -> None:
     """Replaces the tasks of a web server while a client sends requests to its published port. Docker Swarm is left
     out, because its routing mesh needs IPVS, which not every machine's kernel has.
     """
-    measured, clusters = SampleTable(), only_pyswarm(clusters)
-    for cluster in clusters.values():
-        _start_server(cluster, replicas)
-    for number in range(repeat):
-        for system, cluster in in_turn(clusters, number):
-            wait_for_update(cluster, NAME)
-            client = Requester(host_namespace(cluster, "sw"), cluster.lab.ip(cluster.hosts[-1]), _PORT)
-            with client, _processor_time(measured, system, cluster, "replacing"):
-                _rotate(measured, system, cluster, replicas)
-            log(f"requests, {system}: {client.tally}")
-            measured.count("Answered requests", system, client.tally.good)
-            measured.count("Failed requests", system, client.tally.failed)
-            measured.count("Requests that a lost packet delayed", system, len(client.tally.slow))
-    on_all(clusters, _remove)
-    return measured
+    if not turn.is_pyswarm:
+        return
+    cluster, replicas = turn.cluster, turn.replicas
+    _start_server(cluster, replicas)
+    with Requester(host_namespace(cluster, "sw"), cluster.lab.ip(cluster.hosts[-1]), _PORT) as client:
+        replaced_s, replacing = _accounted(turn, partial(_rotate, cluster, replicas))
+    log(f"requests, {turn.system}: {client.tally}")
+    turn.add(f"Replacing {replicas} tasks, {PARALLELISM} at a time", replaced_s, "s")
+    _add_processor_time(turn, "replacing", replacing)
+    turn.count("Answered requests", client.tally.good)
+    turn.count("Failed requests", client.tally.failed)
+    turn.count("Requests that a lost packet delayed", len(client.tally.slow))
+    _remove(cluster)
 
 
-@contextmanager
-def _processor_time(measured: SampleTable, system: str, cluster: Cluster, activity: str) -> Iterator[None]:
-    """Records the processor time that pyswarm's control plane uses for the block, and logs that of all kinds of
-    processes.
-    """
-    accounts = Accounts(cluster.lab.prefix)
-    yield
+def _accounted(turn: Turn, step: Callable[[], float]) -> tuple[float, dict[str, float]]:
+    """Returns the seconds that a step reports, and the processor seconds that it cost, by kind of process."""
+    accounts = Accounts(turn.cluster.lab.prefix)
+    took_s = step()
     time.sleep(_AFTERWARDS_S)
     spent_s = accounts.read()
-    log(f"processor seconds for {activity}, {system}: {spent_s}")
-    if not isinstance(cluster, DockerSwarm):
-        measured.add(f"Processor time of the control plane for {activity}", system, of_control_plane(spent_s), "s")
+    log(f"processor seconds, {turn.system}: {spent_s}")
+    return took_s, spent_s
 
 
-@contextmanager
-def _counts(measured: SampleTable, system: str, cluster: Cluster, replicas: int) -> Iterator[None]:
-    """Records pyswarm's writes and passes during the block, for each of ``replicas`` tasks."""
-    if isinstance(cluster, DockerSwarm):
-        yield
-        return
-    before = work_counts(cluster)
-    yield
-    for what, count in work_counts(cluster).items():
-        measured.add(f"For each replaced task: {what}", system, (count - before[what]) / replicas)
+def _add_processor_time(turn: Turn, activity: str, spent_s: dict[str, float]) -> None:
+    turn.add(f"Processor time of the whole machine for {activity}", spent_s["machine"], "s")
+    if turn.is_pyswarm:
+        turn.add(f"Processor time of the control plane for {activity}", of_control_plane(spent_s), "s")
 
 
 def _start_server(cluster: Cluster, replicas: int) -> None:
@@ -117,9 +106,8 @@ def _start_server(cluster: Cluster, replicas: int) -> None:
     time.sleep(_AFTERWARDS_S)
 
 
-def _rotate(measured: SampleTable, system: str, cluster: Cluster, replicas: int) -> None:
-    took_s = replace_tasks(cluster, NAME, partial(_change_secret, cluster, replicas))
-    measured.add(f"Replacing {replicas} tasks, {_parallelism(replicas)} at a time", system, took_s, "s")
+def _rotate(cluster: Cluster, replicas: int) -> float:
+    return replace_tasks(cluster, NAME, partial(_change_secret, cluster, replicas))
 
 
 def _change_secret(cluster: Cluster, replicas: int) -> None:
@@ -136,10 +124,6 @@ def _remove(cluster: Cluster) -> None:
         must(cluster, "DELETE", f"/secrets/{secret['ID']}")
 
 
-def _parallelism(replicas: int) -> int:
-    return max(1, replicas // 5)
-
-
 def _random_secret(name: str) -> dict[str, str]:
     return {"Name": name, "Data": base64.b64encode(new_id().encode()).decode()}
 
@@ -147,7 +131,7 @@ def _random_secret(name: str) -> dict[str, str]:
 def _spec_with_new_secret(cluster: Cluster, secret: str, replicas: int) -> dict[str, Any]:
     """Creates a secret of this name, and returns the spec of the measured service with a reference to it."""
     secret_id = must(cluster, "POST", "/secrets/create", _random_secret(secret))["ID"]
-    spec = spec_of(NAME, replicas, UpdateConfig={"Parallelism": _parallelism(replicas)})
+    spec = spec_of(NAME, replicas, UpdateConfig={"Parallelism": PARALLELISM})
     target = {"Name": SECRET, "UID": "0", "GID": "0", "Mode": 0o444}
     reference = {"File": target, "SecretID": secret_id, "SecretName": secret}
     spec["TaskTemplate"]["ContainerSpec"]["Secrets"] = [reference]

@@ -1,8 +1,7 @@
-"""Runs pyswarm and Docker Swarm side by side, each on a lab of its own with the same number of hosts."""
+"""Makes the clusters of pyswarm and of Docker Swarm that are compared, each on a lab of its own."""
 
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor  # noqa: TID251 - the process ends after one command
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 
@@ -16,20 +15,12 @@ from upgrade.releases import RELEASES
 from servicebench.operations import create_service, make_network, remove_service
 
 MANAGERS = 3
-#: The lab's prefix for each system that can be measured: this checkout, Docker Swarm, and earlier releases.
-PREFIXES = {
-    "pyswarm": "bserv",
-    "swarm": "bswarm",
-    "0.4": "bold",
-    "0.5": "blast",
-    "0.6": "bsix",
-    "0.7": "bseven",
-    "0.8": "beight",
-}
+#: This checkout with encrypted networks. No other system encrypts.
+ENCRYPTED = "encrypted"
+#: The systems that can be measured: this checkout, Docker Swarm, and earlier releases.
+SYSTEMS = ("pyswarm", "swarm", ENCRYPTED, "0.4", "0.5", "0.6", "0.7", "0.8")
+_ENGINE_OPTIONS = ("--engine", "26", "--stock")
 _STARTED_AT_ONCE = 6
-
-#: The compared clusters, by system.
-Clusters = Mapping[str, Cluster]
 
 
 @dataclass(frozen=True)
@@ -43,57 +34,42 @@ class Systems:
         """Returns both clusters with their names, in the order for round ``number``. Each comes first in every
         other round.
         """
-        return in_turn({"pyswarm": self.pyswarm, "swarm": self.swarm}, number)
+        clusters = {"pyswarm": self.pyswarm, "swarm": self.swarm}
+        return [(system, clusters[system]) for system in order_of_round(list(clusters), number)]
 
 
-def in_turn(clusters: Clusters, number: int) -> list[tuple[str, Cluster]]:
-    """Returns the clusters with their names, in the order for round ``number``. Each is first in turn."""
-    order = deque(clusters.items())
+def order_of_round(systems: Sequence[str], number: int) -> list[str]:
+    """Returns the systems in the order for round ``number``. Each is first in turn."""
+    order = deque(systems)
     order.rotate(-number)
     return list(order)
 
 
-def only_pyswarm(clusters: Clusters) -> Clusters:
-    """Returns the clusters that run a release of pyswarm."""
-    return {system: cluster for system, cluster in clusters.items() if not isinstance(cluster, DockerSwarm)}
-
-
-def on_all(clusters: Clusters, step: Callable[[Cluster], object]) -> None:
-    """Runs a step that is not measured on all clusters at once."""
-    with ThreadPoolExecutor() as pool:
-        list(pool.map(step, clusters.values()))
-
-
-@contextmanager
-def clusters_of(systems: Sequence[str], hosts: int) -> Iterator[Clusters]:
-    """Makes a cluster of each of these systems, ready to be measured, and takes the clusters down afterwards."""
-    with ExitStack() as stack:
-        clusters = {system: stack.enter_context(cluster_of(system, hosts)) for system in systems}
-        on_all(only_pyswarm(clusters), Cluster.wait_etcd)
-        # The first task on a host takes longer than later tasks.
-        on_all(clusters, lambda cluster: create_service(cluster, "first", hosts))
-        on_all(clusters, lambda cluster: remove_service(cluster, "first"))
-        yield clusters
-
-
 @contextmanager
 def cluster_of(system: str, hosts: int) -> Iterator[Cluster]:
-    """Makes a cluster of one of the systems in ``PREFIXES``, with the network of the services, and takes it down
-    afterwards. pyswarm gets the settings of ``swarm create``.
+    """Makes a cluster of one of the ``SYSTEMS``, with the network of the services, and takes it down afterwards.
+
+    All systems get engine 26 with its default settings. Apart from the encryption, pyswarm gets the settings of
+    ``swarm create``.
     """
     log(f"making {hosts} hosts: {system}")
-    with Lab(PREFIXES[system]) as lab:
+    managers = min(hosts, MANAGERS)
+    with Lab("bserv") as lab:
         lab.down()
         with daemons_of(system if system in RELEASES else THIS_CHECKOUT):
             for count in (*range(_STARTED_AT_ONCE, hosts, _STARTED_AT_ONCE), hosts):
-                lab.up(count, engines_only=system == "swarm")
+                lab.up(count, *_ENGINE_OPTIONS, engines_only=system == "swarm")
         if system == "swarm":
-            cluster: Cluster = DockerSwarm(lab, hosts, MANAGERS)
+            cluster: Cluster = DockerSwarm(lab, hosts, managers)
             cluster.form()
         else:
-            cluster = Cluster(lab, hosts, MANAGERS)
-            cluster.create()
+            cluster = Cluster(lab, hosts, managers)
+            cluster.create(encrypted=system == ENCRYPTED)
+            cluster.wait_etcd()
         make_network(cluster)
+        # The first task on a host takes longer than later tasks.
+        create_service(cluster, "first", hosts)
+        remove_service(cluster, "first")
         yield cluster
 
 
@@ -101,7 +77,7 @@ def cluster_of(system: str, hosts: int) -> Iterator[Cluster]:
 def both_systems(
     hosts: int,
     outside: int = 0,
-    prefixes: tuple[str, str] = (PREFIXES["pyswarm"], PREFIXES["swarm"]),
+    prefixes: tuple[str, str] = ("bserv", "bswarm"),
     managers: int = MANAGERS,
 ) -> Iterator[Systems]:
     """Makes both clusters, with the network of the services, and takes them down afterwards.

@@ -20,7 +20,7 @@ class SampleTable:
         self._units: dict[str, str] = {}
 
     def add(self, what: str, system: str, value: float, unit: str = "") -> None:
-        """Records one round's value for a row that shows the median of the rounds."""
+        """Records one round's value for a row that shows the median and the range of the rounds."""
         self._units[what] = unit
         self._record(what, system, value)
 
@@ -59,7 +59,8 @@ class SampleTable:
             return ""
         if what not in self._units:
             return quantity(sum(values))
-        return quantity(statistics.median(values), self._units[what])
+        median = quantity(statistics.median(values), self._units[what])
+        return f"{median} ({quantity(min(values))} to {quantity(max(values))})" if len(values) > 1 else median
 
     def _ratio(self, what: str, peer: str) -> str:
         medians = {system: statistics.median(values) for system, values in self.samples[what].items()}

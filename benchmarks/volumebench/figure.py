@@ -38,13 +38,14 @@ class Figure:
 
 def rows(figures: Sequence[Figure]) -> list[list[str]]:
     """Returns the heading of a table, and a row for each figure."""
-    found = [["", "pyswarm", "Peer", "Ratio", "Aim"]]
+    found = [["", "pyswarm", "Peer", "Ratio"]]
     for figure in figures:
         ours, theirs = (f"{median(samples):.2f}" for samples in (figure.ours, figure.theirs))
-        found.append([figure.what, ours, f"{figure.peer}: {theirs}", f"{figure.ratio:.2f}", figure.aim])
+        found.append([figure.what, ours, f"{figure.peer}: {theirs}", f"{figure.ratio:.2f}"])
     return found
 
 
 def table(figures: Sequence[Figure]) -> str:
-    """Returns a line for each figure."""
-    return aligned(rows(figures))
+    """Returns a line for each figure, which ends with the figure's aim."""
+    aims = ["Aim", *(figure.aim for figure in figures)]
+    return aligned([[*row, aim] for row, aim in zip(rows(figures), aims, strict=True)])

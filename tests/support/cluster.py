@@ -69,11 +69,12 @@ class Cluster:
         lab.sh("h1", "pyswarm", "swarm", "init", "--advertise-addr", lab.ip("h1"), *init_options)
         self._join_others()
 
-    def create(self) -> None:
-        """Forms the swarm with the request that ``swarm create`` sends when it is given no option. The swarm
-        does not check its images by itself, so that it asks no registry that a test has not set up.
+    def create(self, *, encrypted: bool | None = None) -> None:
+        """Forms the swarm with the request that ``swarm create`` sends when it is given no option but perhaps
+        ``--encrypted``. The swarm does not check its images by itself, so that it asks no registry that a test has
+        not set up.
         """
-        body = init_request(ProvisionOptions(managers=len(self.managers)), self.lab.ip("h1"))
+        body = init_request(ProvisionOptions(managers=len(self.managers), encrypted=encrypted), self.lab.ip("h1"))
         del body["Spec"]["Pyswarm"]["ImageCheckEvery"]
         status, answer = api.request(self.socket("h1"), "POST", "/swarm/init", body, VERB_LIMIT_S)
         assert status == http.client.OK, answer

@@ -23,8 +23,12 @@ def test_a_table_replaces_only_the_table_of_its_name() -> None:
     assert with_table(TEXT, "ab", "new") == TEXT.replace("second", "new")
 
 
-def test_a_table_without_a_place_is_added_at_the_end() -> None:
-    assert with_table(TEXT, "c", "new") == f"{TEXT}\n<!-- table c -->\n\nnew\n\n<!-- end -->\n"
+def test_a_table_without_a_place_stays_off_the_page() -> None:
+    assert with_table(TEXT, "c", "new") == TEXT
+
+
+def test_the_page_has_no_empty_place() -> None:
+    assert re.findall(r"<!-- table (\S+) -->\s*<!-- end -->", figures_page.PAGE.read_text()) == []
 
 
 @pytest.mark.parametrize(("setting", "is_written"), [("", False), ("0", False), ("1", True)])
@@ -56,7 +60,7 @@ def test_one_failed_request_is_not_hidden_by_a_median() -> None:
 
 def test_the_chart_shows_the_medians_that_the_page_has(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     page = tmp_path / "figures.md"
-    page.write_text(TEXT)
+    page.write_text(TEXT.replace("table a ", "table services-idle "))
     monkeypatch.setattr(figures_page, "PAGE", page)
     monkeypatch.setenv("WRITE_FIGURES", "1")
     measured = SampleTable()
@@ -64,7 +68,7 @@ def test_the_chart_shows_the_medians_that_the_page_has(tmp_path: Path, monkeypat
         measured.add("Memory", "swarm", 600.0, "MiB")
         measured.add("Memory", "pyswarm", used_mib, "MiB")
     publish_table("services-idle", measured.rows(), rounds=measured.rounds, samples=measured.samples)
-    assert "| Memory | 1,200 MiB | 600 MiB | 2.00 |" in page.read_text()
+    assert "| Memory | 1,200 MiB (900 to 5,000) | 600 MiB (600 to 600) | 2.00 |" in page.read_text()
     ours_px, theirs_px = re.findall(r'<rect x=.* width="(\d+)"', bar_chart(charted_cells(page.read_text())))
     assert int(ours_px) == 2 * int(theirs_px)
 
