@@ -18,7 +18,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "foreign-ssh-socket-is-used",
         "a command takes over only an SSH connection of its own user",
-        "_claim_directory",
+        "_private_directories",
         "found.st_uid == os.geteuid() and ",
         "",
         "integration/test_ssh_logins.py::test_a_socket_that_another_user_could_have_made_is_not_used",
