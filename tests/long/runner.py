@@ -52,13 +52,14 @@ class Runner:
     def table(self) -> str:
         """Returns a row for each part."""
         passes, due = self._passes(), self.due()
-        rows = [f"{'PART':13}{'STATE':8}{'LAST PASSED AT':19}{'ON':12}TOOK"]
+        width = max(map(len, ["PART", *self._commands])) + 2
+        rows = [f"{'PART':{width}}{'STATE':8}{'LAST PASSED AT':19}{'ON':12}TOOK"]
         for name in self._commands:
             last = "never"
             if (found := passes.get(name)) is not None:
                 day = time.strftime("%Y-%m-%d", time.localtime(found.ended_at_s))
                 last = f"{found.revision:19}{day:12}{found.took_s / 60:.0f} min"
-            rows.append(f"{name:13}{'due' if name in due else 'passed':8}{last}")
+            rows.append(f"{name:{width}}{'due' if name in due else 'passed':8}{last}")
         return "\n".join(rows)
 
     def run(self, names: Sequence[str]) -> int:
