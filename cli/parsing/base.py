@@ -280,8 +280,8 @@ class ParsedType(click.ParamType[Any]):
             return self._parse(value)
         except ValueError as exc:
             names = flag_names(param) if param is not None else ""
-            reason = with_short_quotes(str(exc), value)
-            raise UsageError(f'invalid argument "{value}" for "{names}" flag: {reason}') from None
+            message = f'invalid argument "{value}" for "{names}" flag: {exc}'
+            raise UsageError(with_short_quotes(message, value)) from None
 
 
 #: The type of the value in ``--flag=VALUE``.

@@ -10,6 +10,7 @@ from typing import Any, ClassVar, Generic, TypeVar
 
 from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.secret_versions import file_of
+from pyswarm.common.error_length import with_short_quotes
 from pyswarm.common.errors import InvalidArgument, NotFound
 from pyswarm.common.types import Config, Node, Secret, Service, Task, TaskSpec, Volume, VolumeClaim
 from pyswarm.manager.consensus.state.entry import Stored
@@ -139,7 +140,7 @@ class Table(ABC, Generic[T]):
         if not matches and ref:
             matches = self._beginning_with(ref)
         if not matches:
-            raise NotFound(f"{self.kind} {ref} not found")
+            raise NotFound(with_short_quotes(f"{self.kind} {ref} not found", ref))
         if len(matches) > 1:
             raise InvalidArgument(f"{self.kind} {ref} is ambiguous ({len(matches)} matches found)")
         return matches[0]

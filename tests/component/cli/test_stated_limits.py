@@ -1,8 +1,8 @@
 """The limits of size and count in the manual are true.
 
 Each number is read from the manual. A real client, gateway and manager accept an input of that size, and refuse
-the next larger one in a short line. A limit that only a large or busy swarm reaches is compared with its
-constant.
+the next larger one in a short line. A limit that this small swarm without an engine cannot reach, or whose unit
+is not the input's size, is compared with its constant.
 """
 
 import asyncio
@@ -43,7 +43,6 @@ from pyswarm.gateway.streams.logs import MAX_UNFINISHED_BYTES
 from pyswarm.manager.ca.rotation import MAX_SUCCESSORS
 from pyswarm.manager.consensus.state import MAX_CHANGES
 from pyswarm.manager.control.backup_stores import MAX_STORES
-from pyswarm.manager.control.validate.size import MAX_LOG_DRIVER_BYTES
 from pyswarm.manager.tasks.orchestrator.plan_reaper import MAX_COUNTED
 from pyswarm.manager.volume_data.drills.operation import MAX_FILES_BYTES
 from pyswarm.manager.volume_data.operations.steps import MAX_RUNNING
@@ -147,6 +146,21 @@ async def spec_bytes(host: Host, size: int) -> None:
         await host.service(container={"Args": ["x" * size]})
     other_bytes = int(re.findall(r"has (\d+) bytes", str(refused.value))[0]) - size
     await host.service(container={"Args": ["x" * (size - other_bytes)]})
+
+
+async def log_driver_bytes(host: Host, size: int) -> None:
+    async def update(option_bytes: int) -> None:
+        swarm = await host.ask("GET", "/swarm")
+        driver = {"Name": "json-file", "Options": {"tag": "x" * option_bytes}}
+        spec = swarm["Spec"] | {"TaskDefaults": {"LogDriver": driver}}
+        await host.ask("POST", f"/swarm/update?version={swarm['Version']['Index']}", spec)
+
+    # A text of this length has the same prefix in MessagePack as the text that is tried.
+    probe_bytes = 2**16 - 1
+    with pytest.raises(Refused) as refused:
+        await update(probe_bytes)
+    other_bytes = int(re.findall(r"have (\d+) bytes", str(refused.value))[0]) - probe_bytes
+    await update(size - other_bytes)
 
 
 async def networks(host: Host, count: int) -> None:
@@ -275,6 +289,7 @@ ATTEMPTS: dict[str, Callable[[Host, int], Awaitable[Any]]] = {
     "Notification URLs | #": notification_urls,
     "Registry logins | #": logins,
     "Registry logins * with #": lambda host, n: host.login("x" * n),
+    "The default log driver * | #": log_driver_bytes,
     "An object's labels | #": label_bytes,
     "An object's labels * name can have #": lambda host, n: host.service(Labels={"k" * n: ""}),
     "An object's labels * its value #": lambda host, n: host.service(Labels={"k": "x" * n}),
@@ -299,14 +314,13 @@ ATTEMPTS: dict[str, Callable[[Host, int], Awaitable[Any]]] = {
 #: For the manual's wording of a limit that takes too long to reach, the value in the code.
 CONSTANTS = {
     "Hosts | #": MAX_MESH_INDEX,
-    "The default log driver * | #": MAX_LOG_DRIVER_BYTES,
     "All Go templates * | # characters": templates.MAX_CHARS_IN_ALL,
     "All Go templates * # steps of work": MAX_STEPS,
     "Templates in * | # steps": name_templates.MAX_NAME_STEPS,
     "Templates in * only # steps": name_templates.MAX_TASK_STEPS,
     "Templates in * may take # steps instead": name_templates._MAX_STORED_NAME_STEPS,
     "An API request's body * # for a backup": MAX_BACKUP_BYTES,
-    "An API request's headers and path | #": MAX_HEADER_BYTES,
+    "An API request's headers and path | #": MAX_HEADER_BYTES,  # tried in gateway/test_limits.py
     "A Dockerfile | #": sources._MAX_DOCKERFILE_BYTES,
     "A Dockerfile * # characters": dockerfile.MAX_EXPANSION_STEPS,
     "Host paths * | # paths": recorded_paths.MAX_PATHS,
@@ -359,7 +373,9 @@ async def test_an_input_at_the_limit_is_accepted_and_one_beyond_it_is_refused(ho
 
 
 @pytest.mark.parametrize(
-    "value", ["x" * 5000, "a line\n" * 1000, '{"a": "b"} ' * 500], ids=["word", "lines", "json"]
+    "value",
+    ["x" * 5000, "a line\n" * 1000, '{"a": "b"} ' * 500, 'x = "1"; y = "2"; z();\n' * 200],
+    ids=["word", "lines", "json", "program"],
 )
 async def test_an_error_quotes_only_a_part_of_a_long_value(host: Host, value: str) -> None:
     for attempt, reason in (
