@@ -102,7 +102,7 @@ def _arguments() -> argparse.Namespace:
         parser.add_argument(
             option, type=some_of(choices), default=default, help=f"some of {','.join(choices)} [{default}]"
         )
-    parser.add_argument("--repeat", type=int, default=1, help="rounds of each comparison [1]")
+    parser.add_argument("--repeat", type=int, default=3, help="rounds of each comparison [3]")
     parser.add_argument("--replicas", type=int, default=100, help="of a large service; one host gets half [100]")
     parser.add_argument("--engine", default="own,26,28", help="for 'engines': as 'lab up' takes them [own,26,28]")
     parser.add_argument("--agents", type=int, default=1_000, help="how many send heartbeats [1000]")

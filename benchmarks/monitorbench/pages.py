@@ -100,7 +100,7 @@ def bench_views(swarm: LargeSwarm, repeat: int) -> list[Comparison]:
                 failure_s.append(time_to_problem(page, service, partial(swarm.ask, "fail", service=service)))
     return [
         Comparison("opening", "s", opening, limits={"first screen": 1.0}),
-        Comparison("a key in the filter", "s", filtering),
+        Comparison("from a keystroke in the filter to the new list", "s", filtering),
         Comparison("longest task of the page, if over 50 ms", "s", blocked),
         Comparison("from a node's report to the first screen", "s", {"large": failure_s}, limits={"large": 1.0}),
     ]

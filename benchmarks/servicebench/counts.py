@@ -10,27 +10,27 @@ from support.cluster import Cluster
 _PROPOSALS = "pyswarm_raft_proposals_total"
 #: Each write raises etcd's revision by one, and every host reports the revision that it has seen last.
 _REVISION = "pyswarm_etcd_revision"
-_PASSES = {
-    "passes of the mesh on each host": "pyswarm_mesh_reconcile_seconds_count",
-    "passes of the overlay on each host": "pyswarm_overlay_reconcile_seconds_count",
-    "passes of the virtual IPs on each host": "pyswarm_vip_load_seconds_count",
+_UPDATES = {
+    "updates of each host's published ports": "pyswarm_mesh_reconcile_seconds_count",
+    "updates of each host's tunnels": "pyswarm_overlay_reconcile_seconds_count",
+    "updates of each host's virtual IPs": "pyswarm_vip_load_seconds_count",
 }
 
 
 def work_counts(cluster: Cluster) -> Counter[str]:
-    """Returns the Raft proposals, the writes to etcd, and the hosts' mean numbers of passes so far."""
+    """Returns the Raft proposals, the writes to etcd, and the hosts' mean numbers of updates so far."""
     hosts = [_samples(cluster, host) for host in cluster.hosts]
     counts: Counter[str] = Counter()
     counts["Raft proposals"] = sum(samples[_PROPOSALS] for samples in hosts)
     counts["writes to etcd"] = max(samples[_REVISION] for samples in hosts)
-    for what, metric in _PASSES.items():
+    for what, metric in _UPDATES.items():
         counts[what] = sum(samples[metric] for samples in hosts) // len(hosts)
     return counts
 
 
 def _samples(cluster: Cluster, host: str) -> Counter[str]:
     """Returns the values of those metrics of a host that are counted here, by name."""
-    wanted = {_PROPOSALS, _REVISION, *_PASSES.values()}
+    wanted = {_PROPOSALS, _REVISION, *_UPDATES.values()}
     samples: Counter[str] = Counter()
     for family in text_string_to_metric_families(cluster.metrics(host)):
         for sample in family.samples:

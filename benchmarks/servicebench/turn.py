@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from support.cluster import Cluster
 from support.docker_swarm import DockerSwarm
 
+from pyswarm.overlay.linux.wireguard import kernel_has_wireguard
 from servicebench.systems import ENCRYPTED
 from servicebench.table import SampleTable
 
@@ -27,7 +28,8 @@ class Turn:
     def add_headline(self, what: str, value: float, unit: str) -> None:
         """Records a main figure. The encrypted cluster's figure gets a row of its own, in pyswarm's column."""
         if self.system == ENCRYPTED:
-            self.table.add(f"{what}, encrypted by `wireguard-go`", "pyswarm", value, unit)
+            wireguard = "the kernel" if kernel_has_wireguard() else "`wireguard-go`"
+            self.table.add(f"{what}, encrypted by {wireguard}", "pyswarm", value, unit)
         else:
             self.table.add(what, self.system, value, unit)
 
