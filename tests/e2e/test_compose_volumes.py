@@ -3,6 +3,7 @@
 import json
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -81,7 +82,11 @@ def test_data_in_a_volume_of_the_image_outlives_updates_a_crash_a_move_and_down(
     assert cluster.wait_running("kept_db", 1)[0].node == target
 
     project.run("down")
-    wait_until(lambda: len(project.volumes()) == 3, 30, "only the volumes with data are left")
+    with suppress(pytest.fail.Exception):  # The assertion names the volumes that differ.
+        wait_until(lambda: len(project.volumes()) == 3, 30, "only the volumes with data are left")
+    left = project.volumes()
+    names = sorted(one["Name"].partition(".")[0] for one in left)
+    assert names == ["kept_db-data", "kept_db-unused", "kept_late-data"], json.dumps(left)
     up(2)
     assert inside(cluster, "kept_db", "cat /data/seed /data/row /unused/row").split() == [
         "image",
