@@ -513,6 +513,7 @@ class ImageMount(TypedDict, total=False):
     ServiceName: str
     Slot: int
     Target: str
+    ServiceID: str
 
 
 class VolumeClaim(TypedDict, total=False):

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from pyswarm.cli.api.types.specs import ServiceSpec
 
 
-@command("update", "pyswarm compose -p shop update 3f9a1c07b2de")
+@command("update", "pyswarm compose update 3f9a1c07b2de\npyswarm compose -p shop update 3f9a1c07b2de")
 @click.argument("update_id", metavar="ID")
 @pass_client
 def update(client: Client, update_id: str) -> None:

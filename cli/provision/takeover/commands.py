@@ -317,7 +317,8 @@ def _logged_in(client: Client, destinations: Sequence[str], start: str) -> Itera
         try:
             nodes = client.listed("nodes")
         except CliError as exc:
-            raise CliError(f"{exc} Add the hosts to the command, each as root@HOST") from exc
+            advice = "Add the hosts to the command, each as root@HOST"
+            raise CliError(f"{str(exc).rstrip('.')}. {advice}") from exc
         client.host.announce()
         destinations = known_destinations(nodes, start)
     with closing(Hosts(destinations)) as hosts:

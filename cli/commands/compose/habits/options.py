@@ -83,6 +83,7 @@ _PREVIEWS = {
     "build pull up": _DIFF,
     "cp down exec kill restart rm run start stop wait": "'compose ps --all' shows the tasks that may be affected",
     "backup": "'pyswarm volume ls' shows the data and its last backups",
+    "update": "'compose drill --pull' shows the images that would change, and rehearses the update",
     "restore": "without --force, the command shows its plan and asks",
     "config diff events history images logs ls port ps stats top version": "leave it out, as nothing is changed",
 }

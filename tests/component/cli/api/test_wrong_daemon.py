@@ -57,9 +57,10 @@ def examples() -> Iterator[str]:
         lines = command.example.splitlines()
         assert any(words in line for line in lines), f"no example of {words}"
         # These examine the host itself and the given managers, or work on the user's files, and request no change.
-        # `swarm create` uses no socket, and would log in to the hosts of its examples.
+        # `swarm create` uses no socket, and would log in to the hosts of its examples. So would `swarm move-in`
+        # where its example names hosts.
         if words.split()[1] not in ("doctor", "context") and words != "pyswarm swarm create":
-            yield from lines
+            yield from (line for line in lines if not ("move-in" in words and "@" in line))
 
 
 @pytest.mark.parametrize("example", list(examples()))
@@ -92,6 +93,10 @@ def test_no_command_changes_a_plain_engine(
         assert str(result.exception).startswith(("cannot read swarm.backup", "cannot read s3.key"))
     elif argv[1] == "login" and "--ls" not in argv and "--password-stdin" not in argv:
         assert str(result.exception) == "Cannot perform an interactive login from a non TTY device"
+    elif argv[1:3] == ["swarm", "move-in"]:
+        assert result.exception is not None
+        assert isinstance(result.exception.__cause__, NotPyswarm)
+        assert "DOCKER_HOST. Add the hosts to the command" in str(result.exception)
     else:
         assert isinstance(result.exception, NotPyswarm), result.output
 
