@@ -62,7 +62,7 @@ def test_every_setting_has_a_row() -> None:
     rows = {" ".join(line.split()[:2]): settings for line, (_, settings) in SETTINGS.items()}
     # The others change a spec, which `inspect` prints whole.
     others = {path for path in all_commands() if path.endswith(" update")} - set(rows)
-    assert others == {"service update", "secret update", "config update"}
+    assert others == {"service update", "secret update", "config update", "network update", "compose update"}
     for path, settings in rows.items():
         names = {name for name, option in options_of(path).items() if not option.hidden}
         assert names <= set(" ".join([*settings, NOT_SHOWN, NOT_TRIED]).split()), path

@@ -111,7 +111,7 @@ class Site:
         return [status.state for status in statuses.of(self.service)]
 
     def counted_states(self) -> dict[str, float]:
-        states, _ = domain_metrics(self.view(), self.clock.now(), self.observer.availability)
+        states, *_ = domain_metrics(self.view(), self.clock.now(), self.observer.availability)
         return {sample.labels["state"]: sample.value for sample in states.samples if sample.value}
 
     def scale(self, replicas: int) -> None:

@@ -178,12 +178,13 @@ def test_the_paths_in_the_tables_of_options_lead_to_keys_of_the_types() -> None:
             hint = get_type_hints(hint)[key]
 
 
-def test_no_module_of_the_client_loads_the_types() -> None:
+def test_only_a_takeover_loads_the_types() -> None:
+    """A takeover decodes its records with the types. Other commands would only start more slowly."""
     program = """
 import importlib, pkgutil, sys
 import pyswarm.cli
 for module in pkgutil.walk_packages(pyswarm.cli.__path__, "pyswarm.cli."):
-    if ".api.types" not in module.name:
+    if ".api.types" not in module.name and ".provision.takeover" not in module.name:
         importlib.import_module(module.name)
 print(*sys.modules)
 """

@@ -66,5 +66,5 @@ def test_the_list_has_every_label_of_the_source() -> None:
     files = (path for package in ("agent", "cli", "common", "manager") for path in (ROOT / package).rglob("*.py"))
     constant = re.compile(r'_LABEL(?:: Final)? = "(pyswarm\.(?!compose\.).+)"')
     defined = {label for path in files for label in constant.findall(path.read_text())}
-    of_swarms = {"pyswarm.created-over-ssh"}
+    of_swarms = {"pyswarm.created-over-ssh", "pyswarm.move-in.undo-until"}
     assert defined - {label for labels in KNOWN_LABELS.values() for label in labels} == of_swarms
