@@ -1,7 +1,7 @@
 """Measures services in this checkout, in Docker Swarm and in earlier releases, on real engines and in one run.
 
-Only one cluster is on the machine at a time, and each round makes it anew. Timings on shared machines are noisy,
-so what counts are the ratios, and with --repeat the medians.
+Only one cluster runs on the machine at a time, and each round recreates the cluster. Timings on shared machines
+are noisy, so compare the ratios of the medians.
 """
 
 import argparse

@@ -44,7 +44,7 @@ _GRACEFUL_SERVER = (
 
 def bench_rotate(turn: Turn) -> None:
     """Starts a service and replaces its tasks. Measures the time and the processor time of both steps, and
-    pyswarm's writes and passes for each replaced task.
+    pyswarm's writes and network updates for each replaced task.
     """
     cluster, replicas = turn.cluster, turn.replicas
     spec = _spec_with_new_secret(cluster, SECRET, replicas)
