@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 
 import pytest
+from support.env import wait_until
 from support.mesh_net import ask_often
 from support.mesh_world import HOSTS, A, B, World
 from support.vips import ADDRS, VIP, Container
@@ -17,7 +18,7 @@ from support.vips import ADDRS, VIP, Container
 from pyswarm.overlay.linux.conntrack import Conntrack, delete_flows
 from pyswarm.overlay.linux.netns import entered
 from pyswarm.overlay.linux.nft import Nft
-from pyswarm.overlay.types.flows import FlowSearch
+from pyswarm.overlay.types.flows import Flow, FlowSearch
 
 pytestmark = pytest.mark.integration_netns
 
@@ -102,16 +103,21 @@ def test_a_connection_from_the_port_of_a_forgotten_one_is_kept(
 def test_a_stopped_container_leaves_no_ended_connection_for_the_engine_to_forget(world: World) -> None:
     """The engine has the kernel forget those to a container that ends, and names them by what clients send."""
 
-    def remembered(*, forget: bool = False) -> dict[str, int]:
+    def connections(*, forget: bool = False) -> list[Flow]:
         with entered(f"/run/netns/{world.one.name}"), Conntrack() as flows:
             found = flows.delete(FlowSearch(lambda _flow: forget, socket.IPPROTO_TCP))
-        count = Counter(flow.routed_to for flow in found)
+        return [flow for flow in found if flow.routed_to in (A, WAY_IN, B)]
+
+    def remembered() -> dict[str, int]:
+        count = Counter(flow.routed_to for flow in connections())
         return {addr: count[addr] for addr in (A, WAY_IN, B)}
 
-    remembered(forget=True)  # those of earlier tests may be open, or expire meanwhile
+    connections(forget=True)  # those of earlier tests may be open, or expire meanwhile
     for addr in HOSTS:
         ask_often(world.net.switch, addr, 8080, 16)
     ask_often(world.a, HOSTS[0], 8080, 16)
+    # The client ends when it has its answer, which may be before the server has closed its side.
+    wait_until(lambda: all(flow.closed for flow in connections()), 10, "every connection has ended")
     before = remembered()
     assert all(before.values())
     world.one.tell("forget ended", [WAY_IN, A])
