@@ -27,7 +27,15 @@ from pyswarm.cli.api.http import (
     WriteBody,
 )
 from pyswarm.cli.api.resend import ChangeRequest, CheckOf, Resender
-from pyswarm.cli.shared.errors import CliError, DaemonError, NoAnswer, NoDaemon, NotPyswarm, Unsupported
+from pyswarm.cli.shared.errors import (
+    CliError,
+    DaemonError,
+    NoAnswer,
+    NoDaemon,
+    NotPyswarm,
+    Unsupported,
+    with_advice,
+)
 from pyswarm.cli.shared.interruption import CHANGES
 from pyswarm.common.causes import ErrorCause
 from pyswarm.common.errors import (
@@ -189,7 +197,7 @@ class Client:
             if self.host.failover is None:
                 raise
             text = "The change may or may not have been made: check before repeating it"
-            raise type(exc)(f"{str(exc).rstrip('.')}. {text}") from exc
+            raise type(exc)(with_advice(exc, text)) from exc
         # An answer that leaves the outcome open is followed by a further attempt, which ends the change.
         if self._resender is None or answer[0].status != _UNAVAILABLE:
             CHANGES.ended(is_made=reports_change(path, answer[0].status, answer[1]))

@@ -13,7 +13,7 @@ import click
 
 from pyswarm.cli.parsing.completion import complete_names
 from pyswarm.cli.parsing.typos import nearest_words
-from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon, UsageError, not_supported
+from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon, UsageError, not_supported, with_advice
 from pyswarm.cli.shared.messages import add_warnings
 from pyswarm.common.error_length import with_short_quotes
 from pyswarm.common.errors import Leaderless
@@ -227,7 +227,7 @@ def pass_client(function: Callable[..., Any]) -> Callable[..., Any]:
                 if name not in _FOR_ONE_HOST or endpoint.context == DEFAULT_CONTEXT or not endpoint.is_remote:
                     raise
                 remedy = f"'{name}' is for one host: to run it on another, name that with 'pyswarm -H URL'"
-                raise NoDaemon(f"{str(exc).rstrip('.')}. {remedy}") from exc
+                raise NoDaemon(with_advice(exc, remedy)) from exc
             except CliError as exc:
                 from pyswarm.cli.api.rights import reword_error
 

@@ -10,7 +10,7 @@ from dataclasses import replace
 from pyswarm.cli.api.remote.ssh_config import direct_addrs
 from pyswarm.cli.api.ssh_host import SshHost
 from pyswarm.cli.provision.facts import PROBE, ServerFacts, parse_facts
-from pyswarm.cli.shared.errors import CliError, Detached
+from pyswarm.cli.shared.errors import CliError, Detached, with_advice
 from pyswarm.common.text import abridged, escaped
 
 _MAX_PARALLEL = 10
@@ -122,7 +122,7 @@ def resumable() -> Iterator[None]:
     try:
         yield
     except CliError as exc:
-        raise CliError(f"{str(exc).rstrip('.')}. {advice}") from exc
+        raise CliError(with_advice(exc, advice)) from exc
     except KeyboardInterrupt:
         print(f"\nInterrupted: installations that have begun will finish. {advice}", file=sys.stderr)
         raise Detached from None

@@ -94,6 +94,11 @@ class RemoteExit(ReportedError):
         self.exit_code = exit_code
 
 
+def with_advice(error: Exception, advice: str) -> str:
+    """Returns the message of ``error`` as a sentence, followed by ``advice``."""
+    return f"{str(error).rstrip('.')}. {advice}"
+
+
 def not_supported(what: str) -> CliError:
     """Returns the error which says that pyswarm does not support ``what``, such as one of Docker's options."""
     return CliError(f"{what} is not supported by this version of pyswarm")

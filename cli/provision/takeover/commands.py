@@ -36,7 +36,7 @@ from pyswarm.cli.provision.takeover.record import (
     starts_over,
     steps_in,
 )
-from pyswarm.cli.shared.errors import CliError, Detached
+from pyswarm.cli.shared.errors import CliError, Detached, with_advice
 from pyswarm.cli.shared.output import emit, emit_lines, note, warn
 from pyswarm.common.command_lines import command_line, in_quotes, option, quoted_command
 from pyswarm.common.docker.labels import UNDO_UNTIL_LABEL
@@ -245,7 +245,7 @@ class Takeover:
                 note(f"error: {exc}")
             if not (may_ask and click.confirm("Go back to Docker Swarm now?", default=True)):
                 advice = _advice(journal, can_go_on=not isinstance(exc, moving_in.MustGoBack))
-                raise CliError(f"{str(exc).rstrip('.')}. {advice}") from exc
+                raise CliError(with_advice(exc, advice)) from exc
             _go_back(journal, self._key, is_confirmed=True, force=False)
             raise CliError("the takeover has failed, and was undone") from exc
 
@@ -305,7 +305,7 @@ def _go_back(journal: Journal, key: str, *, is_confirmed: bool, force: bool) -> 
         note(f"\nInterrupted. {advice}")
         raise Detached from None
     except CliError as exc:
-        raise CliError(f"{str(exc).rstrip('.')}. {advice}") from exc
+        raise CliError(with_advice(exc, advice)) from exc
     emit("Docker Swarm is back. pyswarm stays installed, and is in no swarm.")
     emit("The swarm's context no longer works: run 'pyswarm context use default', and the same with 'docker'.")
 
@@ -318,7 +318,7 @@ def _logged_in(client: Client, destinations: Sequence[str], start: str) -> Itera
             nodes = client.listed("nodes")
         except CliError as exc:
             advice = "Add the hosts to the command, each as root@HOST"
-            raise CliError(f"{str(exc).rstrip('.')}. {advice}") from exc
+            raise CliError(with_advice(exc, advice)) from exc
         client.host.announce()
         destinations = known_destinations(nodes, start)
     with closing(Hosts(destinations)) as hosts:
