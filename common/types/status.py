@@ -62,7 +62,7 @@ class ProblemSubject(Object, frozen=True):
 
 class Unprotected(Object, frozen=True, kw_only=True, omit_defaults=False):
     """A volume or path that has no copy on another host or in a backup store. ``status`` lists it, but not as a
-    problem. For a path that the swarm does not keep like a volume, ``hostname`` may list several hosts.
+    problem. For a path or a volume of which the swarm keeps no record, ``hostname`` may list several hosts.
     """
 
     kind: Literal["volume", "path"]

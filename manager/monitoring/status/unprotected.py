@@ -3,18 +3,19 @@ Pure.
 """
 
 from collections.abc import Iterator, Set
+from typing import Literal
 
 from pyswarm.common.command_lines import command_line, option
 from pyswarm.common.docker.host_paths import may_hold_data
 from pyswarm.common.text import abridged
-from pyswarm.common.types import Volume
+from pyswarm.common.types import Service, Volume
 from pyswarm.common.types.status import Unprotected
 from pyswarm.common.volumes.names import on_host
 from pyswarm.common.volumes.settings import has_snapshots
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.wording import instruction
 from pyswarm.manager.resources.volume_records.dataset import Dataset, only_project
-from pyswarm.manager.resources.volume_records.mounts import unrecorded_binds
+from pyswarm.manager.resources.volume_records.mounts import is_named_by_node, unrecorded_binds
 from pyswarm.manager.resources.volume_records.naming import (
     display_name,
     largest_first,
@@ -24,11 +25,17 @@ from pyswarm.manager.resources.volume_records.states import set_aside_of
 from pyswarm.manager.volume_data.backups import defaults, records
 from pyswarm.manager.volume_data.backups.scheduling import protection
 
+_Kind = Literal["volume", "path"]
+
 _MAX_HOSTNAMES = 3
 _REMEDIES = {
     None: "Its first copy is pending.",
     protection.Gap.NO_OTHER_HOST: "Add a node, or a store with 'pyswarm backup store add'.",
     protection.Gap.NOT_UPGRADED: "Upgrade its host.",
+}
+_UNRECORDED_REMEDIES: dict[_Kind, str] = {
+    "path": "Host paths are not backed up: keep data in a named volume.",
+    "volume": "A volume named after its node is not backed up: copy the data to a volume with a fixed name.",
 }
 
 
@@ -40,7 +47,7 @@ def unprotected(view: View, problem_ids: Set[str]) -> tuple[Unprotected, ...]:
     A volume is left out if one of the ``problem_ids`` already reports its backup or standby copy. So is one that
     is not known to have data, is a cache, is lost already, or is set aside.
     """
-    found = (*_volumes(view, problem_ids), *_paths(view))
+    found = (*_volumes(view, problem_ids), *_unrecorded(view))
     return tuple(sorted(found, key=lambda entry: (entry.kind != "volume", entry.remedy, entry.hostname)))
 
 
@@ -75,28 +82,36 @@ def _schedule_command(view: View, volume: Volume) -> str:
     return command_line("pyswarm volume update --backup-every 1d", *pause, ref)
 
 
-def _paths(view: View) -> Iterator[Unprotected]:
-    users: dict[str, tuple[set[str], set[str]]] = {}
+def _unrecorded(view: View) -> Iterator[Unprotected]:
+    """Yields an entry for each host path and each volume name that services write to, and of which the swarm keeps
+    no record.
+    """
+    users: dict[tuple[_Kind, str], tuple[set[str], set[str]]] = {}
     remedies: dict[str, str] = {}
     for service in view.services.values():
-        for path in (
-            mount.source
-            for mount in unrecorded_binds(service)
-            if not mount.read_only and may_hold_data(mount.source)
-        ):
-            if advice := inclusion(service, path):
-                remedies[path] = instruction(advice)
+        for kind, name in _unrecorded_of(service):
+            if kind == "path" and (advice := inclusion(service, name)):
+                remedies[name] = instruction(advice)
             tasks = (task for task in view.tasks.by_service(service.id) if task.is_wanted)
             for node in filter(None, (view.nodes.get(task.node_id) for task in tasks)):
-                hostnames, services = users.setdefault(path, (set(), set()))
+                hostnames, services = users.setdefault((kind, name), (set(), set()))
                 hostnames.add(node.display_name)
                 services.add(service.spec.name)
-    for path, (hostnames, services) in sorted(users.items()):
+    for (kind, name), (hostnames, services) in sorted(users.items()):
         yield Unprotected(
-            kind="path",
+            kind=kind,
             hostname=abridged(sorted(hostnames), _MAX_HOSTNAMES),
-            name=path,
-            display_name=path,
+            name=name,
+            display_name=name,
             services=tuple(sorted(services)),
-            remedy=remedies.get(path, "Host paths are not backed up: keep data in a named volume."),
+            remedy=remedies.get(name, _UNRECORDED_REMEDIES[kind]),
         )
+
+
+def _unrecorded_of(service: Service) -> Iterator[tuple[_Kind, str]]:
+    for mount in unrecorded_binds(service):
+        if not mount.read_only and may_hold_data(mount.source):
+            yield "path", mount.source
+    for mount in service.spec.task_template.container_spec.mounts:
+        if not mount.read_only and is_named_by_node(mount):
+            yield "volume", mount.source

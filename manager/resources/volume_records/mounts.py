@@ -134,12 +134,19 @@ def holds_data(mount: Mount) -> bool:
     """Returns whether the mount is a named volume on the host's disk in which a service replica's data stays from
     one task to the next. That excludes a name whose template differs by node or by task.
     """
-    if mount.type != "volume" or not mount.source:
-        return False
+    return _is_named_on_disk(mount) and not (has_template(mount.source) and _is_fleeting(_fields_in(mount.source)))
+
+
+def is_named_by_node(mount: Mount) -> bool:
+    """Returns whether the mount is a volume on the host's disk whose name differs by node, but not by task. Such a
+    volume keeps data from one task to the next, although the swarm has no record of the volume.
+    """
+    return _is_named_on_disk(mount) and not holds_data(mount) and outlives_task(mount)
+
+
+def _is_named_on_disk(mount: Mount) -> bool:
     driver = mount.volume_options.driver_config if mount.volume_options is not None else None
-    if is_off_host_disk(driver):
-        return False
-    return not (has_template(mount.source) and _is_fleeting(_fields_in(mount.source)))
+    return mount.type == "volume" and bool(mount.source) and not is_off_host_disk(driver)
 
 
 def outlives_task(mount: Mount) -> bool:
