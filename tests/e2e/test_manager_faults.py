@@ -182,8 +182,9 @@ def test_a_manager_with_damaged_data_is_repaired_by_the_remedy_in_its_error(
             wait_until(lambda: three.node_state("h3") == "ready", 20, "h3 is a node of the swarm as before")
             assert not (lab.datadir / "h3" / "pyswarm" / "manager" / "force-new-cluster").exists()
         lab.sh("h2", "pyswarm", "node", "demote", "h3")
-    lab.sh("h2", "pyswarm", "node", "promote", "h3")
-    wait_until(lambda: is_manager(three, "h3"), 40, "h3 is a manager again")
+        # The manager of h3 keeps starting and exiting until h3 has learned of the demotion.
+        lab.sh("h2", "pyswarm", "node", "promote", "h3")
+        wait_until(lambda: is_manager(three, "h3"), 40, "h3 is a manager again")
     assert error_of(three, "h3") == ""
     assert store(three, "h3", f"after-{spoil.__name__.replace('_', '-')}").returncode == 0
 
