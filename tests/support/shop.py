@@ -143,7 +143,16 @@ class Customers:
         def stored() -> list[dict[str, Any]]:
             return [row for row in self.request(self.cluster.ask, "GET", "/orders") if row["item"] in acknowledged]
 
-        assert sorted((row["item"], row["id"]) for row in stored()) == sorted(acknowledged.items())
+        found = [(row["item"], row["id"]) for row in stored()]
+        missing = acknowledged.items() - found
+        missing_at_s = sorted(
+            load.acknowledged_at_s[item]
+            for load in self._loads
+            for item, _ in missing
+            if item in load.acknowledged
+        )
+        assert not missing, f"the orders of {missing_at_s} are lost, but only those of {self._may_be_lost} may be"
+        assert len(found) == len(acknowledged), "an order is stored twice"
         wait_until(lambda: all(row["shipped"] for row in stored()), 60, "the worker ships every order")
 
 

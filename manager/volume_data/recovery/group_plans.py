@@ -16,6 +16,7 @@ task, a volume or a network namespace. The rules:
   volumes.
 """
 
+import math
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence, Set
 from contextlib import contextmanager
@@ -576,4 +577,5 @@ def _cache_label(name: str, group: Group) -> str:
 
 
 def _loss_s(copy: RecoveryCopy, seen_at: datetime) -> int:
-    return max(round((seen_at - copy.at).total_seconds()), 0)
+    """Returns the span of lost writes, rounded up, because users are promised to lose no more than that."""
+    return max(math.ceil((seen_at - copy.at).total_seconds()), 0)

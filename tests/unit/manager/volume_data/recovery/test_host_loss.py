@@ -1,5 +1,6 @@
 """The plan for the loss of a host, and its words."""
 
+from datetime import timedelta
 from itertools import permutations
 
 import pytest
@@ -75,6 +76,12 @@ def test_only_the_services_of_the_host_are_planned() -> None:
 )
 def test_the_newest_copy_outside_the_host_is_used(copies: tuple[Stored, ...], text: str) -> None:
     assert texts(*running(DB, "h1"), *copies) == {"db": f"continues on {text} of writes to data"}
+
+
+def test_the_promised_loss_is_never_less_than_the_age_of_the_copy() -> None:
+    view = swarm(*running(DB, "h1"), volume("data", DB, standby="h2", age_s=25))
+    plan = with_texts(view, LossPlanner(view, NOW + timedelta(seconds=0.4), NOTHING).plan("h1"))
+    assert "loses up to 26 seconds" in plan.services[0].text
 
 
 def test_a_volume_without_a_copy_elsewhere_blocks_its_service_and_names_those_that_need_it() -> None:
