@@ -4,7 +4,9 @@
 
 - A slot is linked to the volumes that its next task would mount, and through them to other slots. That does not
   hold for a service with ``--volume-placement free``.
-- It is linked to the slot with the same number in each service with which it shares a network namespace.
+- It is linked to the slot with the same number in each service with which it shares a network namespace. If a
+  sidecar has fewer replicas than its owner, the sidecar's spare slots are linked only to the volumes that they
+  have used.
 - It is linked to all slots of a Traefik in front of its service, if ``traefik_links.py`` keeps the services
   together.
 
@@ -239,6 +241,8 @@ class Groups:
         """
         users = []
         for name in self._mounted_names(slot):
+            if self._is_spare_sidecar(slot) and slot not in self._named(name).claimed:
+                continue
             volume = self._volume_for(slot, name)
             if volume is not None and volume.id not in volumes:
                 volumes[volume.id] = volume
@@ -248,6 +252,17 @@ class Groups:
                 continue
             users.append(self._users(name, volume))
         return users
+
+    def _is_spare_sidecar(self, slot: Slot) -> bool:
+        """Returns whether the slot has no task, because the slot's service is a sidecar with fewer replicas than
+        its owner.
+        """
+        service = self._services[slot.service_id]
+        if not owner_name(service.spec) or service.spec.mode.is_job:
+            return False
+        owners = (self._services[owner_id] for owner_id in self._sidecar_links.get(service.id, ()))
+        count = max(slot_count(service), 1)
+        return slot.number > count and any(slot_count(owner) > count for owner in owners)
 
     def _mounted_names(self, slot: Slot) -> list[str]:
         """Returns the names of the volumes that the next task of this slot would mount, and the slot's recorded
