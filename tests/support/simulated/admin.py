@@ -376,9 +376,12 @@ class Admin:
 
     def _free_name(self, hostname: str, volume: Volume) -> bool:
         """Backs up and removes the volume of the same name on ``hostname``, if the last command failed because
-        that volume exists. Returns whether it did so.
+        that volume exists. A path is renamed instead, as the error advises. Returns whether the name was freed.
         """
         ref = on_host(hostname, volume.spec.name)
+        if f"{volume.spec.name} is not empty: move it away" in self.output:
+            self._rename(ref)
+            return True
         is_taken = "exists already" in self.output
         return is_taken and self.run("volume", "backup", ref) and self.run("volume", "rm", ref)
 

@@ -134,8 +134,10 @@ class Job:
 
     def _require_absent(self, name: str) -> None:
         self._host.require_no_link(name)
-        if name in self._volumes and (self._volumes[name].data or not is_path(name)):
+        if name in self._volumes and not is_path(name):
             raise AlreadyExists(f"a volume {name} exists already")
+        if name in self._volumes and self._volumes[name].data:
+            raise AlreadyExists(f"{name} is not empty: move it away, or choose another node")
 
     def _free_name(self, stem: str) -> str:
         names = itertools.chain([stem], (f"{stem}-{number}" for number in itertools.count(2)))
