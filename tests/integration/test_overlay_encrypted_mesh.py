@@ -29,18 +29,22 @@ pytestmark = [pytest.mark.integration_netns, pytest.mark.long]
 
 SECRET = b"top secret"
 MODES = ("clear", "network", "swarm")
+# Both ends of the stream reset the connection when they are killed. Otherwise the kernel would go on repeating a
+# clear stream's last packets while the next test captures an encrypted stream.
 #: Streams to its first client, and says the MSS of that connection.
 _STREAM = """
-import socket, time
+import socket, struct, time
 server = socket.create_server(("", 82)); print(flush=True)
 client, _ = server.accept()
+client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
 print(client.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG), flush=True)
 while True:
     client.send(b"top secret"); time.sleep(0.02)
 """
 _READ = """
-import socket, sys
+import socket, struct, sys
 server = socket.create_connection((sys.argv[1], 8082))
+server.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
 print(server.recv(10).decode(), flush=True)
 while server.recv(2000): pass
 """
@@ -56,8 +60,10 @@ def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
         yield world
 
 
-def shows_task(frames: bytearray) -> bool:
-    return any(part in frames for part in (SECRET, socket.inet_aton(B), socket.inet_aton(EGRESS_ADDR)))
+def traces_of_task(frames: bytearray) -> list[str]:
+    """Returns, in hexadecimal, the bytes around the task's text and around each of its addresses in the frames."""
+    places = (frames.find(part) for part in (SECRET, socket.inet_aton(B), socket.inet_aton(EGRESS_ADDR)))
+    return [frames[max(place - 120, 0) : place + 40].hex() for place in places if place >= 0]
 
 
 def udp_packets_of(space: Space) -> int:
@@ -103,12 +109,12 @@ def test_only_a_clear_task_shows_on_the_wire_or_gets_clear_frames(hosts: World, 
             with captured(hosts.two) as frames:
                 ask_often(switch, HOSTS[0], 8080, 20)
             assert frames
-            assert shows_task(frames) == is_clear
+            assert bool(traces_of_task(frames)) == is_clear, traces_of_task(frames)
             with without_firewall(hosts.two):
                 with captured(hosts.two) as frames:
                     # The stream is repeated while this waits for an answer.
                     assert ask(switch, HOSTS[0], 8080, timeout_s=1.0)[0] == "error"
-                assert shows_task(frames) == is_clear
+                assert bool(traces_of_task(frames)) == is_clear, traces_of_task(frames)
                 assert accepts_clear_frame() == is_clear
 
 
