@@ -302,7 +302,9 @@ def test_the_owners_containers_on_the_bridge_of_dockers_swarm_are_left_alone(hos
 def test_a_new_port_waits_for_a_daemon_that_runs(host: Host, bridge: str) -> None:
     neighbour = host.task(bridge, 12)
     late = host.container(bridge, 14, has_addr=False)
-    assert accepted(host, bridge, late, neighbour) <= {"own probe"}
+    # The host also hears the broadcasts that claim no IPv4 address.
+    assert accepted(host, bridge, late, neighbour) <= {"own probe", "own other protocol"}
+    assert not arriving(late, attempts(late, neighbour), (neighbour.space, "eth0"))
     assert host.port_of(neighbour.mac) == neighbour.port
     assert not arriving(late, {"remote": packet(REMOTE, late.mac, FOREIGN)}, (host.space, VXLAN))
 
