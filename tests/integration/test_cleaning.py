@@ -1,5 +1,6 @@
 """``pyswarmd --clean`` removes everything that a killed daemon has left on its host."""
 
+import difflib
 import os
 import shutil
 import socket
@@ -11,7 +12,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from support.dockerd import IMAGE, Dockerd
+from support.dockerd import IMAGE, Dockerd, real_engine
 from support.env import require_binary, wait_until
 
 pytestmark = pytest.mark.integration_docker
@@ -75,6 +76,13 @@ class Host:
 
 
 @pytest.fixture
+def dockerd() -> Iterator[Dockerd]:
+    """An engine whose firewall no other test has changed."""
+    with real_engine() as made:
+        yield made
+
+
+@pytest.fixture
 def host(dockerd: Dockerd) -> Iterator[Host]:
     require_binary("etcd", "nft")
     folder = Path(tempfile.mkdtemp(prefix="pyswarm"))  # pytest's own are too long for a socket's name
@@ -101,7 +109,8 @@ def test_clean_removes_everything_that_a_killed_daemon_left_on_the_host(host: Ho
     assert (code, "add --force" in said) == (1, True)
     code, said = host.clean("--force")
     assert code == 0, said
-    assert host.traces() == before
+    for look, lines in host.traces().items():
+        assert lines == before[look], "\n".join(difflib.ndiff(before[look], lines))
     assert list(host.folder.iterdir()) == []
     assert dockerd.docker("ps", "-aq") == ""
     assert IMAGE.partition(":")[0] in dockerd.docker("images")
