@@ -83,4 +83,9 @@ def age_s(volume: Volume, now: datetime) -> int | None:
     none.
     """
     copied_at = volume.replication.copied_at
-    return None if copied_at is None else max(math.ceil((now - copied_at).total_seconds()), 0)
+    return None if copied_at is None else copy_age_s(copied_at, now)
+
+
+def copy_age_s(copied_at: datetime, now: datetime) -> int:
+    """Returns the age of a copy in seconds, rounded up, because users are promised to lose no more than that."""
+    return max(math.ceil((now - copied_at).total_seconds()), 0)

@@ -16,7 +16,6 @@ task, a volume or a network namespace. The rules:
   volumes.
 """
 
-import math
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence, Set
 from contextlib import contextmanager
@@ -52,6 +51,7 @@ from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.backups import large, rates, records
 from pyswarm.manager.volume_data.backupstores.choice import stores_of
 from pyswarm.manager.volume_data.operations import failover
+from pyswarm.manager.volume_data.operations.replicas import copy_age_s
 from pyswarm.manager.volume_data.operations.restorability import (
     PathReports,
     require_paths,
@@ -281,11 +281,11 @@ class GroupPlanner:
             copied_at=None if copy.at == CURRENT else copy.at,
             is_current=copy.at == CURRENT,
             is_in_doubt=volume.settings.is_synchronous and copy.backup is None and copy.at != CURRENT,
-            loss_s=_loss_s(copy, seen_at),
+            loss_s=copy_age_s(copy.at, seen_at),
             operation_id=operation_id,
             newer_hostname=self._newer_hostname(volume, copy),
             is_mixed=self.chooser.is_mixed(volume, used),
-            consistent_loss_s=None if consistent is None else _loss_s(consistent, seen_at),
+            consistent_loss_s=None if consistent is None else copy_age_s(consistent.at, seen_at),
             large_bytes=large.data_bytes(large_backup) if large_backup else 0,
             restore_s=rates.restore_s(self._view, large_backup) if large_backup else None,
         )
@@ -574,8 +574,3 @@ def _mount_target_of(path: str, group: Group) -> str:
 
 def _cache_label(name: str, group: Group) -> str:
     return path_label(_mount_target_of(name, group) or "TARGET", CACHE) if is_path(name) else "pyswarm.cache"
-
-
-def _loss_s(copy: RecoveryCopy, seen_at: datetime) -> int:
-    """Returns the span of lost writes, rounded up, because users are promised to lose no more than that."""
-    return max(math.ceil((seen_at - copy.at).total_seconds()), 0)
