@@ -1,11 +1,11 @@
 """The notice about data of which the swarm keeps no record, and which therefore has no copy on another host."""
 
 import pytest
+from support.status_world import view_of
 
 from pyswarm.common.types import Node, NodeDescription, Service, ServiceSpec, Task, TaskSpec, TaskState
 from pyswarm.common.types.container import ContainerSpec, Driver, Mount, VolumeOptions
-from pyswarm.manager.consensus.state.entry import Stored, kind_of
-from pyswarm.manager.consensus.state.view import LiveView
+from pyswarm.manager.consensus.state.entry import Stored
 from pyswarm.manager.monitoring.status.unprotected import unprotected
 
 BY_NODE = "{{.Node.Hostname}}_data"
@@ -21,9 +21,7 @@ def listed(mount: Mount) -> list[tuple[str, str, str, tuple[str, ...]]]:
     for host in ("h1", "h2"):
         objects.append(Node(id=host, description=NodeDescription(hostname=host)))
         objects.append(Task(id=host, service_id="s", node_id=host, spec=spec, desired_state=TaskState.RUNNING))
-    view = LiveView()
-    for obj in objects:
-        view.tables[kind_of(obj)].put(obj)
+    view = view_of(*objects)
     return [(each.kind, each.name, each.hostname, each.services) for each in unprotected(view, set())]
 
 
