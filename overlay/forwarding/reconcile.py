@@ -70,6 +70,8 @@ class Reconciler:
         self._transports = transports
         self.routed = RoutedTables(node_id)
         self._applied: dict[str, DesiredNetwork] = {}
+        #: The applied state of each network whose repair has failed, so that the next attempt counts as a repair.
+        self._unrepaired: dict[str, DesiredNetwork] = {}
         self._indexes: dict[str, tuple[int, int]] = {}  # network id -> (port, bridge)
         self._bridges: frozenset[int] = frozenset()
         self._underlay: Underlay | None = None  # as of the last comparison with the kernel
@@ -196,7 +198,7 @@ class Reconciler:
                     try:
                         self._reconcile_network(kernel, devices, want, transports.of(want.network), outcome)
                     except Exception as exc:  # noqa: BLE001 - the caller reports it
-                        self._applied.pop(network_id, None)
+                        self._note_failure(want)
                         outcome.failures[network_id] = exc
                     self._compare_routes(want, state, outcome)
                 with suppress(OverlayError):  # a reloaded firewall may have brought saved routes back
@@ -209,12 +211,20 @@ class Reconciler:
             outcome.failures = {n.network_id: exc for n in networks}
         return outcome
 
+    def _note_failure(self, want: DesiredNetwork) -> None:
+        """Records that the kernel's state of a network is unknown, because applying ``want`` has failed."""
+        network_id = want.network.network_id
+        unrepaired = self._unrepaired.pop(network_id, None)
+        # What a half-applied change has left cannot be told from damage by another program.
+        if self._applied.pop(network_id, unrepaired) == want:
+            self._unrepaired[network_id] = want
+
     def _compare_routes(self, want: DesiredNetwork, state: OverlayState | None, outcome: NetworkOutcome) -> None:
         """Compares a routed network's table with the kernel, and adds the repairs or the error to ``outcome``."""
         try:
             repaired = self._reconcile_routes(want, state, compare=True)
         except Exception as exc:  # noqa: BLE001 - the caller reports it
-            self._applied.pop(want.network.network_id, None)
+            self._note_failure(want)
             outcome.failures.setdefault(want.network.network_id, exc)
         else:
             outcome.repairs += bool(repaired)
@@ -234,7 +244,7 @@ class Reconciler:
         if ops:
             kernel.apply(ops)
             outcome.operations += len(ops)
-            repairs = repairs_among(ops, self._applied.get(network_id), want)
+            repairs = repairs_among(ops, self._applied.get(network_id, self._unrepaired.get(network_id)), want)
             outcome.repairs += len(repairs)
             outcome.repaired += network_findings(repairs, have, want.network.name)
             port_index, bridge_index = kernel.index_of(want.device) or 0, kernel.index_of(want.bridge) or 0
@@ -242,6 +252,7 @@ class Reconciler:
             outcome.compared += 1 + 2 * len(want.entries.fdb) + len(want.entries.neighbours)
         self._announce(want, ops)
         self._applied[network_id] = want
+        self._unrepaired.pop(network_id, None)
         self._indexes[network_id] = (port_index, bridge_index)
 
     def remove(self, network_id: str, vni: int | None) -> None:
@@ -250,6 +261,7 @@ class Reconciler:
         may be None.
         """
         self._applied.pop(network_id, None)
+        self._unrepaired.pop(network_id, None)
         self._indexes.pop(network_id, None)
         with netlink(Kernel) as kernel:
             devices = kernel.devices()

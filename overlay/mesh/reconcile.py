@@ -86,6 +86,8 @@ class MeshReconciler:
         self._underlay_addr = underlay_addr
         self._transports = transports
         self._applied: Mesh | None = None  # None: not known
+        #: The applied state whose repair has failed, so that the next attempt counts as a repair.
+        self._unrepaired: Mesh | None = None
         self._seen: SeenHost | None = None  # as of the last `_inspect`
         self._table = TableReconciler(names.NFT_TABLE)
         self._guard = TableReconciler(names.GUARD_TABLE)
@@ -272,7 +274,9 @@ class MeshReconciler:
         """Reads the whole mesh from the kernel, compares it with ``want``, and applies the differences."""
         known = self._applied
         outcome = MeshOutcome()
-        self._applied = None
+        # If the desired state has changed, repairs cannot be told from new entries.
+        is_unchanged = want in (known, self._unrepaired)
+        self._applied, self._unrepaired = None, want if is_unchanged else None
         # Without the mesh's table, the guard refuses packets from the mesh. So it is closed before the table is
         # removed, and opened after it is there.
         has_no_table = want.table is None
@@ -298,14 +302,13 @@ class MeshReconciler:
         outcome.operations = len(before) + len(after) + changed + engine_changes
         outcome.repairs = sum(bool(table.damage) for table in (self._guard, self._table))
         outcome.repaired = [*self._guard.damage, *self._table.damage]
-        # If the desired state has changed, repairs cannot be told from new entries.
-        if known == want:
+        if is_unchanged:
             repairs = [op for op in (*before, *after) if not _is_of_new_bridge(op)]
             outcome.repairs += int(engine_rules_damaged) + len(repairs)
             chains = [Finding("rule", MISSING, f"in iptables' chain {CHAIN}")] if engine_rules_damaged else []
             outcome.repaired += [*mesh_findings(repairs, have), *chains]
         outcome.compared = _size(want)
-        self._applied = applied
+        self._applied, self._unrepaired = applied, None
         return outcome
 
     def _remove_unused(self, kernel: MeshNetlink, want: Mesh, ops: list[MeshOp]) -> tuple[list[MeshOp], Mesh]:

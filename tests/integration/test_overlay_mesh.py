@@ -387,6 +387,27 @@ def test_a_check_reports_repairs_and_hosts_that_the_tunnel_does_not_reach(world:
     assert all(r["Ok"] for r in world.three.tell("check")["Reached"])
 
 
+def test_a_repair_is_counted_after_a_failed_attempt(world: World) -> None:
+    def count(name: str, **labels: str) -> float:
+        return float(world.one.tell("metric", [f"pyswarm_overlay_{name}_total", labels]) or 0)
+
+    wanted, failures, repairs = in_order(world.one), count("failures"), count("repaired", kind="device")
+    # Under its new name, the device keeps the mesh's VNI, so that the kernel refuses a second device.
+    world.one.signal(signal.SIGSTOP)
+    try:
+        world.one.ip("link", "set", "pswin", "down")
+        world.one.ip("link", "set", "pswin", "name", "foreign", "alias", "foreign")
+    finally:
+        world.one.signal(signal.SIGCONT)
+    try:
+        wait_until(lambda: count("failures") > failures, 10, "the repair has failed")
+    finally:
+        world.one.ip("link", "del", "foreign")
+    world.one.tell("reconcile")
+    assert in_order(world.one) == wanted
+    assert count("repaired", kind="device") > repairs
+
+
 def test_a_vpns_default_route_is_named_until_the_suggested_rule_is_added(world: World) -> None:
     def unanswered_nodes() -> set[str]:
         return {result["NodeID"] for result in world.one.tell("check")["Reached"] if not result.get("Ok")}

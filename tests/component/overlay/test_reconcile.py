@@ -105,3 +105,16 @@ def test_a_bug_for_one_network_stops_no_other_network(monkeypatch: pytest.Monkey
     plant_bug(monkeypatch, reconcile, "plan_network", "poison")
     outcome = reconciler.run(state(1), [replace(NETWORK, network_id="bad", name="poison", vni=1), NETWORK])
     assert (list(outcome.failures), len(reconciler.applied_entries())) == (["bad"], 1)
+
+
+@pytest.mark.parametrize(("tasks_in_failed_pass", "repairs"), [(1, 2), (2, 0)])
+def test_a_repair_counts_after_a_failed_attempt_but_a_half_applied_change_does_not(
+    kernel: Kernel, tasks_in_failed_pass: int, repairs: int
+) -> None:
+    reconciler = Reconciler("h1", "192.0.2.1", lambda: Transports(Vxlan()))
+    reconciler.run(state(1), [NETWORK])
+    kernel.refusals = 2
+    for _ in range(2):
+        assert reconciler.run(state(tasks_in_failed_pass), [NETWORK]).failures
+    outcome = reconciler.run(state(1), [NETWORK])
+    assert (outcome.repairs, len(outcome.repaired)) == (repairs, repairs), "the bridge and the VXLAN device"
