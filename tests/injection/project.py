@@ -21,6 +21,8 @@ from support.outside import Outside
 from support.visitors import Clients, Visit
 from support.volume_commands import pyswarm
 
+from pyswarm.common.types.operation import OperationState
+
 PORT, PASSING_PORT, NEW_PORT = 8080, 8081, 8082
 WEB, LEDGER, NETWORK = "books_web", "books_ledger", "books_default"
 VOLUMES = ("books_plain", "books_sized")
@@ -104,6 +106,13 @@ class Books:
             wait_until(partial(self._is_cleaned_up, host), _STEP_TIMEOUT_S, f"the services are gone from {host}")
 
     def back_up_all(self) -> None:
+        """Backs up each volume, after the backups that were begun during the faults have ended."""
+
+        def is_idle() -> bool:
+            return all(OperationState(each["State"]).ended for each in self._cluster.get("/pyswarm/operations"))
+
+        # A backup goes on after its command was interrupted, and a second backup is refused meanwhile.
+        wait_until(is_idle, _STEP_TIMEOUT_S, "the earlier operations have ended", interval_s=0.5)
         for volume in VOLUMES:
             began_s = time.monotonic()
             self._backups[pyswarm(self._cluster, "volume", "backup", volume).split()[-1]] = (volume, began_s)
