@@ -23,7 +23,7 @@ from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.claims import binds
 from pyswarm.manager.resources.volume_records.copies import volume_ref
 from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
-from pyswarm.manager.resources.volume_records.groups import Group, Groups, group_of
+from pyswarm.manager.resources.volume_records.groups import Group, group_of, groups_in
 from pyswarm.manager.resources.volume_records.locations import is_per_node
 from pyswarm.manager.resources.volume_records.naming import display_name, largest_first
 from pyswarm.manager.volume_data.backups import records
@@ -209,7 +209,7 @@ def _remaining_volumes(view: View, node_id: str) -> list[Volume]:
     """Returns the node's volumes that still have to move before it is drained, sorted by name: those that keep
     replicas of services on this node, now or once the replicas mount them again.
     """
-    groups = Groups(view.services.values(), view.volumes.values())
+    groups = groups_in(view)
     found = []
     for volume in view.volumes.values():
         if volume.node_id != node_id:

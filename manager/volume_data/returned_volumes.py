@@ -7,7 +7,7 @@ from pyswarm.common.docker.image_volumes import added_volumes
 from pyswarm.common.types import Volume
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.dataset import is_gone
-from pyswarm.manager.resources.volume_records.groups import Groups, Slot, next_task
+from pyswarm.manager.resources.volume_records.groups import Slot, groups_in, next_task
 from pyswarm.manager.resources.volume_records.image_mounts import with_image_volumes
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
 from pyswarm.manager.tasks.orchestrator.replacement import replace_outdated
@@ -29,7 +29,7 @@ def node_to_return_to(view: View, volume: Volume) -> str:
             if any((claim.service_name, claim.slot) == (mount.service_name, mount.slot) for claim in other.claims):
                 node_ids.add(other.node_id)
     elif added_volumes(with_image_volumes([volume], next_task(service, mount.slot)).spec):
-        group = Groups(view.services.values(), view.volumes.values()).of_slot(Slot(service.id, mount.slot))
+        group = groups_in(view).of_slot(Slot(service.id, mount.slot))
         node_ids = {other.node_id for other in group.volumes}
         if not node_ids and not Fitness(service, {}).is_open(view.nodes.get(volume.node_id)):
             tasks = view.tasks.by_slot(service.id, mount.slot)

@@ -32,7 +32,7 @@ from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.claims import namesakes_in, put_volume, volumes_named
 from pyswarm.manager.resources.volume_records.dataset import Dataset
-from pyswarm.manager.resources.volume_records.groups import Group, Groups, Slot, next_task, slot_count
+from pyswarm.manager.resources.volume_records.groups import Group, Slot, groups_in, next_task, slot_count
 from pyswarm.manager.resources.volume_records.index import VolumeIndex, why_closed
 from pyswarm.manager.resources.volume_records.locations import users_of_volume
 from pyswarm.manager.resources.volume_records.mounts import claim_of, named_volumes, volume_id
@@ -169,7 +169,7 @@ class FirstClaims:
 
     @cached_property
     def _groups(self) -> GroupNodes:
-        return GroupNodes(Groups(self._view.services.values(), self._view.volumes.values()), self._view.nodes.get)
+        return GroupNodes(groups_in(self._view), self._view.nodes.get)
 
     @cached_property
     def _capacity(self) -> TargetCapacity:

@@ -13,7 +13,7 @@ from pyswarm.common.values.sizes import human_bytes
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.copies import volume_ref
 from pyswarm.manager.resources.volume_records.dataset import is_gone
-from pyswarm.manager.resources.volume_records.groups import Group, Groups
+from pyswarm.manager.resources.volume_records.groups import Group, groups_in
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.roles.nodes import standby_id
 from pyswarm.manager.volume_data.synchronous.hosts import failover_obstacle, takes_quorum
@@ -47,7 +47,7 @@ def synchronous_problems(view: View, lost_managers: Collection[str]) -> Iterator
     An error means that nothing can be written to the volume. ``lost_managers`` are the IDs of the unreachable
     managers if their loss has cost the quorum, and otherwise empty.
     """
-    groups = Groups(view.services.values(), view.volumes.values())
+    groups = groups_in(view)
     for volume in view.volumes.values():
         if (status := volume.replication.sync_status) is None:
             continue

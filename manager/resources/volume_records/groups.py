@@ -15,7 +15,7 @@ group, although the volume's record still lists the slot as a user.
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property, partial
 from typing import NamedTuple, Protocol, TypeVar
 
@@ -39,6 +39,12 @@ class _Table(Protocol[T_co]):
     def values(self) -> Iterable[T_co]: ...
 
 
+class _TaskTable(Protocol):
+    """Read access to the stored tasks of a slot."""
+
+    def by_slot(self, service_id: str, slot: int, /) -> Iterable[Task]: ...
+
+
 class GroupView(Protocol):
     """The part of the store's read access that is needed to find the groups. It is a protocol because the
     scheduler's pure modules must not import the store's ``View``.
@@ -51,6 +57,10 @@ class GroupView(Protocol):
     @property
     def volumes(self) -> _Table[Volume]:
         """All volume records, by id."""
+
+    @property
+    def tasks(self) -> _TaskTable:
+        """All tasks."""
 
 
 class Slot(NamedTuple):
@@ -80,9 +90,14 @@ class Group(NamedTuple):
         return [volume for volume in self.volumes if volume.node_id == self.volumes[0].node_id]
 
 
+def groups_in(view: GroupView) -> "Groups":
+    """Returns the groups in the view's state of the swarm."""
+    return Groups(view.services.values(), view.volumes.values(), view.tasks.by_slot)
+
+
 def group_of(view: GroupView, volume: Volume) -> Group:
     """Returns the volume's group. The volume is the first of the result's ``volumes``."""
-    return Groups(view.services.values(), view.volumes.values()).of_volume(volume)
+    return groups_in(view).of_volume(volume)
 
 
 def slot_count(service: Service) -> int:
@@ -151,10 +166,16 @@ class Groups:
     """Finds the groups in one state of the swarm.
 
     It reads the services and volumes when it is first asked, and caches what it has found. So a later state needs
-    a new instance.
+    a new instance. ``tasks_of_slot`` returns the tasks for a service's ID and a slot's number.
     """
 
-    def __init__(self, services: Iterable[Service] = (), volumes: Iterable[Volume] = ()) -> None:
+    def __init__(
+        self,
+        services: Iterable[Service] = (),
+        volumes: Iterable[Volume] = (),
+        tasks_of_slot: Callable[[str, int], Iterable[Task]] = lambda _service_id, _number: (),
+    ) -> None:
+        self._tasks_of_slot = tasks_of_slot
         self._all_services = services
         self._all_volumes = volumes
         self._groups_by_slot: dict[Slot, Group] = {}
@@ -193,9 +214,8 @@ class Groups:
         """
         if not self.proxied:
             return self
-        groups = Groups(
-            self._services.values(), [volume for named in self._volumes_by_name.values() for volume in named]
-        )
+        volumes = [volume for named in self._volumes_by_name.values() for volume in named]
+        groups = Groups(self._services.values(), volumes, self._tasks_of_slot)
         groups.proxied = {}
         return groups
 
@@ -262,7 +282,10 @@ class Groups:
             return False
         owners = (self._services[owner_id] for owner_id in self._sidecar_links.get(service.id, ()))
         count = max(slot_count(service), 1)
-        return slot.number > count and any(slot_count(owner) > count for owner in owners)
+        if slot.number <= count or all(slot_count(owner) <= count for owner in owners):
+            return False
+        # Scaling down may leave gaps, so a task's number can be higher than the number of replicas.
+        return not any(task.is_wanted for task in self._tasks_of_slot(*slot))
 
     def _mounted_names(self, slot: Slot) -> list[str]:
         """Returns the names of the volumes that the next task of this slot would mount, and the slot's recorded

@@ -34,7 +34,7 @@ from pyswarm.manager.access.registries import login_for
 from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.consensus.state.isolation import Isolate, no_isolation
 from pyswarm.manager.nodes.queries import QueryBroker
-from pyswarm.manager.resources.volume_records.groups import Groups
+from pyswarm.manager.resources.volume_records.groups import groups_in
 from pyswarm.manager.tasks.deployments.history import protected_specs, recorded_specs
 from pyswarm.manager.tasks.images.builds import architecture_of, unmarked_builds
 from pyswarm.manager.tasks.images.foreign import all_uses
@@ -286,7 +286,7 @@ def _demands(view: View, isolate: Isolate = no_isolation) -> Iterator[Demand]:
     These are the services whose image is pinned to a node's copy, those with a standby copy of a volume, and the
     services of Compose projects for which a manager keeps a spare copy of the registry image.
     """
-    groups, standbys = Groups(view.services.values(), view.volumes.values()), dict[str, set[str]]()
+    groups, standbys = groups_in(view), dict[str, set[str]]()
     for volume in view.volumes.values():
         if node_id := volume.replication.any_standby_id:
             for service_id in groups.of_volume(volume).services:

@@ -23,7 +23,7 @@ from pyswarm.common.types.backup import Backup, BackupResult, Survey
 from pyswarm.common.types.volume import ExceededPause, Obstacle
 from pyswarm.common.volumes.settings import has_snapshots
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.resources.volume_records.groups import Groups
+from pyswarm.manager.resources.volume_records.groups import groups_in
 from pyswarm.manager.resources.volume_records.writers import joined, writers_of
 from pyswarm.manager.volume_data.backups import defaults
 
@@ -105,7 +105,7 @@ def belonging_together(view: View, volumes: Sequence[Volume]) -> list[list[Volum
     for written in by_writers(view, volumes):
         if any(map(is_slow, written)):
             slow_ids.update(volume.id for volume in written)
-    groups = Groups(view.services.values(), view.volumes.values()).without_proxies
+    groups = groups_in(view).without_proxies
     first_of_group: dict[str, str] = {}
 
     def keys_of(volume: Volume) -> Iterator[Hashable]:

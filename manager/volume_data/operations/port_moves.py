@@ -15,7 +15,7 @@ from pyswarm.common.types import Node, NodeAvailability, Service, ServiceSpec
 from pyswarm.common.types.host_loss import LossObstacle
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.dataset import is_gone
-from pyswarm.manager.resources.volume_records.groups import Group, Groups, Slot
+from pyswarm.manager.resources.volume_records.groups import Group, Groups, Slot, groups_in
 from pyswarm.manager.tasks.scheduler.port_hosts import port_host_of
 from pyswarm.manager.volume_data.operations.targets import TargetCapacity, require_open
 
@@ -98,7 +98,7 @@ def move_port_hosts(tx: Transaction, node_id: str) -> list[str]:
     leave.
     """
     view, hostname = tx.view, tx.view.nodes.display_name(node_id)
-    groups = labelled_groups(view, Groups(view.services.values(), view.volumes.values()), node_id)
+    groups = labelled_groups(view, groups_in(view), node_id)
     capacity = TargetCapacity(view, view.nodes.values())
     placed = [(group, group.volumes[0].node_id) for group in groups if group.volumes]
     notes = []

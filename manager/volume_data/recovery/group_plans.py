@@ -40,7 +40,7 @@ from pyswarm.common.volumes.settings import FILE_SYSTEM_PACKAGES
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.copies import move_command, removal_command, volume_ref
 from pyswarm.manager.resources.volume_records.dataset import CURRENT, Dataset, RecoveryCopy, is_gone, only_project
-from pyswarm.manager.resources.volume_records.groups import Group, Groups, why_left_behind
+from pyswarm.manager.resources.volume_records.groups import Group, groups_in, why_left_behind
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.naming import (
     backed_up_bytes,
@@ -93,7 +93,7 @@ class GroupPlanner:
         self._path_infos = path_infos or {}
         self._stray_ids = stray_ids
         self.capacity = TargetCapacity(view, targets)
-        self.groups = Groups(view.services.values(), view.volumes.values())
+        self.groups = groups_in(view)
         self.chooser = CopyChooser(view, self._readable_copies, is_consistent=is_consistent)
         self._view = view
         self._targets = targets

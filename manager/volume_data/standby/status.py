@@ -13,7 +13,7 @@ from pyswarm.common.values.durations import go_duration
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.dataset import Dataset
-from pyswarm.manager.resources.volume_records.groups import Groups
+from pyswarm.manager.resources.volume_records.groups import Groups, groups_in
 from pyswarm.manager.resources.volume_records.outdated import can_set_aside, is_overwritten
 from pyswarm.manager.resources.volume_records.unsent_copies import listed_copies
 from pyswarm.manager.volume_data.operations.replicas import age_s
@@ -29,7 +29,7 @@ _TROUBLES = {
 def with_standbys(view: View, volumes: list[VolumeInfo], now: datetime) -> list[VolumeInfo]:
     """Returns the listed volumes, each with the status of its standby."""
     names = {f"{info.hostname}/{info.name}" for info in volumes}
-    groups = Groups(view.services.values(), view.volumes.values())
+    groups = groups_in(view)
     unsent: dict[str, list[str]] = {}
     for info in volumes:
         for copy in listed_copies(view, info.node_id, [info]):

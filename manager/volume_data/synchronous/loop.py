@@ -21,7 +21,7 @@ from pyswarm.common.types.synchronous import FenceRequest, FenceVerdict, SyncOrd
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership, not_leader
 from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.nodes.queries import QueryBroker
-from pyswarm.manager.resources.volume_records.groups import Group, Groups
+from pyswarm.manager.resources.volume_records.groups import Group, Groups, groups_in
 from pyswarm.manager.volume_data.roles import decisions
 from pyswarm.manager.volume_data.roles.nodes import standby_id
 from pyswarm.manager.volume_data.standby.decisions import REPLACE_AFTER
@@ -183,7 +183,8 @@ class SynchronousLoop(StoreLoop):
                 chosen.append((volumes, choice))
         # The orders go out before the statuses are stored, which must not delay the failover of any group.
         self._send(orders_by_node(self.store.view, self.reports))
-        groups = Groups(list(self.store.view.services.values()), list(self.store.view.volumes.values()))
+        view = self.store.view
+        groups = Groups(list(view.services.values()), list(view.volumes.values()), view.tasks.by_slot)
         for volumes, choice in chosen:
             for volume in volumes:
                 with self.retries.isolate(_as_failed(volume)):
@@ -327,7 +328,7 @@ def _groups(view: View) -> Iterator[tuple[Group, list[Volume]]]:
     """Yields each group in which volumes have, are to get or are giving up a synchronous standby, with those
     volumes. A group whose volumes are on several nodes is yielded once for each node.
     """
-    groups, seen = Groups(view.services.values(), view.volumes.values()), set[str]()
+    groups, seen = groups_in(view), set[str]()
     for volume in sorted(filter(_is_concerned, view.volumes.values()), key=lambda volume: volume.id):
         if volume.id not in seen:
             group = groups.of_volume(volume)
