@@ -12,13 +12,13 @@ from storebench.figures import median
 @dataclass(frozen=True)
 class Figure:
     """One measured quantity, with the samples of pyswarm and of the baseline (``peer``) that it is compared with.
-    Samples at the same position are from the same round.
+    Samples at the same position are from the same round. A quantity without a baseline has no ratio.
     """
 
     what: str
     ours: Sequence[float]
-    peer: str
-    theirs: Sequence[float]
+    peer: str = ""
+    theirs: Sequence[float] = ()
     aim: str = ""
 
     @property
@@ -27,10 +27,10 @@ class Figure:
         return round(statistics.median(a / b for a, b in zip(self.ours, self.theirs, strict=True)), 2)
 
     def as_json(self) -> dict[str, Any]:
-        samples = {"pyswarm": self.ours, self.peer: self.theirs}
+        samples = {"pyswarm": self.ours, **({self.peer: self.theirs} if self.peer else {})}
         return {
             **{name: median(found, 2) for name, found in samples.items()},
-            "ratio": self.ratio,
+            **({"ratio": self.ratio} if self.peer else {}),
             **({"aim": self.aim} if self.aim else {}),
             "all": {name: [round(x, 2) for x in found] for name, found in samples.items()},
         }
@@ -40,8 +40,10 @@ def rows(figures: Sequence[Figure]) -> list[list[str]]:
     """Returns the heading of a table, and a row for each figure."""
     found = [["", "pyswarm", "Peer", "Ratio"]]
     for figure in figures:
-        ours, theirs = (f"{median(samples):.2f}" for samples in (figure.ours, figure.theirs))
-        found.append([figure.what, ours, f"{figure.peer}: {theirs}", f"{figure.ratio:.2f}"])
+        comparison = ["", ""]
+        if figure.peer:
+            comparison = [f"{figure.peer}: {median(figure.theirs):.2f}", f"{figure.ratio:.2f}"]
+        found.append([figure.what, f"{median(figure.ours):.2f}", *comparison])
     return found
 
 

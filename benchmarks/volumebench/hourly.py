@@ -16,7 +16,6 @@ from volumebench.restic import PEER
 from volumebench.rig import MIB, PLAIN, Rig, repeating
 
 _NEW_SHARE = 0.01
-_MAX_PAUSE_S, _MAX_EXTRA_MEMORY_MIB = 2.0, 100.0
 _DISK_INTERVAL_S = 0.02
 #: Stands for a database beside the photos. A volume that does not change is copied without a pause.
 _BUSY_WRITER = "while sleep 0.05; do echo $RANDOM > /data/busy; done"
@@ -72,9 +71,6 @@ def _measure(rig: Rig, library: Library) -> tuple[list[Figure], list[_Cost]]:
             hourly.append(_back_up(rig, name, host))
             restic_s.append(library.restic_backup_s())
 
-    def beside_limit(what: str, samples: list[float], limit: float) -> Figure:
-        return Figure(what, samples, "the limit", [limit] * len(samples), "<= 1")
-
     label, size_mib = f"{library.count:,} files:", changed_mib[0] / _NEW_SHARE
     temporary_mib = [cost.temporary_mib for cost in hourly]
     extra_mib = [cost.peak_mib - rig.idle_mib[host] for cost in hourly]
@@ -83,8 +79,8 @@ def _measure(rig: Rig, library: Library) -> tuple[list[Figure], list[_Cost]]:
         Figure(f"{label} first backup's temporary space, MiB", [first.temporary_mib], "the files", [size_mib]),
         Figure(f"{label} hourly backup, s", [cost.took_s for cost in hourly], PEER, restic_s, "<= 2.5"),
         Figure(f"{label} temporary space, MiB", temporary_mib, "changed", changed_mib, "<= 1.5"),
-        beside_limit(f"{label} pause, s", [cost.pause_s for cost in hourly], _MAX_PAUSE_S),
-        beside_limit(f"{label} daemon's memory above idle, MiB", extra_mib, _MAX_EXTRA_MEMORY_MIB),
+        Figure(f"{label} pause, s", [cost.pause_s for cost in hourly], aim="<= 2"),
+        Figure(f"{label} daemon's memory above idle, MiB", extra_mib, aim="<= 100"),
     ], hourly
 
 
