@@ -171,7 +171,7 @@ def test_a_manager_with_damaged_data_is_repaired_by_the_remedy_in_its_error(
     three.ask = "h2"
     lab.kill("h3", "daemon")
     spoil(lab, raft_folder(three, "h3"))
-    with lab.causing_incidents("h3"):
+    with lab.causing_incidents("h3") as incidents:
         lab.start("h3", "daemon")
         wait_until(lambda: said in error_of(three, "h3"), 40, f"it says {said}")
         if spoil is damage_journal:
@@ -185,6 +185,7 @@ def test_a_manager_with_damaged_data_is_repaired_by_the_remedy_in_its_error(
         # The manager of h3 keeps starting and exiting until h3 has learned of the demotion.
         lab.sh("h2", "pyswarm", "node", "promote", "h3")
         wait_until(lambda: is_manager(three, "h3"), 40, "h3 is a manager again")
+    assert [str(incident) for incident in incidents if said not in incident.text] == []
     assert error_of(three, "h3") == ""
     assert store(three, "h3", f"after-{spoil.__name__.replace('_', '-')}").returncode == 0
 
