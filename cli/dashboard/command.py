@@ -18,6 +18,7 @@ from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.garbage import resume_garbage_collection
 from pyswarm.cli.shared.output import emit
 from pyswarm.cli.shared.signals import signals_as_ctrl_c
+from pyswarm.common.runtime.starting import share_one_arena
 from pyswarm.common.text import escaped
 
 
@@ -33,6 +34,8 @@ def dashboard(client: Client, no_open: bool, port: int) -> None:
     # This checks the connection, and makes ssh ask for its password now instead of at the page's first request.
     with closing(client):
         client.get("/pyswarm/whoami")
+    # Each connection has a thread, whose own heap would keep the memory of its largest answer.
+    share_one_arena()
     try:
         server = DashboardServer(client.host, port)
     except OSError as exc:
