@@ -177,6 +177,7 @@ class Cluster(Object, frozen=True):
         Since(7, when=lambda number: number >= 7),
         Since(8, when=lambda number: number >= 8),
         Since(9, when=lambda number: number >= 9),
+        Since(10, when=lambda number: number >= 10),
     ] = 0
     #: The S3 stores of backups, and the recovery key.
     backup_stores: Annotated[BackupStores, Since(3)] = BackupStores()

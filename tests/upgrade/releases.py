@@ -64,5 +64,6 @@ RELEASES = {
         Release("0.6", "0a5c05cb", 6),
         Release("0.7", "144f6ed7", 7),
         Release("0.8", "e97f6efc", 8),
+        Release("0.9", "5542d402", 9),
     )
 }
