@@ -3,7 +3,7 @@
 from pyswarm.common.runtime.failures import FAILURES, Isolation
 from pyswarm.overlay.dns.answers import ClusterNames
 from pyswarm.overlay.etcd.model import OverlayState
-from pyswarm.overlay.state.isolation import PlanIsolation
+from pyswarm.overlay.state.containment import PlanContainment
 from pyswarm.overlay.state.shares import StateSplitter
 
 _PART = "overlay.name-index"
@@ -14,7 +14,7 @@ class NameIndex:
 
     def __init__(self) -> None:
         self._names = ClusterNames()
-        self._isolation = PlanIsolation(_PART, StateSplitter())
+        self._containment = PlanContainment(_PART, StateSplitter())
         self._followed: OverlayState | None = None
         #: When to try again after a whole state could not be indexed.
         self._retry_at_s: float | None = None
@@ -24,17 +24,17 @@ class NameIndex:
         """Whether indexing has failed, and the next call of `of` tries again."""
         if self._retry_at_s is not None:
             return FAILURES.monotonic() >= self._retry_at_s
-        return self._isolation.is_retry_due
+        return self._containment.is_retry_due
 
     def of(self, state: OverlayState) -> ClusterNames:
         """Returns the index, after updating it to ``state``."""
         if state is not self._followed or self.is_retry_due:
             self._followed, self._retry_at_s = state, None
             with Isolation(_PART, None) as attempt:
-                self._isolation.plan(state, self._follow)
+                self._containment.plan(state, self._follow)
             if attempt.failure is not None:
                 self._retry_at_s = attempt.failure.last_s + attempt.failure.pause_s
-                self._follow(self._isolation.last_good or OverlayState())
+                self._follow(self._containment.last_good or OverlayState())
         return self._names
 
     def _follow(self, state: OverlayState) -> None:

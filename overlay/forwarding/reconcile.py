@@ -28,7 +28,7 @@ from pyswarm.overlay.linux.arp import Announcer
 from pyswarm.overlay.linux.linkchanges import netlink
 from pyswarm.overlay.linux.networks import Devices, Kernel
 from pyswarm.overlay.reachability.tables import RoutedTables
-from pyswarm.overlay.state.isolation import PlanIsolation
+from pyswarm.overlay.state.containment import PlanContainment
 from pyswarm.overlay.state.shares import StateSplitter
 from pyswarm.overlay.transport.base import Transport
 from pyswarm.overlay.transport.choice import Transports
@@ -76,7 +76,7 @@ class Reconciler:
         self._bridges: frozenset[int] = frozenset()
         self._underlay: Underlay | None = None  # as of the last comparison with the kernel
         self._announcer = Announcer()
-        self._isolation = PlanIsolation("overlay.forwarding-entries", StateSplitter(is_per_network=True))
+        self._containment = PlanContainment("overlay.forwarding-entries", StateSplitter(is_per_network=True))
 
     def close(self) -> None:
         """Closes the socket for ARP announcements. The networks stay in the kernel."""
@@ -173,7 +173,7 @@ class Reconciler:
         if state is None:
             return plan(None)
         is_partial = not self._applied.keys() <= {network.network_id for network in networks}
-        return self._isolation.plan(state, plan, is_partial=is_partial)
+        return self._containment.plan(state, plan, is_partial=is_partial)
 
     def run(self, state: OverlayState | None, networks: Iterable[LocalNetwork]) -> NetworkOutcome:
         """Compares ``networks`` with the kernel, applies the operations that bring them to the desired state, and

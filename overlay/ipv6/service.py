@@ -20,7 +20,7 @@ from pyswarm.overlay.ipv6.plan import RelayPort, plan_relays, ports_with_allowli
 from pyswarm.overlay.ipv6.process import RelayProcesses, host_has_ipv6
 from pyswarm.overlay.ipv6.tcp_relay import MAX_CONNECTIONS
 from pyswarm.overlay.loops.passloop import PassLoop
-from pyswarm.overlay.state.isolation import PlanIsolation
+from pyswarm.overlay.state.containment import PlanContainment
 from pyswarm.overlay.state.shares import StateSplitter
 from pyswarm.overlay.types.mesh import Publication
 
@@ -48,7 +48,7 @@ class Ipv6Relays:
         self._passes = PassLoop("ipv6-relays", self._pass)
         self._retries = TaskGroupOwner("ipv6-retries")
         self._is_retry_due = False
-        self._isolation = PlanIsolation(_PART, StateSplitter())
+        self._containment = PlanContainment(_PART, StateSplitter())
         #: None before the first state is known, so that the relays of an earlier daemon stay.
         self._services: Mapping[str, ServiceEntry] | None = None
         self._kept_by_mesh: Mapping[str, ServiceEntry] = {}
@@ -116,7 +116,7 @@ class Ipv6Relays:
             if self._services is None or self._has_left:
                 return
             services = {key: self._kept_by_mesh.get(key, service) for key, service in self._services.items()}
-            self._wanted, self._restricted = self._isolation.plan(
+            self._wanted, self._restricted = self._containment.plan(
                 OverlayState(services=services), lambda state: (wanted_ports(state), ports_with_allowlist(state))
             )
             await self._processes.refresh()
@@ -164,7 +164,7 @@ class Ipv6Relays:
         return failed
 
     def _service_of(self, port: RelayPort) -> FailedObject | None:
-        for service in (self._isolation.last_good or OverlayState()).services.values():
+        for service in (self._containment.last_good or OverlayState()).services.values():
             if any(port == (published.protocol, published.published) for published in service.ipv6_ports or ()):
                 return FailedObject("service", service.service_id)
         return None

@@ -30,7 +30,7 @@ from pyswarm.overlay.mesh.operations import only_tasks_differ, plan_mesh, plan_t
 from pyswarm.overlay.mesh.plan import MeshHost, desired_mesh
 from pyswarm.overlay.mesh.ruleset import TIMEOUTS
 from pyswarm.overlay.mesh.stale import targets_of
-from pyswarm.overlay.state.isolation import PlanIsolation
+from pyswarm.overlay.state.containment import PlanContainment
 from pyswarm.overlay.state.shares import StateSplitter
 from pyswarm.overlay.transport.choice import Transports
 from pyswarm.overlay.types import names
@@ -96,7 +96,7 @@ class MeshReconciler:
         #: The port restrictions that are applied in the table of allowlists; None if that is not known.
         self.restricted: frozenset[RestrictedPort] | None = None
         # The allowlists and the mesh are planned together, so that a port and its allowlist have one substitute.
-        self._isolation = PlanIsolation("overlay.mesh", StateSplitter())
+        self._containment = PlanContainment("overlay.mesh", StateSplitter())
         self._masquerade = Masquerade()
         #: The queued searches for stale flows. The caller runs them, and then another pass, which removes the
         #: routes that were kept for those flows.
@@ -133,11 +133,11 @@ class MeshReconciler:
         """
         try:
             here = self._host(state, egress_addrs, guarded, compare=compare)
-            plan = self._isolation.plan(state, partial(self._plan, here=here, compare=compare))
+            plan = self._containment.plan(state, partial(self._plan, here=here, compare=compare))
         except Exception:
             # The allowlists must not wait for a mesh that cannot be planned.
             planner = partial(self._plan_allowlists, compare=compare)
-            self._add_allowlists(self._isolation.plan(state, planner, is_partial=True), compare=compare)
+            self._add_allowlists(self._containment.plan(state, planner, is_partial=True), compare=compare)
             raise
         # A port's allowlist is applied before the port is published, and removed only after the port is
         # unpublished.
@@ -341,7 +341,7 @@ class MeshReconciler:
     @property
     def kept_services(self) -> dict[str, ServiceEntry]:
         """The entries that stand in for those of the services for which the mesh cannot be planned, by ID."""
-        return {key.id: share.service for key, share in self._isolation.substituted.items() if share.service}
+        return {key.id: share.service for key, share in self._containment.substituted.items() if share.service}
 
     def watched(self) -> dict[int, Entries]:
         """Returns the FDB and neighbour entries that each device of the mesh should have, by interface index."""

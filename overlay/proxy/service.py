@@ -20,7 +20,7 @@ from pyswarm.overlay.proxy.process import HaproxyProcess
 from pyswarm.overlay.proxy.reconcile import ProxyReconciler
 from pyswarm.overlay.proxy.shares import RouteSplitter
 from pyswarm.overlay.proxy.state import ProxyState, ServerKey, withdrawn_keys
-from pyswarm.overlay.state.isolation import PlanIsolation
+from pyswarm.overlay.state.containment import PlanContainment
 from pyswarm.overlay.types.proxy import ProxyRoute
 
 log = get_logger("proxy")
@@ -61,7 +61,7 @@ class ProxyService:
         self._on_draining = on_draining
         self._on_error = on_error
         self._reconciler = ProxyReconciler(process)
-        self._isolation = PlanIsolation("overlay.proxy-routes", RouteSplitter())
+        self._containment = PlanContainment("overlay.proxy-routes", RouteSplitter())
         self._filter = CertificateFilter()
         self._passwords = PasswordChecker(process.directory.parent)
         self._drains = Drains()
@@ -190,7 +190,7 @@ class ProxyService:
             return False
         now_s = self._clock.monotonic()
         is_due = bool(plan.expired(state, now_s)) or plan.has_held_too_long(state, now_s)
-        return is_due or self._isolation.is_retry_due or not self._reconciler.is_in_sync
+        return is_due or self._containment.is_retry_due or not self._reconciler.is_in_sync
 
     def _pause_s(self) -> float | None:
         if self._busy or self._ending_since_s is not None:
@@ -241,7 +241,7 @@ class ProxyService:
             self._reconciler.files(state)  # A route whose text cannot be generated has to fail here.
             return state
 
-        desired = plan_state(None) if routes is None else self._isolation.plan(routes, plan_state)
+        desired = plan_state(None) if routes is None else self._containment.plan(routes, plan_state)
         desired = plan.without(desired, await self._reconciler.delete(plan.expired(desired, now_s)))
         await self._reconciler.apply(desired, pems)
         return plan.newly_withdrawn(present, desired)

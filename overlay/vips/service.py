@@ -28,7 +28,7 @@ from pyswarm.common.types import Finding
 from pyswarm.overlay.etcd.model import EndpointEntry, OverlayState, endpoint_name
 from pyswarm.overlay.loops.kernelthread import KernelThread
 from pyswarm.overlay.loops.passloop import PassLoop
-from pyswarm.overlay.state.isolation import PlanIsolation
+from pyswarm.overlay.state.containment import PlanContainment
 from pyswarm.overlay.state.shares import StateSplitter
 from pyswarm.overlay.types.findings import FAILED, vip_findings
 from pyswarm.overlay.vips.batch import NO_FLOWS, ClientContainer, PairCache, TableJob, apply_batch
@@ -111,7 +111,7 @@ class VipService:
         self._wanted_of_peers: dict[str, VipTable] = {}
         self._wanted_by: OverlayState | None = None
         self._ready = ReadyTasks()
-        self._isolation = PlanIsolation("overlay.virtual-ips", StateSplitter())
+        self._containment = PlanContainment("overlay.virtual-ips", StateSplitter())
         self._tables = Gauge("pyswarm_vip_tables", "Containers with a table of virtual IPs.", registry=collectors)
         self._failing = Gauge(
             "pyswarm_vip_failing", "Containers whose table of virtual IPs cannot be kept.", registry=collectors
@@ -302,11 +302,11 @@ class VipService:
         ``state``. Queues the containers whose table has to change now for an update, and notes separately the
         tables that only gain tasks and can wait.
         """
-        is_planned = self._wanted_by is state and not self._isolation.is_retry_due
+        is_planned = self._wanted_by is state and not self._containment.is_retry_due
         if is_planned and all(self._clients[client_id].is_planned for client_id in self._due):
             return
         before, of_peers_before = self._wanted, self._wanted_of_peers
-        self._wanted, self._wanted_of_peers = self._isolation.plan(state, self._plan_tables)
+        self._wanted, self._wanted_of_peers = self._containment.plan(state, self._plan_tables)
         self._wanted_by = state
         for client_id, client in self._clients.items():
             client.is_planned = True

@@ -16,7 +16,7 @@ from pyswarm.overlay.etcd.model import NetworkEntry, OverlayState, PublishedPort
 from pyswarm.overlay.mesh import plan as mesh_plan
 from pyswarm.overlay.mesh.allow import restricted_ports
 from pyswarm.overlay.proxy.shares import RouteSplitter
-from pyswarm.overlay.state.isolation import PlanIsolation
+from pyswarm.overlay.state.containment import PlanContainment
 from pyswarm.overlay.state.kept_domains import CLOSED, NOBODY
 from pyswarm.overlay.state.shares import StateSplitter
 from pyswarm.overlay.types.proxy import ProxyRoute, ProxyServer
@@ -44,13 +44,13 @@ class Host:
     """Plans a host's mesh with a bug, and has the state from which it was planned."""
 
     def __init__(self, *earlier: OverlayState) -> None:
-        self.isolation = PlanIsolation("test", StateSplitter())
+        self.containment = PlanContainment("test", StateSplitter())
         for good in earlier:
             self.plan(good, "no such text")
 
     def plan(self, wanted: OverlayState, poison: str = "6666") -> dict[int, list[int]]:
         """Returns the numbers of the ready tasks behind each published port."""
-        self.state, self.mesh = self.isolation.plan(wanted, with_bug(lambda s: (s, desired(s)), poison))
+        self.state, self.mesh = self.containment.plan(wanted, with_bug(lambda s: (s, desired(s)), poison))
         return {p.published: [int(b.addr.split(".")[3]) for b in p.ready] for p in self.mesh.publications}
 
     def allowlists(self) -> dict[int, tuple[str, ...]]:
@@ -63,7 +63,7 @@ class Host:
 def test_a_good_state_is_planned_once() -> None:
     calls: list[OverlayState] = []
     wanted = swarm()
-    PlanIsolation("test", StateSplitter()).plan(wanted, calls.append)
+    PlanContainment("test", StateSplitter()).plan(wanted, calls.append)
     assert len(calls) == 1
     assert calls[0] is wanted
 
@@ -140,7 +140,7 @@ def test_a_protected_path_is_neither_opened_nor_left_to_another_service(
         servers = (ProxyServer(task_id, "10.0.0.6", 80),)
         return ProxyRoute("bad", "bad", (ADMIN,), servers, options=options), ProxyRoute("good", "g", (neighbour,))
 
-    proxy = PlanIsolation("test", RouteSplitter())
+    proxy = PlanContainment("test", RouteSplitter())
     if former is not None:
         proxy.plan(routes(former, "old"), tuple)
     kept, _ = proxy.plan(routes(DomainOptions(auth="6666"), "new"), with_bug(tuple, "6666"))
@@ -178,7 +178,7 @@ def test_an_error_that_no_few_objects_explain_fails_the_whole_plan() -> None:
             raise MemoryError
 
     with pytest.raises(MemoryError):
-        PlanIsolation("test", StateSplitter()).plan(swarm(), short_of_memory)
+        PlanContainment("test", StateSplitter()).plan(swarm(), short_of_memory)
     assert not failing_objects()
 
 

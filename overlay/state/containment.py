@@ -49,7 +49,7 @@ class Splitter(Protocol[Whole, Share]):
         """
 
 
-class PlanIsolation(Generic[Whole, Share]):
+class PlanContainment(Generic[Whole, Share]):
     """Runs one planner, and remembers the last input with which it has worked. ``part`` is the name under which
     failures are recorded. It is for one thread at a time.
     """
