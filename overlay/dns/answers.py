@@ -27,8 +27,8 @@ from pyswarm.common.types import NetworkTransport
 from pyswarm.common.types.network import NetworkIsolation
 from pyswarm.overlay.etcd.model import EndpointEntry, EndpointKey, OverlayState, ServiceEntry, endpoint_name
 from pyswarm.overlay.state.index import TermIndex
+from pyswarm.overlay.state.isolation import Standing, project_of, standing_of
 from pyswarm.overlay.state.peers import PeerAddrs, stack_of, starting_peers
-from pyswarm.overlay.state.projects import Standing, project_of, standing_of
 
 A, PTR, MX, AAAA, ANY = 1, 12, 15, 28, 255
 NOERROR, NXDOMAIN = 0, 3

@@ -25,7 +25,7 @@ from pyswarm.common.network.isolation import IsolationMode
 from pyswarm.common.types.network import NetworkIsolation
 from pyswarm.overlay.antispoof.plan import BridgePort
 from pyswarm.overlay.etcd.model import EndpointEntry, OverlayState
-from pyswarm.overlay.state.projects import Standing, standing_of
+from pyswarm.overlay.state.isolation import Standing, standing_of
 from pyswarm.overlay.types.network import LocalNetwork, bridge_name, vxlan_name
 from pyswarm.overlay.types.nftables import NftChain, NftSet, NftTable
 

@@ -11,7 +11,7 @@ from pyswarm.common.types.network import Party
 from pyswarm.common.types.refusals import HostRefusal, HostRefusals
 from pyswarm.overlay.etcd.model import OverlayState
 from pyswarm.overlay.isolation.plan import LocalIsolation, endpoint_of
-from pyswarm.overlay.state.projects import Standing, party_of, standing_of
+from pyswarm.overlay.state.isolation import Standing, party_of, standing_of
 
 #: How long a line is kept after its last packet.
 RETENTION_S = 7 * 24 * 3600.0
