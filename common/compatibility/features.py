@@ -130,8 +130,6 @@ ZONE_FINDINGS: Final = 6
 UNSENT_DATA: Final = 6
 #: Hosts relay published ports from IPv6 to the routing mesh.
 IPV6_PORTS: Final = 6
-#: The store refuses to remove a secret that has a domain's passwords. An earlier manager would apply the removal.
-KEPT_PASSWORDS: Final = 6
 
 #: Records say which copies are set aside, who has made a volume, and which removed volumes it has replaced.
 DATA_IDENTITY: Final = 7

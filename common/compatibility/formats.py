@@ -1,15 +1,14 @@
 """Finds the format that an object needs, and marks specs with it. Pure.
 
-Managers of an earlier release would drop the fields that they do not know, so they must not get objects that use
+Managers of the previous release would drop the fields that they do not know, so they must not get objects that use
 such fields. The rules:
 
 - A field that is marked with ``Since(N)`` needs format N, unless it has its default value. With ``Since(N,
   when=...)``, only the values for which ``when`` returns True need format N.
-- An object needs the highest format that any of its fields or nested objects needs, and at least format 1.
-- When a service's spec is encoded, it also needs the format of certain labels that an earlier release would ignore
-  to the user's harm, such as a login for its domains.
-- An encoded spec above format 1 begins with a mark and its format. A manager refuses a spec whose format it does
-  not read.
+- An object needs the highest format that any of its fields or nested objects needs, and at least the previous
+  release's format.
+- An encoded spec above the previous release's format begins with a mark and its format. A manager refuses a spec
+  whose format it does not read.
 
 See docs/design/raft.md, "Managers of two releases".
 """
@@ -21,13 +20,9 @@ from typing import Annotated, Any, TypeVar, get_args, get_origin, get_type_hints
 import msgspec
 
 from pyswarm.common.causes import ErrorCause
-from pyswarm.common.compatibility import features
-from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL, PROJECT_LABEL, SCHEDULE_LABEL
-from pyswarm.common.docker.object_names import MAX_SERVICE_NAME_CHARS
-from pyswarm.common.docker.port_pairs import has_address_pair
-from pyswarm.common.domains.labels import labels_of, protection_of
+from pyswarm.common.compatibility import previous_release
 from pyswarm.common.errors import FailedPrecondition
-from pyswarm.common.types import Object, ServiceSpec, Since
+from pyswarm.common.types import Object, Since
 
 T = TypeVar("T", bound=Object)
 
@@ -40,15 +35,17 @@ _MARK = b"\xc1"
 
 
 def format_of(obj: Object) -> int:
-    """Returns the lowest format that has all the fields and values that the object uses. That is at least 1."""
+    """Returns the lowest format that has all the fields and values that the object uses. That is at least the
+    previous release's format.
+    """
     read = _format_finder(type(obj))
-    return 1 if read is None else read(obj)
+    return previous_release.FORMAT if read is None else read(obj)
 
 
 @cache
 def _format_finder(kind: type[msgspec.Struct]) -> Callable[[Any], int] | None:
-    """Returns a function that finds the format of an object of this type, which is the lowest version of the data
-    schema that has all the fields that the object uses. Returns None if all such objects have format 1.
+    """Returns a function that finds the format of an object of this type, or None if the previous release reads
+    all such objects.
 
     The returned function is called often, so it looks only at the fields that are marked with ``Since``, and at
     the nested objects that can have such fields.
@@ -60,6 +57,8 @@ def _format_finder(kind: type[msgspec.Struct]) -> Callable[[Any], int] | None:
     for field in msgspec.structs.fields(kind):
         hint = hints[field.name]
         for since in (mark for mark in getattr(hint, "__metadata__", ()) if isinstance(mark, Since)):
+            if since.format <= previous_release.FORMAT:
+                continue
             has_factory = field.default_factory is not msgspec.NODEFAULT
             marked.append((field.name, since, field.default_factory() if has_factory else field.default))
         hint = get_args(hint)[0] if get_origin(hint) is Annotated else hint
@@ -71,7 +70,7 @@ def _format_finder(kind: type[msgspec.Struct]) -> Callable[[Any], int] | None:
         return None
 
     def read(obj: Any) -> int:
-        newest = 1
+        newest = previous_release.FORMAT
         for name, since, default in marked:
             value = getattr(obj, name)
             if value != default and (since.when is None or since.when(value)):
@@ -130,27 +129,11 @@ def _structs_in(hint: Any) -> list[type[msgspec.Struct]]:
 def encode_spec(spec: Object) -> bytes:
     """Encodes a spec, such as a service's, as MessagePack to send to a manager.
 
-    If the spec uses fields that the first release lacks, the result begins with a marker byte and the version
-    number of the data schema that the spec needs. The same holds for a service whose labels restrict access to its
-    domains or ports, or give it a schedule. A manager that is too old then refuses the whole spec instead of
-    ignoring those parts.
+    If the spec uses fields that the previous release lacks, the result begins with a marker byte and the format
+    that the spec needs. A manager of that release then refuses the whole spec instead of ignoring those fields.
     """
     number = format_of(spec)
-    # Earlier releases would store these labels, and serve the domains and ports to everybody.
-    if isinstance(spec, ServiceSpec) and protection_of(spec):
-        number = max(number, features.DOMAIN_OPTIONS)
-    if isinstance(spec, ServiceSpec) and labels_of(spec).get(PORTS_ALLOW_LABEL):
-        number = max(number, features.RESTRICTED_PORTS)
-    # Earlier releases would call the second address a duplicate, instead of asking for an upgrade.
-    if isinstance(spec, ServiceSpec) and has_address_pair(spec):
-        number = max(number, features.PORT_PAIRS)
-    # Earlier releases would call the name too long, instead of asking for an upgrade.
-    if isinstance(spec, ServiceSpec) and PROJECT_LABEL in spec.labels and len(spec.name) > MAX_SERVICE_NAME_CHARS:
-        number = max(number, features.LONG_SERVICE_NAMES)
-    # Release 0.3 would run this job at once.
-    if isinstance(spec, ServiceSpec) and SCHEDULE_LABEL in spec.labels:
-        number = max(number, features.SCHEDULED_JOBS)
-    return (b"" if number == 1 else _MARK + bytes([number])) + msgspec.msgpack.encode(spec)
+    return (_MARK + bytes([number]) if number > previous_release.FORMAT else b"") + msgspec.msgpack.encode(spec)
 
 
 def decode_spec(data: bytes, kind: type[T], newest: int) -> T:
@@ -172,7 +155,5 @@ def spec_part(data: bytes) -> bytes:
 
 
 def is_marked(data: bytes) -> bool:
-    """Returns whether an encoded spec begins with the marker byte which says that a schema version follows.
-    ``encode_spec`` adds both if the spec needs a later release than the first.
-    """
+    """Returns whether an encoded spec begins with the marker byte which says that a format follows."""
     return data[:1] == _MARK

@@ -14,7 +14,6 @@ from msgspec.structs import replace
 
 from pyswarm.common.causes import ErrorCause
 from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.secrets_configs import FileKey, file_keys, key_of
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.text import abridged, is_number
@@ -32,12 +31,15 @@ def with_format(description: NodeDescription, newest: int) -> NodeDescription:
     return replace(description, engine=replace(engine, plugins=(*engine.plugins, own)))
 
 
-def read_by(description: NodeDescription) -> int:
-    """Returns the newest format that a node has reported to understand. That is 1 for nodes of the first release,
-    which report none.
-    """
+def reported_format(description: NodeDescription) -> int:
+    """Returns the newest format that a node has reported to read, or 0 if the description names none."""
     reported = (p.name.removeprefix(_PREFIX) for p in description.engine.plugins if p.type == PLUGIN_TYPE)
-    return max((int(text) for text in reported if is_number(text)), default=1)
+    return max((int(text) for text in reported if is_number(text)), default=0)
+
+
+def read_by(description: NodeDescription) -> int:
+    """Returns the newest format that a node reads. That is at least 9, because older hosts are refused."""
+    return max(reported_format(description), 9)
 
 
 def require_format(nodes: Iterable[Node], number: int, feature: str) -> None:
@@ -64,8 +66,7 @@ def format_for(spec: TaskSpec, templated: Container[FileKey]) -> int:
     needs a later format than the first.
     """
     fills_in = templated and any(key in templated for key in file_keys(spec.container_spec))
-    acted_on = (spec.container_spec, spec.resources.limits, spec.pyswarm, *spec.networks)
-    return max(features.TEMPLATED_FILES if fills_in else 1, *map(format_of, acted_on))
+    return features.TEMPLATED_FILES if fills_in else 1
 
 
 def templated(files: Iterable[Secret | Config]) -> Iterator[FileKey]:

@@ -2,12 +2,75 @@
 
 A swarm has hosts of at most two releases: this release and the previous release. A host of an older release is
 refused, and has to be upgraded to the previous release first.
+
+Whatever this release adds passes one gate, the format ``NEW_FORMAT``:
+
+- A new stored field is marked with ``Since(10)``. The store refuses a value in it until all managers are upgraded.
+  Code that fills in the field without a user's request first asks ``Store.can_store(NEW_FORMAT)``.
+- A new behaviour of agents is asked only of a node for which ``runs_this_release`` returns True.
+
+The next release deletes these marks and questions. See docs/design/raft.md, "Managers of two releases".
 """
 
+from collections.abc import Mapping
 from typing import Final
+
+from pyswarm.common.causes import ErrorCause
+from pyswarm.common.compatibility.node_formats import reported_format
+from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.text import abridged
+from pyswarm.common.types import NodeDescription
 
 #: The previous release, and the commit from which it is installed.
 VERSION: Final = "0.9"
 COMMIT: Final = "5542d402"
 #: The format of the previous release. Every host reads this format, so it may always be stored and sent.
 FORMAT: Final = 9
+#: The format of whatever the previous release does not know.
+NEW_FORMAT: Final = 10
+
+
+def runs_this_release(description: NodeDescription) -> bool:
+    """Returns whether a node has reported that it runs this release or a later one. That is False for a node that
+    has never reported.
+    """
+    return reported_format(description) >= NEW_FORMAT
+
+
+def release_of(format_number: int) -> str:
+    """Returns the release whose newest format is ``format_number``. Release 0.1 reports no format, which is 0."""
+    return f"0.{max(format_number, 1)}"
+
+
+def upgrade_advice(releases: Mapping[str, str]) -> str:
+    """Returns the line that refuses to upgrade a swarm with hosts that are older than the previous release.
+    ``releases`` has the release of each of these hosts, such as ``0.5``, by the host's name.
+    """
+    hosts = abridged([f"{name} runs pyswarm {release}" for name, release in sorted(releases.items())])
+    return (
+        f"{hosts}: upgrade the swarm to {VERSION} first. In a clone of pyswarm, run "
+        f"'git checkout {COMMIT} && pipx install --force . && pyswarm swarm upgrade', "
+        "and then 'git checkout - && pipx install --force . && pyswarm swarm upgrade'"
+    )
+
+
+def require_supported(host: str, format_number: int) -> None:
+    """Raises FailedPrecondition if the host named ``host`` is older than the previous release. ``format_number``
+    is the newest format that the host has just reported, or 0 if it has reported none.
+
+    The advice is to upgrade the host by hand, because the previous release's ``swarm upgrade`` refuses a swarm
+    that has newer hosts.
+    """
+    if format_number < FORMAT:
+        raise FailedPrecondition(
+            f"{host} runs pyswarm {release_of(format_number)}: upgrade it to {VERSION} first. In a clone of "
+            f"pyswarm on that host, run 'git checkout {COMMIT} && deploy/install.sh --upgrade'",
+            ErrorCause.RELEASE_TOO_OLD,
+        )
+
+
+def require_supported_node(description: NodeDescription) -> None:
+    """Raises FailedPrecondition if the description that an agent has just sent is that of a release before the
+    previous release.
+    """
+    require_supported(description.hostname, reported_format(description))

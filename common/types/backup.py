@@ -10,7 +10,7 @@ import msgspec
 
 from pyswarm.common.causes import ErrorCause
 from pyswarm.common.types.backup_store import Repository, RepositoryGrant
-from pyswarm.common.types.base import EPOCH, Object, Since, Version
+from pyswarm.common.types.base import EPOCH, Object, Version
 from pyswarm.common.types.operation import StreamEnd
 from pyswarm.common.types.volume import ImageMount, VolumeSettings
 
@@ -33,7 +33,7 @@ class BackupSpec(Object, frozen=True):
     labels: dict[str, str] = {}
     settings: VolumeSettings = VolumeSettings()
     #: Where the volume was mounted, if it was made for a ``VOLUME`` of an image.
-    image_mount: Annotated[ImageMount | None, Since(4)] = None
+    image_mount: ImageMount | None = None
 
 
 class Snapshot(Object, frozen=True):
@@ -48,7 +48,7 @@ class Snapshot(Object, frozen=True):
     skipped_devices: _Bytes = 0
     #: The disk space of the files, without the holes of sparse files and with hard links counted once; 0 if it is
     #: not known.
-    disk_bytes: Annotated[_Bytes, Since(6)] = 0
+    disk_bytes: _Bytes = 0
 
 
 class BackupState(enum.Enum):
@@ -85,7 +85,7 @@ class Backup(Object, frozen=True):
     version: Version = Version()
     created_at: datetime = EPOCH
     updated_at: datetime = EPOCH
-    spec: Annotated[BackupSpec, Since(3)] = BackupSpec()
+    spec: BackupSpec = BackupSpec()
     #: The restic repository that has the snapshot.
     repository: Repository = Repository()
     #: All that was written before this time is in the backup.
@@ -96,14 +96,14 @@ class Backup(Object, frozen=True):
     is_scheduled: bool = False
     #: Whether the backup was removed, so that users no longer see it. The record stays until the data is deleted.
     is_removed: bool = False
-    state: Annotated[BackupState, Since(4)] = BackupState.GOOD
+    state: BackupState = BackupState.GOOD
     #: Whether damage was found in the repository. restic would reuse the damaged data, so the repository gets no
     #: further backup.
-    is_repository_damaged: Annotated[bool, Since(4)] = False
+    is_repository_damaged: bool = False
     #: When the backup, or a part of its repository, was last examined.
-    checked_at: Annotated[datetime | None, Since(4)] = None
+    checked_at: datetime | None = None
     #: How many parts of the repository had been read by ``checked_at``. The count selects the part to read next.
-    checked_parts: Annotated[int, Since(4)] = 0
+    checked_parts: int = 0
 
     @property
     def is_good(self) -> bool:
@@ -113,36 +113,36 @@ class Backup(Object, frozen=True):
         return not self.is_removed and self.state is BackupState.GOOD
 
     #: Whether the swarm's default schedule made the backup.
-    is_default: Annotated[bool, Since(4)] = False
+    is_default: bool = False
     #: The ``Survey.fingerprint`` of the volume before the backup. Empty unless the volume was surveyed first, as
     #: it is for a backup by the default schedule.
-    fingerprint: Annotated[str, Since(4)] = ""
+    fingerprint: str = ""
     #: When the volume was last found to still have that fingerprint, and so to need no new backup.
-    unchanged_at: Annotated[datetime | None, Since(4)] = None
+    unchanged_at: datetime | None = None
     #: When the backup is deleted. Set once the volume is removed, if the backup ``expires_with_volume``.
-    expires_at: Annotated[datetime | None, Since(4)] = None
+    expires_at: datetime | None = None
     #: The corrected time of a backup whose ``started_at`` was found to be in the future. ``started_at`` stays as
     #: it is, because the clock that found the error may itself have been wrong.
-    redated_at: Annotated[datetime | None, Since(5)] = None
+    redated_at: datetime | None = None
     #: The backups that show the same moment, including this backup: the ``started_at`` of each, by its volume's
     #: ``uid``. An unchanged volume contributes an earlier backup, which is therefore in several sets. Empty if
     #: this backup was made alone.
-    backup_set: Annotated[dict[str, datetime], Since(5)] = {}
+    backup_set: dict[str, datetime] = {}
     #: If this record is for a copy of a backup on a further host: the ID of the original, whose own record may be
     #: gone.
-    copy_of: Annotated[str, Since(5)] = ""
+    copy_of: str = ""
     #: Whether ``is_removed`` means only that this copy is deleted. The backup then either lives on in other
     #: copies, or the record of another copy stands for its removal.
-    is_dropped: Annotated[bool, Since(5)] = False
+    is_dropped: bool = False
     #: Whether the backup was made before a deployment. It expires once no project's history names it, with
     #: exceptions such as its volume's newest backup (``manager.volume_data.backups.keeping.retention``).
-    is_for_deployment: Annotated[bool, Since(5)] = False
+    is_for_deployment: bool = False
     #: Whether the volume was measured as large data for this backup, which decides where the backup belongs.
-    is_large: Annotated[bool, Since(7)] = False
+    is_large: bool = False
     #: The rate at which much of the volume's data was last backed up or restored; 0 if it was never measured.
-    bytes_per_s: Annotated[int, Since(7)] = 0
+    bytes_per_s: int = 0
     #: What a comparison with the live files has found. All copies of the backup have it.
-    mismatch: Annotated[Mismatch | None, Since(8)] = None
+    mismatch: Mismatch | None = None
 
     @property
     def is_held(self) -> bool:

@@ -4,9 +4,8 @@ the signed permissions that let a node use a repository.
 
 import enum
 from datetime import datetime
-from typing import Annotated
 
-from pyswarm.common.types.base import EPOCH, Object, Since
+from pyswarm.common.types.base import EPOCH, Object
 
 
 class S3Credentials(Object, frozen=True):
@@ -68,7 +67,7 @@ class Repository(Object, frozen=True):
     #: the whole ``directory``, and ``generation`` is 0.
     volume_id: str = ""
     #: How many earlier repositories of the volume in this store were given up as damaged.
-    generation: Annotated[int, Since(4)] = 0
+    generation: int = 0
 
     @property
     def directory(self) -> str:

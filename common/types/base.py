@@ -33,7 +33,7 @@ class Object(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name, omit
 
     ``msgspec.msgpack`` encodes them for the Raft log and its snapshots, and ``msgspec.json`` gives Docker's JSON.
     An earlier release would drop unknown fields when decoding, so a new field is annotated with the version of the
-    data schema that introduced it: ``raft: Annotated[RaftSettings, Since(2)] = RaftSettings()``.
+    data schema that introduced it: ``raft: RaftSettings = RaftSettings()``.
     """
 
 

@@ -3,9 +3,8 @@ orders with which nodes compare and update those files.
 """
 
 from datetime import datetime
-from typing import Annotated
 
-from pyswarm.common.types.base import EPOCH, Object, Since, Version
+from pyswarm.common.types.base import EPOCH, Object, Version
 from pyswarm.common.types.operation import StreamEnd
 
 #: The largest baseline. The store takes no record above 1.5 MB.
@@ -24,7 +23,7 @@ class Baseline(Object, frozen=True):
     created_at: datetime = EPOCH
     updated_at: datetime = EPOCH
     #: Only clients decode it.
-    content: Annotated[bytes, Since(4)] = b""
+    content: bytes = b""
 
 
 class BaselineInfo(Object, frozen=True):

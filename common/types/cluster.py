@@ -48,21 +48,21 @@ class ClusterExtras(Object, frozen=True):
     """The swarm's settings that Docker Swarm does not have. In the API's JSON they are under ``Pyswarm``."""
 
     policy: Policy = Policy()
-    https: Annotated[HttpsSettings, Since(3)] = HttpsSettings()
+    https: HttpsSettings = HttpsSettings()
     #: The interval of the default backup schedule, which is for volumes that have no setting of their own; 0 for
     #: none.
-    volume_backup_every_s: Annotated[int, Since(4)] = 0
+    volume_backup_every_s: int = 0
     #: Whether that schedule backs up large data. On in a new swarm, and left off by an upgrade.
-    large_backups: Annotated[LargeBackups, Since(7)] = LargeBackups.OFF
-    large_data_bytes: Annotated[int, Since(7)] = LARGE_DATA_BYTES
+    large_backups: LargeBackups = LargeBackups.OFF
+    large_data_bytes: int = LARGE_DATA_BYTES
     #: Whether the routing mesh's ports answer over IPv6. On by default in a new swarm, and left off by an upgrade.
-    ipv6_ports: Annotated[bool, Since(6)] = False
+    ipv6_ports: bool = False
     #: For how long the hosts' trash keeps deleted volumes; 0 turns the trash off.
-    volume_trash_s: Annotated[int, Since(7)] = DEFAULT_TRASH_S
+    volume_trash_s: int = DEFAULT_TRASH_S
     #: The interval of restore drills, for the projects without a label of their own; 0 for none.
-    drill_every_s: Annotated[int, Since(7)] = 0
+    drill_every_s: int = 0
     #: The interval at which the leader checks the services' tags for newer images; 0 for no checks.
-    image_check_every_s: Annotated[int, Since(9)] = 0
+    image_check_every_s: int = 0
 
 
 class RaftSettings(Object, frozen=True):
@@ -94,12 +94,12 @@ class ClusterSpec(Object, frozen=True):
     pyswarm: ClusterExtras = ClusterExtras()
     #: The log driver of services that name none.
     log_driver: Driver | None = None
-    raft: Annotated[RaftSettings, Since(2)] = RaftSettings()
+    raft: RaftSettings = RaftSettings()
     #: Whether managers need the unlock key after each start.
-    auto_lock_managers: Annotated[bool, Since(2)] = False
-    ca: Annotated[CASettings, Since(2)] = CASettings()
+    auto_lock_managers: bool = False
+    ca: CASettings = CASettings()
     #: Whether new networks and the routing mesh are encrypted.
-    encrypted: Annotated[bool, Since(3)] = False
+    encrypted: bool = False
 
 
 class JoinTokens(Object, frozen=True):
@@ -152,51 +152,41 @@ class Cluster(Object, frozen=True):
     #: Endpoints of an etcd the user runs; when given, managers run none of their own.
     etcd_endpoints: tuple[str, ...] = ()
     #: Who may use the API over TCP.
-    access: Annotated[Access, Since(2)] = Access()
+    access: Access = Access()
     #: The key that opens the managers' disks; empty unless autolock is on.
-    unlock_key: Annotated[bytes, Since(2)] = b""
+    unlock_key: bytes = b""
     #: Whether managers encrypt their disks. It is set once no manager runs the first release, which cannot read
     #: encrypted disks. From then on, a manager that is away need not say which format it reads.
-    encrypts_disks: Annotated[bool, Since(2)] = False
+    encrypts_disks: bool = False
     #: None unless the root certificate is being replaced.
-    root_rotation: Annotated[RootRotation | None, Since(2)] = None
+    root_rotation: RootRotation | None = None
     #: The chain that leads to the swarm's newest root: the first root, and then for each replacement a certificate
     #: of the new root that the old root's key has signed, if the managers had that key. Only the last 16 are kept.
     #: A node that was away verifies the present root with this chain. Empty if no replacement has ever begun.
-    successors: Annotated[tuple[bytes, ...], Since(2)] = ()
+    successors: tuple[bytes, ...] = ()
     #: The registries that the swarm is logged in to, by name.
-    registries: Annotated[tuple[RegistryLogin, ...], Since(2)] = ()
-    #: The newest format that every manager was seen to read, from format 3 on. Storing it raises the store's
-    #: format, so that a manager that is down later blocks no change.
-    manager_format: Annotated[
-        int,
-        Since(3),
-        Since(4, when=lambda number: number >= 4),
-        Since(5, when=lambda number: number >= 5),
-        Since(6, when=lambda number: number >= 6),
-        Since(7, when=lambda number: number >= 7),
-        Since(8, when=lambda number: number >= 8),
-        Since(9, when=lambda number: number >= 9),
-        Since(10, when=lambda number: number >= 10),
-    ] = 0
+    registries: tuple[RegistryLogin, ...] = ()
+    #: The newest format that every manager was seen to read, or 0 before a leader has recorded one. Storing it
+    #: raises the store's format, so that a manager that is down later blocks no change.
+    manager_format: Annotated[int, Since(10, when=lambda number: number >= 10)] = 0
     #: The S3 stores of backups, and the recovery key.
-    backup_stores: Annotated[BackupStores, Since(3)] = BackupStores()
+    backup_stores: BackupStores = BackupStores()
     #: The keys with which the managers get certificates for domains; empty until a domain needs them.
-    https_keys: Annotated[HttpsKeys, Since(3)] = HttpsKeys()
+    https_keys: HttpsKeys = HttpsKeys()
     #: What the swarm remembers of removed volumes, for later volumes of the same names.
-    removed_volumes: Annotated[tuple[RemovedVolume, ...], Since(4)] = ()
+    removed_volumes: tuple[RemovedVolume, ...] = ()
     #: The synchronous copies of removed volumes that nodes have yet to delete.
-    removed_standbys: Annotated[tuple[RemovedStandby, ...], Since(4)] = ()
+    removed_standbys: tuple[RemovedStandby, ...] = ()
     #: When the swarm was last restored from a backup. Older records may be behind what the nodes have.
-    restored_at: Annotated[datetime | None, Since(4)] = None
-    notifications: Annotated[Notifications, Since(5)] = Notifications()
+    restored_at: datetime | None = None
+    notifications: Notifications = Notifications()
     #: The protected paths of domains that have lost their service, and answer 403.
-    closed_paths: Annotated[tuple[ClosedPath, ...], Since(5)] = ()
+    closed_paths: tuple[ClosedPath, ...] = ()
     #: Whether the records of the copies that earlier releases have set aside say so. From then on, the name of a
     #: record means nothing.
-    has_marked_copies: Annotated[bool, Since(7)] = False
+    has_marked_copies: bool = False
     #: The nodes of the former Docker Swarm that have yet to join.
-    reserved_nodes: Annotated[tuple[ReservedNode, ...], Since(9)] = ()
+    reserved_nodes: tuple[ReservedNode, ...] = ()
 
     def __repr__(self) -> str:
         return f"Cluster(id={self.id!r}, version={self.version.index})"

@@ -1,10 +1,8 @@
 """What runs in a task's container, named as in Docker's API."""
 
-from typing import Annotated
-
 import msgspec
 
-from pyswarm.common.types.base import Object, Since
+from pyswarm.common.types.base import Object
 
 
 class FileTarget(Object, frozen=True):
@@ -227,12 +225,12 @@ class HostOptions(Object, frozen=True):
     ipc_mode: str = ""
     bandwidth: Bandwidth = Bandwidth()
     #: The limit of the container's writable layer.
-    disk_limit_bytes: Annotated[int, Since(3)] = 0
+    disk_limit_bytes: int = 0
     #: The paths in the container at which secrets are unpacked: ``common/docker/secret_archives.py``.
-    secret_archives: Annotated[tuple[str, ...], Since(3)] = ()
+    secret_archives: tuple[str, ...] = ()
     #: Whether the container starts only once a client has attached to it, so that no output is lost. The
     #: container's input ends when that client's input does.
-    await_attach: Annotated[bool, Since(3)] = False
+    await_attach: bool = False
     #: The name of another service, which makes this service its sidecar: each task runs in the network namespace
     #: of the other service's task in the same slot.
-    network_service: Annotated[str, Since(4)] = ""
+    network_service: str = ""

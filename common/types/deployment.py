@@ -4,10 +4,9 @@ from running at once.
 
 import enum
 from datetime import datetime
-from typing import Annotated
 
 from pyswarm.common.election_times import LONGEST_ELECTION_S
-from pyswarm.common.types.base import EPOCH, Object, Since, Version
+from pyswarm.common.types.base import EPOCH, Object, Version
 from pyswarm.common.types.files import ConfigSpec, SecretSpec
 from pyswarm.common.types.network import NetworkSpec
 from pyswarm.common.types.service import ServiceSpec
@@ -78,7 +77,7 @@ class Deployment(Object, frozen=True):
     created_at: datetime = EPOCH
     updated_at: datetime = EPOCH
     #: The number by which users name the deployment in its project's history.
-    number: Annotated[int, Since(5)] = 0
+    number: int = 0
     spec: DeploymentSpec = DeploymentSpec()
     state: DeploymentState = DeploymentState.APPLYING
     user: str = ""
@@ -89,7 +88,7 @@ class Deployment(Object, frozen=True):
     #: The ids of the backups that were started when the next deployment began. Some may have failed.
     backups: tuple[str, ...] = ()
     #: The keys of the notices that ``compose up`` has printed for the project so far, the oldest first.
-    shown_notices: Annotated[tuple[str, ...], Since(8)] = ()
+    shown_notices: tuple[str, ...] = ()
 
 
 class DeploymentFile(Object, frozen=True):
@@ -101,7 +100,7 @@ class DeploymentFile(Object, frozen=True):
     version: Version = Version()
     created_at: datetime = EPOCH
     updated_at: datetime = EPOCH
-    project: Annotated[str, Since(5)] = ""
+    project: str = ""
     secret: SecretSpec | None = None
     config: ConfigSpec | None = None
 
@@ -119,7 +118,7 @@ class ProjectLock(Object, frozen=True):
     created_at: datetime = EPOCH
     updated_at: datetime = EPOCH
     #: Identifies the client that holds the lock.
-    token: Annotated[str, Since(5)] = ""
+    token: str = ""
     #: Describes the holder to clients that wait, such as ``'compose up' of ann on laptop``.
     holder: str = ""
     expires_at: datetime = EPOCH

@@ -1,8 +1,6 @@
 """The domains under which the proxy serves services, and the swarm's settings for HTTPS."""
 
-from typing import Annotated
-
-from pyswarm.common.types.base import Object, Since
+from pyswarm.common.types.base import Object
 
 
 class Domain(Object, frozen=True, order=True):
@@ -12,7 +10,7 @@ class Domain(Object, frozen=True, order=True):
     whole name; otherwise it begins with a slash and does not end with one.
     """
 
-    name: Annotated[str, Since(5, when=lambda name: name.startswith("*."))]
+    name: str
     path: str = ""
 
     def __str__(self) -> str:

@@ -2,9 +2,8 @@
 
 import enum
 from datetime import datetime
-from typing import Annotated
 
-from pyswarm.common.types.base import EPOCH, Object, Since, Version
+from pyswarm.common.types.base import EPOCH, Object, Version
 
 
 class HttpsKeys(Object, frozen=True):
@@ -21,7 +20,7 @@ class HttpsKeys(Object, frozen=True):
     acme_thumbprint: str = ""
     #: The keys that ``acme_account_key`` has replaced, oldest first. The CA may still know the account by any of
     #: them, so they stay until it has the new key.
-    former_account_keys: Annotated[tuple[bytes, ...], Since(9)] = ()
+    former_account_keys: tuple[bytes, ...] = ()
 
     def __repr__(self) -> str:
         return "HttpsKeys(...)"
@@ -57,7 +56,7 @@ class AcmeOrder(Object, frozen=True):
     created_at: datetime = EPOCH
     #: The answer to the order's DNS-01 challenge. The managers keep this TXT record in the name's zone while the
     #: order is stored and a service has the name.
-    txt_value: Annotated[str, Since(5)] = ""
+    txt_value: str = ""
 
     def __repr__(self) -> str:
         return f"AcmeOrder(url={self.url!r})"
@@ -124,7 +123,7 @@ class DomainCertificate(Object, frozen=True):
     version: Version = Version()
     created_at: datetime = EPOCH
     updated_at: datetime = EPOCH
-    name: Annotated[str, Since(3)] = ""
+    name: str = ""
     #: False once no service has the name. A certificate from a CA is kept for a time, in case the name comes back.
     is_used: bool = True
     #: The certificate from an ACME CA, or from the swarm's own CA.
@@ -141,7 +140,7 @@ class DomainCertificate(Object, frozen=True):
     #: Why a version of that secret cannot be used.
     own_error: SecretError | None = None
     #: Each entry stays until its certificate is revoked or has expired.
-    revocable: Annotated[tuple[RevocableCertificate, ...], Since(9)] = ()
+    revocable: tuple[RevocableCertificate, ...] = ()
 
     @property
     def served(self) -> CertifiedKey | None:

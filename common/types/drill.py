@@ -2,9 +2,8 @@
 
 import hashlib
 from datetime import datetime
-from typing import Annotated
 
-from pyswarm.common.types.base import EPOCH, Object, Since, Version
+from pyswarm.common.types.base import EPOCH, Object, Version
 from pyswarm.common.types.drill_order import DrillCause, DrillLevel, DrillReport
 
 
@@ -14,7 +13,7 @@ class DrillRequest(Object, frozen=True):
     #: Whether the services with large data take part.
     includes_large: bool = False
     #: Whether the drill is a rehearsal: the copies get today's settings, and the newer images that are known.
-    is_rehearsal: Annotated[bool, Since(9)] = False
+    is_rehearsal: bool = False
 
 
 class ImageChange(Object, frozen=True):
@@ -49,14 +48,14 @@ class DrillPlan(Object, frozen=True):
     #: Empty unless the drill has begun.
     operation_id: str = ""
     #: How many volumes and paths with data the project has; 0 if the swarm could not store that yet.
-    volume_count: Annotated[int, Since(8)] = 0
+    volume_count: int = 0
     #: The services whose check is left out by their label, their data's size, a permission or the seal.
-    untested: Annotated[tuple[str, ...], Since(8)] = ()
+    untested: tuple[str, ...] = ()
     #: The services whose check is left out for any other reason, which fails the drill.
-    blocked: Annotated[tuple[str, ...], Since(8)] = ()
+    blocked: tuple[str, ...] = ()
     #: For a rehearsal: the update that it tests, and those of the ``services`` that are jobs.
-    images: Annotated[tuple[ImageChange, ...], Since(9)] = ()
-    jobs: Annotated[tuple[str, ...], Since(9)] = ()
+    images: tuple[ImageChange, ...] = ()
+    jobs: tuple[str, ...] = ()
 
 
 class DrillResult(Object, frozen=True):
@@ -86,7 +85,7 @@ class ProjectDrills(Object, frozen=True):
     version: Version = Version()
     created_at: datetime = EPOCH
     updated_at: datetime = EPOCH
-    last: Annotated[DrillResult, Since(7)] = DrillResult()
+    last: DrillResult = DrillResult()
     #: The highest level that a drill of the project has reached.
     best_level: DrillLevel = DrillLevel.NONE
     #: How many drills in a row have stayed below the level that is expected of the project.
@@ -103,7 +102,7 @@ class Rehearsal(Object, frozen=True):
     created_at: datetime = EPOCH
     updated_at: datetime = EPOCH
     #: The outcome with the newer images.
-    result: Annotated[DrillResult, Since(9)] = DrillResult()
+    result: DrillResult = DrillResult()
     #: If the copy has failed: the outcome with the images that the project had, on the same backups.
     baseline: DrillReport | None = None
     #: A hash of the project's settings when the rehearsal began.

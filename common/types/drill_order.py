@@ -150,6 +150,6 @@ class DrillReport(Object, frozen=True):
     #: The name of the first ``DrillData`` whose restore has failed.
     failed_data: str = ""
     #: The names of all ``DrillData`` whose restore has failed. Release 0.7 stops at the first, and lists none.
-    unrestored: Annotated[tuple[str, ...], Since(8)] = ()
+    unrestored: tuple[str, ...] = ()
     #: What ``error`` says, for the drill's operation.
     noted_causes: Annotated[tuple[ErrorCause, ...], Since(9, is_cause=True)] = ()

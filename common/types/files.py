@@ -1,9 +1,8 @@
 """Secrets and configs: small files that the cluster keeps for its services."""
 
 from datetime import datetime
-from typing import Annotated
 
-from pyswarm.common.types.base import EPOCH, Object, Since, Version
+from pyswarm.common.types.base import EPOCH, Object, Version
 from pyswarm.common.types.container import Driver
 
 
@@ -17,7 +16,7 @@ class SecretSpec(Object, frozen=True):
     data: bytes = b""
     #: Names the language of the templates in the content, which are filled in for each task; None without
     #: templates.
-    templating: Annotated[Driver | None, Since(2)] = None
+    templating: Driver | None = None
 
     def __repr__(self) -> str:
         return f"SecretSpec(name={self.name!r})"
@@ -44,14 +43,14 @@ class Secret(Object, frozen=True):
     spec: SecretSpec = SecretSpec()
     #: The number of this version of the content; 0 if this is the secret itself, and its first version is no
     #: longer kept.
-    number: Annotated[int, Since(2)] = 1
+    number: int = 1
     #: The stack whose deployment brought this version. Its client updates the stack's services next.
-    deployed_with: Annotated[str, Since(2)] = ""
+    deployed_with: str = ""
     #: The services that went back from this version. They are not updated to it again automatically.
-    left: Annotated[tuple[LeftBy, ...], Since(2)] = ()
+    left: tuple[LeftBy, ...] = ()
     #: The digest of the older version that a stack last deployed, once that version is removed. It is cleared
     #: before a secret is sent to a client or a node.
-    deployed_digest: Annotated[bytes, Since(3)] = b""
+    deployed_digest: bytes = b""
 
 
 class ConfigSpec(Object, frozen=True):
@@ -60,7 +59,7 @@ class ConfigSpec(Object, frozen=True):
     name: str = ""
     labels: dict[str, str] = {}
     data: bytes = b""
-    templating: Annotated[Driver | None, Since(2)] = None
+    templating: Driver | None = None
 
     def __repr__(self) -> str:
         return f"ConfigSpec(name={self.name!r})"
@@ -78,10 +77,10 @@ class Config(Object, frozen=True):
     created_at: datetime = EPOCH
     updated_at: datetime = EPOCH
     spec: ConfigSpec = ConfigSpec()
-    number: Annotated[int, Since(2)] = 1
-    deployed_with: Annotated[str, Since(2)] = ""
-    left: Annotated[tuple[LeftBy, ...], Since(2)] = ()
-    deployed_digest: Annotated[bytes, Since(3)] = b""
+    number: int = 1
+    deployed_with: str = ""
+    left: tuple[LeftBy, ...] = ()
+    deployed_digest: bytes = b""
 
 
 class FileVersion(Object, frozen=True):

@@ -1,9 +1,8 @@
 """What registries have said about the tags of services, and the lists of newer images that follow from that."""
 
 from datetime import datetime
-from typing import Annotated
 
-from pyswarm.common.types.base import EPOCH, Object, Since, Version
+from pyswarm.common.types.base import EPOCH, Object, Version
 
 #: How long a node waits for a registry's answer about a tag. An engine would give up by itself after 15 s, with an
 #: error that only its words tell from a refusal.
@@ -27,7 +26,7 @@ class TagRecord(Object, frozen=True):
     version: Version = Version()
     created_at: datetime = EPOCH
     updated_at: datetime = EPOCH
-    tag: Annotated[str, Since(9)] = ""
+    tag: str = ""
     #: The digest in the last answer that had one, and when the swarm first saw that digest.
     digest: str = ""
     found_at: datetime = EPOCH

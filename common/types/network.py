@@ -4,10 +4,9 @@ from datetime import datetime
 from enum import StrEnum
 from functools import lru_cache
 from ipaddress import IPv4Network
-from typing import Annotated
 
 from pyswarm.common.network.isolation import IsolationMode
-from pyswarm.common.types.base import EPOCH, Object, Since, Version
+from pyswarm.common.types.base import EPOCH, Object, Version
 
 
 class NetworkTransport(StrEnum):
@@ -74,9 +73,9 @@ class Network(Object, frozen=True):
     vni: int = 0
     mtu: int = 1450
     #: Fixed when the network is created, by its options and by whether the swarm is encrypted.
-    transport: Annotated[NetworkTransport, Since(3)] = NetworkTransport.VXLAN
+    transport: NetworkTransport = NetworkTransport.VXLAN
     #: The options ``isolate`` and ``shared`` of the spec are kept in agreement with it, for Docker's clients.
-    isolation: Annotated[NetworkIsolation, Since(9)] = NetworkIsolation()
+    isolation: NetworkIsolation = NetworkIsolation()
 
 
 @lru_cache(maxsize=16_384)

@@ -182,13 +182,13 @@ class VolumeSpace(Object, frozen=True):
     #: The names of the volumes that are nearly full.
     nearly_full: tuple[str, ...] = ()
     #: The size of the disk, and the reserve that it keeps free. A change of these numbers alone is not reported.
-    disk_bytes: Annotated[int, Since(7)] = 0
-    reserve_bytes: Annotated[int, Since(7)] = 0
+    disk_bytes: int = 0
+    reserve_bytes: int = 0
     #: How much can be written before the trash deletes entries early, which is negative if it is about to. None if
     #: the trash has no entry that it would delete.
-    trash_margin_bytes: Annotated[int | None, Since(8)] = None
+    trash_margin_bytes: int | None = None
     #: The trash's early deletions of the last day.
-    trash_losses: Annotated[tuple[TrashLoss, ...], Since(8)] = ()
+    trash_losses: tuple[TrashLoss, ...] = ()
 
 
 class NodeDescription(Object, frozen=True):
@@ -213,17 +213,17 @@ class NodeDescription(Object, frozen=True):
     #: The largest packet of a container that reaches other hosts without being split; 0 if not known.
     mtu: int = 0
     #: The space for volumes with a size. It is stored only once the swarm has other objects of format 3.
-    volume_space: Annotated[VolumeSpace | None, Since(3)] = None
+    volume_space: VolumeSpace | None = None
     #: The host's public WireGuard key in base64; empty if it cannot run encrypted networks.
-    wireguard_key: Annotated[str, Since(3)] = ""
+    wireguard_key: str = ""
     #: Why the host cannot run encrypted networks, and what to do.
-    wireguard_error: Annotated[str, Since(3)] = ""
+    wireguard_error: str = ""
     #: Why the host's HTTPS proxy does not run, or does not follow changes, and what to do.
-    proxy_error: Annotated[str, Since(3)] = ""
+    proxy_error: str = ""
     #: The source of each network file system that the host has mounted, by its mount point.
-    shares: Annotated[dict[str, str], Since(5)] = {}
+    shares: dict[str, str] = {}
     #: What fails in pyswarm's own processes on this host.
-    failures: Annotated[tuple[Failure, ...], Since(9)] = ()
+    failures: tuple[Failure, ...] = ()
     noted_engine_cause: Annotated[NodeCause | None, Since(9, is_cause=True)] = None
     noted_refused_key: Annotated[str, Since(9, is_cause=True)] = ""
 
@@ -316,15 +316,15 @@ class Node(Object, frozen=True):
     #: The last version of the node that had another spec.
     spec_after: int = 0
     #: Until this time, the node gets a new certificate although its old one has expired.
-    readmit_until: Annotated[datetime | None, Since(2)] = None
+    readmit_until: datetime | None = None
     #: Where other hosts send the packets of containers, if that is not the advertised address.
-    data_path_addr: Annotated[str, Since(3)] = ""
+    data_path_addr: str = ""
     #: The images of services that the node has and that no registry is known to have, as of the node's last
     #: answer.
-    images: Annotated[tuple[NodeImage, ...], Since(4)] = ()
+    images: tuple[NodeImage, ...] = ()
     #: The images that the node's processor cannot run, although their services' specs do not say so. Each is a
     #: hash of the image's name and key, with the time at which the leader noted it.
-    foreign_images: Annotated[dict[str, datetime], Since(8)] = {}
+    foreign_images: dict[str, datetime] = {}
 
     @property
     def display_name(self) -> str:

@@ -36,7 +36,7 @@ class NotifyTarget(Object, frozen=True):
     error: str = ""
     #: Why messages to this URL, which an earlier release has accepted, may not keep arriving, and what to write
     #: instead.
-    flaw: Annotated[str, Since(7)] = ""
+    flaw: str = ""
     noted_loss: Annotated[bool, Since(9, is_cause=True)] = False
 
     @property
@@ -60,10 +60,7 @@ class Notification(Object, frozen=True, kw_only=True, omit_defaults=False):
     application.
     """
 
-    event: Annotated[
-        Literal["problem", "resolved", "failover", "test", "notice"],
-        Since(9, when=lambda event: event == "notice"),
-    ]
+    event: Literal["problem", "resolved", "failover", "test", "notice"]
     #: The same for a problem and its resolution.
     id: str
     severity: Severity
@@ -134,9 +131,9 @@ class Notifications(Object, frozen=True):
     #: No problem is announced before this time.
     silent_until: datetime = EPOCH
     #: One silence for each node that is being rebooted, as two users may reboot two nodes at once.
-    reboot_silences: Annotated[tuple[RebootSilence, ...], Since(6)] = ()
-    pending: Annotated[tuple[PendingAlert, ...], Since(7)] = ()
-    image_summary: Annotated[ImageSummary | None, Since(9)] = None
+    reboot_silences: tuple[RebootSilence, ...] = ()
+    pending: tuple[PendingAlert, ...] = ()
+    image_summary: ImageSummary | None = None
 
     @property
     def receivers(self) -> tuple[NotifyTarget, ...]:

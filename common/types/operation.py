@@ -46,11 +46,11 @@ class OperationSpec(Object, frozen=True):
     parent: str = ""
     #: Whether the operation gives way when its volumes are needed, for example by another operation or for their
     #: removal. That is meant for automatic backups, which no user has asked for.
-    is_preemptible: Annotated[bool, Since(4)] = False
+    is_preemptible: bool = False
     #: Whether it is a backup before a deployment, whose outcome says nothing about the schedule of its volumes.
-    is_for_deployment: Annotated[bool, Since(5)] = False
+    is_for_deployment: bool = False
     #: Whether it is a large backup, or the copy of one to a second host. No other backup or copy waits for it.
-    is_large: Annotated[bool, Since(7)] = False
+    is_large: bool = False
 
 
 class Operation(Object, frozen=True):
@@ -62,7 +62,7 @@ class Operation(Object, frozen=True):
     version: Version = Version()
     created_at: datetime = EPOCH
     updated_at: datetime = EPOCH
-    spec: Annotated[OperationSpec, Since(3)] = OperationSpec()
+    spec: OperationSpec = OperationSpec()
     state: OperationState = OperationState.RUNNING
     #: What is being done, in words for the user.
     step: str = ""

@@ -1,9 +1,8 @@
 """Requests to back up or restore all data of a Compose project, and their answers. Not stored."""
 
 from datetime import datetime
-from typing import Annotated
 
-from pyswarm.common.types.base import Object, Since
+from pyswarm.common.types.base import Object
 
 
 class ProjectBackupRequest(Object, frozen=True):
@@ -16,7 +15,7 @@ class ProjectBackupRequest(Object, frozen=True):
     #: For how long the backup may pause containers.
     max_pause_s: float = 0.0
     #: Whether it is the backup after a move from Docker Compose, of a project whose data has no schedule.
-    is_first: Annotated[bool, Since(6)] = False
+    is_first: bool = False
 
     @property
     def is_automatic(self) -> bool:

@@ -5,7 +5,7 @@ from typing import Annotated
 
 import msgspec
 
-from pyswarm.common.types.base import Object, Since
+from pyswarm.common.types.base import Object
 from pyswarm.common.types.copies import SetAside
 from pyswarm.common.types.sync_status import SyncStatus
 from pyswarm.common.types.synchronous import Synchronous
@@ -34,12 +34,12 @@ class Replication(Object, frozen=True):
     #: get before a failover.
     unsent: str = ""
     #: The nodes on which a restore of the next epoch has begun. Their copies of that epoch are incomplete.
-    restore_node_ids: Annotated[tuple[str, ...], Since(4)] = ()
+    restore_node_ids: tuple[str, ...] = ()
     #: None unless the volume has or had a synchronous standby. Such a standby does not use the fields above that
     #: describe a standby.
-    synchronous: Annotated[Synchronous | None, Since(4)] = None
+    synchronous: Synchronous | None = None
     #: What users are told about the synchronous standby; None if the volume neither has one nor is to get one.
-    sync_status: Annotated[SyncStatus | None, Since(4)] = None
+    sync_status: SyncStatus | None = None
 
     @property
     def any_standby_id(self) -> str:

@@ -26,18 +26,11 @@ class Limit(Object, frozen=True):
     pids: int = 0
 
 
-def _reserves_named_resource(reserved: Resources) -> bool:
-    """Returns whether a reservation asks for a generic resource, such as a GPU, by its name. Such a spec needs
-    release 0.2 or later, as release 0.1 would give the task any resource of that kind.
-    """
-    return any(resource.named_resource_spec is not None for resource in reserved.generic_resources)
-
-
 class ResourceRequirements(Object, frozen=True):
     """A task's resources: ``reservations`` decide which nodes it fits on, and ``limits`` how much it may use."""
 
     limits: Limit = Limit()
-    reservations: Annotated[Resources, Since(2, when=_reserves_named_resource)] = Resources()
+    reservations: Resources = Resources()
     #: Swap in addition to memory; -1 means unlimited, None the engine's default.
     swap_bytes: int | None = None
     memory_swappiness: int | None = None
@@ -66,9 +59,9 @@ class NetworkAttachmentConfig(Object, frozen=True):
 
     target: str = ""
     aliases: tuple[str, ...] = ()
-    driver_opts: Annotated[dict[str, str], Since(2)] = {}
+    driver_opts: dict[str, str] = {}
     #: The fixed address, without a mask, that each task has on this network. Empty if any address will do.
-    ipv4_address: Annotated[str, Since(8)] = ""
+    ipv4_address: str = ""
 
 
 class SpreadOver(Object, frozen=True):
@@ -246,19 +239,19 @@ class Endpoint(Object, frozen=True):
     #: The network on which the service's ingress ports and domains reach the tasks; empty if it has neither.
     mesh_network_id: str = ""
     #: The domains that the proxy routes to the service, from the labels that ``common.domains.labels`` reads.
-    domains: Annotated[tuple[Domain, ...], Since(3)] = ()
+    domains: tuple[Domain, ...] = ()
     #: The port on which new tasks serve HTTP; 0 means the image's.
-    domain_port: Annotated[int, Since(3)] = 0
+    domain_port: int = 0
     #: The id of the secret with the user's own certificate; empty if the swarm provides one.
-    domain_certificate: Annotated[str, Since(3)] = ""
-    domain_options: Annotated[DomainOptions, Since(4)] = DomainOptions()
+    domain_certificate: str = ""
+    domain_options: DomainOptions = DomainOptions()
     #: How the proxy reaches new tasks.
-    domain_target: Annotated[DomainTarget, Since(4)] = DomainTarget()
+    domain_target: DomainTarget = DomainTarget()
     #: The networks of the clients that reach ``ports``; empty for all.
-    ports_allow: Annotated[tuple[str, ...], Since(5)] = ()
+    ports_allow: tuple[str, ...] = ()
     #: The fixed addresses that the service owns, with masks, by network ID. It has no virtual IP on these
     #: networks.
-    fixed_addresses: Annotated[dict[str, str], Since(8)] = {}
+    fixed_addresses: dict[str, str] = {}
 
     @property
     def exclusive_part(self) -> str:
@@ -297,16 +290,16 @@ class ServiceExtras(Object, frozen=True):
     #: The key (``common.docker.image_content``) of the content that the image's name meant when the service got
     #: this spec. Empty if a registry's digest identifies the content, or no node had the image. Managers fill in
     #: this field and the next two, and do not show them.
-    image_key: Annotated[str, Since(2)] = ""
+    image_key: str = ""
     #: Whether the key has changed while the task template stayed the same, so that tasks without a key have an
     #: older build.
-    image_rebuilt: Annotated[bool, Since(3)] = False
+    image_rebuilt: bool = False
     #: The image's CPU architecture, if the image is a build of a Compose project. No other image of the same name
     #: may then stand in for it.
-    build_architecture: Annotated[str, Since(5)] = ""
+    build_architecture: str = ""
     #: The names of services that are about to share its volumes. Until these volumes have a node, its tasks wait
     #: for those services to be created, so that the node is chosen for all of them.
-    placed_with: Annotated[tuple[str, ...], Since(4)] = ()
+    placed_with: tuple[str, ...] = ()
 
 
 class ServiceSpec(Object, frozen=True):
@@ -379,7 +372,7 @@ class JobStatus(Object, frozen=True):
 
     job_iteration: Version = Version()
     last_execution: datetime = EPOCH
-    schedule: Annotated[ScheduleStatus | None, Since(4)] = None
+    schedule: ScheduleStatus | None = None
 
 
 class RegistryAuth(Object, frozen=True):
@@ -398,7 +391,7 @@ class GivenAuth(Object, frozen=True):
     #: The ``X-Registry-Auth`` header, as in ``RegistryAuth``.
     value: str = ""
     #: The user who gave the credentials; empty for somebody without limits.
-    given_by: Annotated[str, Since(2)] = ""
+    given_by: str = ""
 
     def __repr__(self) -> str:
         return "GivenAuth(...)"
@@ -456,17 +449,17 @@ class Service(Object, frozen=True):
     spec_after: int = 0
     #: The sources of the mounts whose options are settings for pyswarm:
     #: ``manager/resources/volume_records/managed.py``.
-    managed_volumes: Annotated[tuple[str, ...], Since(3)] = ()
+    managed_volumes: tuple[str, ...] = ()
     #: While this is set, the service's tasks are told to end and are not replaced. It is not in the spec, so that
     #: stopping is no update and a rollback skips it.
-    stopped: Annotated[ServiceStop | None, Since(4)] = None
+    stopped: ServiceStop | None = None
     #: The service's image with the digest that ``compose pull`` found, for the next ``compose up``.
-    pulled_image: Annotated[str, Since(4)] = ""
+    pulled_image: str = ""
     #: The recorded paths that contain the service's mounts. These are paths of a host that the swarm keeps like
     #: volumes.
-    paths: Annotated[tuple[str, ...], Since(5)] = ()
-    recovery: Annotated[ServiceRecovery | None, Since(7)] = None
-    move_in: Annotated[MoveIn, Since(9)] = MoveIn.NONE
+    paths: tuple[str, ...] = ()
+    recovery: ServiceRecovery | None = None
+    move_in: MoveIn = MoveIn.NONE
 
     @property
     def schedule(self) -> ScheduleStatus | None:

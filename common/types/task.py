@@ -83,7 +83,7 @@ class ContainerTraits(Object, frozen=True):
     #: Whether the container has a volume that the spec does not name, and that is not declared to be a cache.
     has_image_volume: bool = False
     #: Those of its service's TCP ports on which the task of a Compose project listens at present.
-    open_ports: Annotated[tuple[int, ...], Since(9)] = ()
+    open_ports: tuple[int, ...] = ()
 
 
 class TaskStatus(Object, frozen=True):
@@ -107,16 +107,16 @@ class TaskStatus(Object, frozen=True):
     #: final: it gets no more traffic, and has to end.
     unhealthy: bool = False
     #: The only TCP port that its image exposes, or else 80. Reported only if the task's ``domain_port`` is 0.
-    image_port: Annotated[int, Since(3)] = 0
+    image_port: int = 0
     #: By path, the volumes of its image that have data. Managers record these as volumes, not in the status.
-    image_volumes: Annotated[dict[str, str], Since(4)] = {}
+    image_volumes: dict[str, str] = {}
     #: None until its node has reported them.
-    traits: Annotated[ContainerTraits | None, Since(4)] = None
+    traits: ContainerTraits | None = None
     #: The paths of its mounts that are a ``VOLUME`` of its image, once a project's container has started. Managers
     #: record these with the volumes, not in the status.
-    declared_paths: Annotated[tuple[str, ...] | None, Since(6)] = None
+    declared_paths: tuple[str, ...] | None = None
     #: Whether the task of a Compose project was ever seen to listen on one of its service's ports.
-    has_listened: Annotated[bool, Since(8)] = False
+    has_listened: bool = False
     noted_causes: Annotated[tuple[TaskCause, ...], Since(9, is_cause=True)] = ()
 
     @property
@@ -256,32 +256,32 @@ class Task(Object, frozen=True):
     #: The cluster's log driver when the task was created, for a spec that names none.
     log_driver: Driver | None = None
     #: The service's ``image_key`` when the task was created. Empty also if not all managers could store it.
-    image_key: Annotated[str, Since(3)] = ""
+    image_key: str = ""
     #: The service's ``build_architecture``, which belongs to that key.
-    build_architecture: Annotated[str, Since(5)] = ""
+    build_architecture: str = ""
     #: The ID of the slot's running task that this task is to take over from. In a stop-first update, that task is
     #: stopped once this task is prepared. ``swarm rebalance`` sets the field too.
-    replaces: Annotated[str, Since(3)] = ""
+    replaces: str = ""
     #: The task's volumes that have a ``uid``, as they were when the task was placed.
-    volumes: Annotated[tuple[TaskVolume, ...], Since(3)] = ()
+    volumes: tuple[TaskVolume, ...] = ()
     #: The port on which it serves its service's domains; 0 means the image's. None without domains.
-    domain_port: Annotated[int | None, Since(3)] = None
-    domain_target: Annotated[DomainTarget, Since(4)] = DomainTarget()
+    domain_port: int | None = None
+    domain_target: DomainTarget = DomainTarget()
     #: Replaces the grace period of its spec: ``ServiceStop.grace_ns``.
-    stop_grace_ns: Annotated[int | None, Since(4)] = None
+    stop_grace_ns: int | None = None
     #: For a sidecar, once it is placed: the ``container_name`` of the task whose network namespace it uses.
-    network_container: Annotated[str, Since(4)] = ""
+    network_container: str = ""
     #: The recorded paths that contain the task's mounts, from ``Service.paths``.
-    paths: Annotated[tuple[str, ...], Since(5)] = ()
+    paths: tuple[str, ...] = ()
     #: Whether the task is ready only once it listens on one of its service's ports, however long that takes.
-    must_listen: Annotated[bool, Since(8)] = False
+    must_listen: bool = False
     #: The TCP ports on which the old task of its slot listens. The task is ready only once it listens on each of
     #: them that its service still has. The field is emptied when the old task is told to stop.
-    inherited_ports: Annotated[tuple[int, ...], Since(9)] = ()
+    inherited_ports: tuple[int, ...] = ()
     #: Whether the task gets ``SLOW_START_S`` to become healthy, even if its health check gives up sooner.
-    may_start_slowly: Annotated[bool, Since(8)] = False
+    may_start_slowly: bool = False
     #: The last tasks of its slot that have failed in a row before it, the newest first.
-    past_failures: Annotated[tuple[PastFailure, ...], Since(8)] = ()
+    past_failures: tuple[PastFailure, ...] = ()
     noted_cause: Annotated[DecisionCause | None, Since(9, is_cause=True)] = None
     noted_stop_cause: Annotated[DecisionCause | None, Since(9, is_cause=True)] = None
 

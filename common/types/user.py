@@ -1,23 +1,12 @@
 """People and programs that may use the API over TCP, each with a certificate of its own."""
 
 from datetime import datetime
-from typing import Annotated
 
-from pyswarm.common.types.base import EPOCH, Object, Since
+from pyswarm.common.types.base import EPOCH, Object
 
 #: From the least rights to the most. Operators change, for example, services, networks, secrets and configs.
 #: Admins change everything.
 ROLES = ("viewer", "operator", "admin")
-#: Permissions that a leader of release 0.2 refuses, so that it could not update or renew a user who has one.
-_PERMISSIONS_OF_FORMAT_3 = frozenset({"exec", "host-port", "oom-score-adj", "ulimit"})
-MAX_USERS = 1000
-
-
-def _has_new_permissions(allowed: tuple[str, ...]) -> bool:
-    """Returns whether a user's permissions include one that release 0.2 refuses: ``exec``, ``host-port``,
-    ``oom-score-adj`` or ``ulimit``. Such a user can be stored only by managers of release 0.3 or later.
-    """
-    return not _PERMISSIONS_OF_FORMAT_3.isdisjoint(allowed)
 
 
 class User(Object, frozen=True):
@@ -28,17 +17,17 @@ class User(Object, frozen=True):
     #: The stacks that the user sees and changes; empty means everything.
     stacks: tuple[str, ...] = ()
     #: The permissions (``manager.access.policy``) that an operator's services may use.
-    allowed: Annotated[tuple[str, ...], Since(3, when=_has_new_permissions)] = ()
+    allowed: tuple[str, ...] = ()
     #: The fingerprint of the user's only valid certificate.
     certificate: str = ""
     created_at: datetime = EPOCH
     expires_at: datetime = EPOCH
     #: For a user with ``stacks``: how much disk space the fixed-size volumes of these stacks may reserve in all
     #: when the user creates or grows volumes. A volume with a standby copy counts twice.
-    volume_allowance_bytes: Annotated[int, Since(3)] = 10 * 1024**3
+    volume_allowance_bytes: int = 10 * 1024**3
     #: For a user with ``stacks``: the domain names that the user's services may have; ``*.NAME`` stands for all
     #: below NAME.
-    domains: Annotated[tuple[str, ...], Since(3)] = ()
+    domains: tuple[str, ...] = ()
 
 
 class UserCertificate(Object, frozen=True):
@@ -64,7 +53,7 @@ class Access(Object, frozen=True):
     ca_cert: bytes = b""
     ca_key: bytes = b""
     #: Stacks that have lost their last limited operator, whose services, secrets and volumes may remain.
-    formerly_limited: Annotated[tuple[str, ...], Since(3)] = ()
+    formerly_limited: tuple[str, ...] = ()
 
     @property
     def isolated_stacks(self) -> frozenset[str]:

@@ -4,9 +4,8 @@ import enum
 import re
 from collections.abc import Mapping
 from datetime import datetime
-from typing import Annotated
 
-from pyswarm.common.types.base import EPOCH, Object, Since, Version
+from pyswarm.common.types.base import EPOCH, Object, Version
 from pyswarm.common.types.copies import CopyState, MovedAway, Predecessor, Provenance, SetAside
 from pyswarm.common.types.large_data import PendingLargeData
 from pyswarm.common.types.replication import Replication, StandbyStatus
@@ -39,7 +38,7 @@ class ImageMount(Object, frozen=True):
     slot: int = 0
     target: str = ""
     #: Set for an anonymous volume that the service has brought from Docker Swarm. No later service gets it.
-    service_id: Annotated[str, Since(9)] = ""
+    service_id: str = ""
 
 
 class VolumeSpec(Object, frozen=True):
@@ -50,7 +49,7 @@ class VolumeSpec(Object, frozen=True):
     options: dict[str, str] = {}
     labels: dict[str, str] = {}
     #: Set if the volume was made for a ``VOLUME`` of an image.
-    image_mount: Annotated[ImageMount | None, Since(4)] = None
+    image_mount: ImageMount | None = None
 
 
 class VolumeSettings(Object, frozen=True):
@@ -74,11 +73,11 @@ class VolumeSettings(Object, frozen=True):
     standby: int = 0
     #: Whether ``volume update`` has set ``backup_every_s`` to 0, so that the swarm's default schedule does not
     #: apply either.
-    backups_off: Annotated[bool, Since(4)] = False
+    backups_off: bool = False
     #: Whether the standby gets each write before the write is acknowledged.
-    is_synchronous: Annotated[bool, Since(4)] = False
+    is_synchronous: bool = False
     #: Whether the data may be lost: no schedule backs it up, and ``node failover`` starts the volume empty.
-    is_cache: Annotated[bool, Since(5)] = False
+    is_cache: bool = False
 
     @property
     def has_asynchronous_standby(self) -> bool:
@@ -155,13 +154,13 @@ class OutdatedCopy(Object, frozen=True):
     seen_at: datetime = EPOCH
     #: For a path: whether the copy has writes that the volume lacks. After a move, the former node's copy has
     #: none.
-    is_unsent: Annotated[bool, Since(6)] = False
+    is_unsent: bool = False
     #: What the copy is marked with when its node sets it aside. None if the copy became outdated before format 7.
-    set_aside: Annotated[SetAside | None, Since(7)] = None
+    set_aside: SetAside | None = None
     #: For unsent data of a path: the disks that it was on, as in ``Volume``. They tell a directory that is empty
     #: from one whose disk is not mounted.
-    mount_point: Annotated[str, Since(8)] = ""
-    inner_disks: Annotated[tuple[str, ...], Since(8)] = ()
+    mount_point: str = ""
+    inner_disks: tuple[str, ...] = ()
 
 
 class RemovedStandby(Object, frozen=True):
@@ -202,72 +201,72 @@ class Volume(Object, frozen=True):
     #: The slots that keep data in the volume.
     claims: tuple[VolumeClaim, ...] = ()
     #: Set once the node was removed. The slots keep waiting, as its host may join again with the data.
-    removed_node: Annotated[RemovedNode | None, Since(3)] = None
+    removed_node: RemovedNode | None = None
     #: The volume's identity, which stays the same when the volume gets to another node, unlike ``id``. Backups and
     #: standbys refer to it.
-    uid: Annotated[str, Since(3)] = ""
-    settings: Annotated[VolumeSettings, Since(3)] = VolumeSettings()
+    uid: str = ""
+    settings: VolumeSettings = VolumeSettings()
     #: Whether the volume is known to have been created on its node. If it is missing there later, it was lost, and
     #: is not simply made again.
-    has_data: Annotated[bool, Since(3)] = False
-    restore: Annotated[RestoreState, Since(3)] = RestoreState.NONE
-    replication: Annotated[Replication, Since(3)] = Replication()
+    has_data: bool = False
+    restore: RestoreState = RestoreState.NONE
+    replication: Replication = Replication()
     #: Whether the volume has data, but its node no longer lists it.
-    is_missing: Annotated[bool, Since(4)] = False
+    is_missing: bool = False
     #: While the volume is missing: the nodes that have an unused volume of its name or, for a path, its own node
     #: if other data may be at the path. Only a user can judge whether that has the data.
-    found_on: Annotated[tuple[str, ...], Since(4)] = ()
-    exceeded_pause: Annotated[ExceededPause, Since(4)] = ExceededPause()
+    found_on: tuple[str, ...] = ()
+    exceeded_pause: ExceededPause = ExceededPause()
     #: Why the swarm's default schedule cannot back up the volume.
-    unprotected: Annotated[Obstacle, Since(4)] = Obstacle.NONE
-    replacement: Annotated[Replacement | None, Since(4)] = None
+    unprotected: Obstacle = Obstacle.NONE
+    replacement: Replacement | None = None
     #: The outdated copies that other nodes still have under the volume's name.
-    outdated: Annotated[tuple[OutdatedCopy, ...], Since(4)] = ()
+    outdated: tuple[OutdatedCopy, ...] = ()
     #: Whether the node has listed the volume with ``VOLUME_LABEL``. A volume of the same name without that label
     #: is then another volume.
-    is_labelled: Annotated[bool, Since(4)] = False
+    is_labelled: bool = False
     #: For the volume of an image: whether its service no longer used it when the service was removed, because it
     #: had another mount at that path or had declared the data a cache.
-    is_shadowed: Annotated[bool, Since(4)] = False
+    is_shadowed: bool = False
     #: Until then, retention deletes none of the volume's scheduled backups unless there are 500 or more, as the
     #: clock may have jumped.
-    retention_waits_until: Annotated[datetime | None, Since(5)] = None
+    retention_waits_until: datetime | None = None
     #: For a path: the mount point of the file system on which its node has it. On another file system, the path
     #: counts as missing.
-    mount_point: Annotated[str, Since(5)] = ""
+    mount_point: str = ""
     #: For a path: the mount points of the disks inside it. Without one of them, the path counts as missing too.
-    inner_disks: Annotated[tuple[str, ...], Since(8)] = ()
+    inner_disks: tuple[str, ...] = ()
     #: While a path is missing: the first of its ``inner_disks`` that is not mounted, if any.
-    absent_inner_disk: Annotated[str, Since(8)] = ""
+    absent_inner_disk: str = ""
     #: For a path: where its symbolic links are accepted to lead, or the path itself if no link is accepted. Empty
     #: until its node has reported.
-    real_path: Annotated[str, Since(6)] = ""
+    real_path: str = ""
     #: After a move or a failover, until a task mounts the volume again: the node on which tasks last used it.
-    last_used_on: Annotated[str, Since(6)] = ""
+    last_used_on: str = ""
     #: The services that have last mounted the volume at a ``VOLUME`` of their image, each with that path and
     #: without a slot.
-    declared_at: Annotated[tuple[ImageMount, ...], Since(6)] = ()
+    declared_at: tuple[ImageMount, ...] = ()
     #: Set if the record is that of a copy which was set aside, such as ``NAME-unsent``.
-    set_aside: Annotated[SetAside | None, Since(7)] = None
+    set_aside: SetAside | None = None
     #: None for a record that an earlier release has made, until the leader has migrated it.
-    provenance: Annotated[Provenance | None, Since(7)] = None
+    provenance: Provenance | None = None
     #: The project's removed volumes whose place this volume has taken, the latest first.
-    predecessors: Annotated[tuple[Predecessor, ...], Since(7)] = ()
+    predecessors: tuple[Predecessor, ...] = ()
     #: The entry of a host's trash from which the volume's data has come, so that ``volume undelete`` can be
     #: repeated.
-    trash_entry_id: Annotated[str, Since(7)] = ""
+    trash_entry_id: str = ""
     #: While the volume is missing: the ID of the entry in its node's trash that has its data, if there is one.
-    found_in_trash: Annotated[str, Since(7)] = ""
+    found_in_trash: str = ""
     #: Set while the volume waits for a large backup, gets one, or has large data that cannot be backed up.
-    pending_large: Annotated[PendingLargeData | None, Since(7)] = None
+    pending_large: PendingLargeData | None = None
     #: When a part of the live files was last compared with the newest backup.
-    compared_at: Annotated[datetime | None, Since(8)] = None
+    compared_at: datetime | None = None
     #: How many such comparisons were made. The count selects the next part.
-    compared_parts: Annotated[int, Since(8)] = 0
+    compared_parts: int = 0
     #: For a path in a restored swarm: its host's mark, if the path has left that host since the swarm's backup.
-    moved_away: Annotated[MovedAway | None, Since(9)] = None
+    moved_away: MovedAway | None = None
     #: For a path in a restored swarm whose host has joined again: when it was recorded for the host's former node.
-    first_recorded_at: Annotated[datetime | None, Since(9)] = None
+    first_recorded_at: datetime | None = None
 
     @property
     def is_on_drbd(self) -> bool:
@@ -299,10 +298,10 @@ class RemovedVolume(Object, frozen=True):
     #: The node that may still have the volume, because the volume was given up while that node did not answer.
     given_up_on: str = ""
     #: The volume's last record, from which ``volume undelete`` restores its identity and its settings.
-    record: Annotated[Volume | None, Since(7)] = None
-    removed_at: Annotated[datetime | None, Since(7)] = None
+    record: Volume | None = None
+    removed_at: datetime | None = None
     #: Whether Docker Compose has taken the data back, so that it was not deleted.
-    is_moved_out: Annotated[bool, Since(7)] = False
+    is_moved_out: bool = False
 
 
 class TaskVolume(Object, frozen=True):
@@ -313,17 +312,17 @@ class TaskVolume(Object, frozen=True):
     file_system: str = "btrfs"
     #: As ``Volume.has_data``. ``is_labelled``, ``mount_point`` and ``inner_disks`` are the volume's too.
     has_data: bool = False
-    is_labelled: Annotated[bool, Since(4)] = False
+    is_labelled: bool = False
     #: The volume's identity and epoch, which it gets in ``EPOCH_LABEL``. They are set only if the volume is yet to
     #: be made in place of a removed one.
-    uid: Annotated[str, Since(4)] = ""
-    epoch: Annotated[int, Since(4)] = 0
+    uid: str = ""
+    epoch: int = 0
     #: Whether the task gets the volume only through DRBD, once this node is the volume's primary.
-    is_synchronous: Annotated[bool, Since(4)] = False
-    mount_point: Annotated[str, Since(5)] = ""
-    inner_disks: Annotated[tuple[str, ...], Since(8)] = ()
+    is_synchronous: bool = False
+    mount_point: str = ""
+    inner_disks: tuple[str, ...] = ()
     #: For a path that a restored swarm knows only from its backup: when it was recorded on this host.
-    recorded_at: Annotated[datetime | None, Since(9)] = None
+    recorded_at: datetime | None = None
 
 
 class VolumeUsage(Object, frozen=True):

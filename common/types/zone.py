@@ -1,9 +1,8 @@
 """The DNS zones in which the swarm keeps the records of its domains."""
 
 from datetime import datetime
-from typing import Annotated
 
-from pyswarm.common.types.base import EPOCH, Object, Since, Version
+from pyswarm.common.types.base import EPOCH, Object, Version
 
 
 class ZoneSpec(Object, frozen=True):
@@ -35,7 +34,7 @@ class Zone(Object, frozen=True):
     version: Version = Version()
     created_at: datetime = EPOCH
     updated_at: datetime = EPOCH
-    name: Annotated[str, Since(5)] = ""
+    name: str = ""
     spec: ZoneSpec = ZoneSpec()
     #: For each name, the values of the A records that are the swarm's, and that it may remove. Each value is
     #: stored before it is published, and forgotten after it was removed.
@@ -61,12 +60,12 @@ class Zone(Object, frozen=True):
     #: again, because the original swarm may still keep the records.
     is_paused: bool = False
     #: For each name whose records the provider did not change at the last attempt, the reason.
-    failures: Annotated[dict[str, str], Since(6)] = {}
+    failures: dict[str, str] = {}
     #: The names whose unproxied records the swarm has created, each with the proxied wildcard that it bypasses.
-    bypassed_wildcards: Annotated[dict[str, str], Since(6)] = {}
+    bypassed_wildcards: dict[str, str] = {}
     #: The names at which the swarm's records end a wildcard of the user, each with that wildcard. It answers
     #: neither for such a name nor for the names below it.
-    ended_wildcards: Annotated[dict[str, str], Since(7)] = {}
+    ended_wildcards: dict[str, str] = {}
 
 
 class ZoneHost(Object, frozen=True, kw_only=True, omit_defaults=False):

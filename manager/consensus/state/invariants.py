@@ -8,7 +8,6 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from ipaddress import IPv4Network, ip_address, ip_interface
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.docker.secret_versions import file_of, version_id
 from pyswarm.common.docker.secrets_configs import key_of
 from pyswarm.common.types import Config, Network, Node, Secret, Service, Task, TaskState, Volume
@@ -29,6 +28,9 @@ from pyswarm.manager.consensus.state.references import (
 )
 from pyswarm.manager.consensus.state.tables import AddressKey, held_addresses, owned_addresses
 from pyswarm.manager.consensus.state.view import LiveView, View
+
+#: The format from which on a secret with the passwords of a service's domains cannot be removed.
+_KEEPS_PASSWORDS_FORMAT = 6
 
 
 def clash_of(view: LiveView, obj: Stored) -> TransactionOutcome | None:
@@ -107,7 +109,7 @@ def _service_clash(view: LiveView, service: Service) -> TransactionOutcome | Non
     return taken or domain_clash(view, service)
 
 
-def removal_clash_of(view: LiveView, obj: Stored) -> TransactionOutcome | None:
+def removal_clash_of(view: LiveView, obj: Stored, log_format: int) -> TransactionOutcome | None:
     """Returns a transaction outcome with the status ``conflict`` if ``obj`` cannot be removed from the store, or
     None if it can.
 
@@ -115,8 +117,9 @@ def removal_clash_of(view: LiveView, obj: Stored) -> TransactionOutcome | None:
     service's domains take their certificate from it. A later version cannot be removed while a service's spec uses
     that version. A node cannot be removed until its volumes are removed, or marked as volumes of a removed node.
 
-    A secret with the passwords of a service's domains cannot be removed either, but only in a state that managers
-    of release 0.5 cannot read. They lack this rule, and all managers must apply a change with the same outcome.
+    A secret with the passwords of a service's domains cannot be removed either, unless the log was written before
+    that rule existed, because an old journal must be replayed with the outcomes that it had. ``log_format`` is the
+    highest format in the log so far.
     """
     if isinstance(obj, (Secret, Config)):
         if obj.number > 1:
@@ -124,7 +127,7 @@ def removal_clash_of(view: LiveView, obj: Stored) -> TransactionOutcome | None:
         if any(version.number > 1 for version in file_versions(view, key_of(obj)[0], obj.id)):
             return TransactionOutcome("conflict", message=f"{kind_of(obj)} {obj.id} has a newer version")
         users = [*users_of(view, obj), *certificate_users(view, obj)]
-        if view.format >= features.KEPT_PASSWORDS:
+        if log_format >= _KEEPS_PASSWORDS_FORMAT:
             users += protected_by(view, obj)
         return _in_use(obj, users)
     if isinstance(obj, Node):

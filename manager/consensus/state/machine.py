@@ -119,7 +119,7 @@ class Machine:
                 TransactionOutcome("conflict", index, message=f"{change.kind} {change.id} changed meanwhile")
             )
         if change.op == "delete":
-            refusal = None if old is None else removal_clash_of(self.view, old)
+            refusal = None if old is None else removal_clash_of(self.view, old, self.read)
             if refusal is not None:
                 raise _EntryRefused(refusal)
             table.remove(change.id)

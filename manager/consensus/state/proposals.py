@@ -39,7 +39,7 @@ class ProposalQueue:
         """Sets the function that proposes an entry to Raft. Until then, ``submit`` raises Unavailable."""
         self._propose = propose
 
-    async def submit(self, record: bytes, schema: int = 1) -> TransactionOutcome:
+    async def submit(self, record: bytes, schema: int) -> TransactionOutcome:
         """Queues an encoded transaction, and returns its outcome once Raft has committed and applied it.
         ``schema`` is the format that a manager needs to read the transaction.
 

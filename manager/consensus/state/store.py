@@ -12,6 +12,7 @@ from typing import TypeVar
 
 import msgspec
 
+from pyswarm.common.compatibility import previous_release
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.errors import Unavailable, error_from_code
 from pyswarm.common.ids import new_id
@@ -86,7 +87,7 @@ class Store:
 
         It may be higher than the current state needs, because the log may still hold objects that were removed.
         """
-        return self._machine.read
+        return max(self._machine.read, previous_release.FORMAT)
 
     @property
     def view(self) -> View:
@@ -144,7 +145,7 @@ class Store:
         have been stored.
         """
         record = TransactionRecord(self._make_request_id(), (), tuple(map(msgspec.Raw, notes)))
-        await self._proposals.submit(encode_record(record))
+        await self._proposals.submit(encode_record(record), previous_release.FORMAT)
 
     def _admitted(self, newest: int) -> AbstractAsyncContextManager[None]:
         """Returns the context manager within which to store a change that needs the format ``newest``.
@@ -152,14 +153,14 @@ class Store:
         If the store has no data of that format or a higher one yet, entering the context raises FailedPrecondition
         unless all managers can read the format.
         """
-        return self._admit(newest) if newest > 1 and newest > self.format else nullcontext()
+        return self._admit(newest) if newest > previous_release.FORMAT and newest > self.format else nullcontext()
 
     def can_store(self, number: int) -> bool:
         """Returns whether data that needs the format ``number`` may be stored: all managers are known to read that
         format, or the store has such data already.
 
-        Use it for fields that no user has asked for. While some managers still run an older release of pyswarm,
-        those fields are left out, and the change is stored as that release would store it.
+        Use it for fields that no user has asked for. While some managers still run the previous release, those
+        fields are left out, and the change is stored as that release would store it.
         """
         return number <= self._common_format() or number <= self.format
 

@@ -8,11 +8,12 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator
 from typing import Any, ClassVar, Generic, TypeVar
 
+from pyswarm.common.compatibility import previous_release
 from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.secret_versions import file_of
 from pyswarm.common.error_length import with_short_quotes
 from pyswarm.common.errors import InvalidArgument, NotFound
-from pyswarm.common.types import Config, Node, Secret, Service, Task, TaskSpec, Volume, VolumeClaim
+from pyswarm.common.types import Config, Node, Secret, Service, Task, Volume, VolumeClaim
 from pyswarm.manager.consensus.state.entry import Stored
 from pyswarm.manager.consensus.state.naming import name_of, node_ref
 
@@ -281,7 +282,7 @@ class LiveTable(Table[T]):
         self._objects: dict[str, T] = {}
         #: For each index the ids by key. Most keys have one id, for which a dictionary would take much memory.
         self._ids: dict[Index[Any, Any], dict[Any, str | dict[str, None]]] = {index: {} for index in self.indexes}
-        #: The formats of those objects, by id, that the first release cannot read.
+        #: The formats of those objects, by id, that the previous release cannot read.
         self.newer: dict[str, int] = {}
 
     def get(self, object_id: str) -> T | None:
@@ -330,15 +331,10 @@ class LiveTable(Table[T]):
             self.newer.pop(object_id, None)
         return old
 
-    def _format_of(self, obj: T) -> int:
-        return format_of(obj)
-
     def _note_format(self, obj: T) -> None:
-        """Records in the dict ``newer``, by the object's ID, which format the object needs. Objects of format 1,
-        which every release of pyswarm can read, have no entry there.
-        """
-        number = self._format_of(obj)
-        if number > 1:
+        """Records the object's format in ``newer``, if the previous release cannot read the object."""
+        number = format_of(obj)
+        if number > previous_release.FORMAT:
             self.newer[obj.id] = number
         elif self.newer:
             self.newer.pop(obj.id, None)
@@ -386,7 +382,6 @@ class LiveTaskTable(LiveTable[Task], TaskTable):
 
     def __init__(self, kind: str = "task") -> None:
         super().__init__(kind)
-        self._seen_spec, self._seen_format = TaskSpec(), 1
 
     def _indexes_to_change(self, old: Task, new: Task) -> Iterable[Index[Any, Any]]:
         """Returns the indexes whose keys may differ between the two versions of a task. Usually there are none,
@@ -400,31 +395,6 @@ class LiveTaskTable(LiveTable[Task], TaskTable):
         if old.networks != new.networks or old.status.state.ended != new.status.state.ended:
             found += (TASKS_BY_NETWORK, TASKS_BY_ADDRESS)
         return found
-
-    def _format_of(self, obj: Task) -> int:
-        """Returns the lowest format that can hold the task.
-
-        For most tasks it avoids visiting all fields. The result for the last spec is cached, because the next task
-        mostly has the same spec.
-        """
-        if obj.spec is not self._seen_spec:
-            self._seen_spec, self._seen_format = obj.spec, format_of(obj.spec)
-        target = obj.domain_target
-        if target.ports or target.is_h2c or obj.stop_grace_ns is not None or obj.network_container or obj.volumes:
-            return format_of(obj)
-        has_format_3_field = obj.image_key or obj.replaces or obj.domain_port is not None
-        has_cause = obj.noted_cause or obj.noted_stop_cause or any(event.noted_cause for event in obj.history)
-        if has_cause or obj.inherited_ports:
-            own_format = 9
-        elif obj.must_listen or obj.may_start_slowly or obj.past_failures:
-            own_format = max([8, *(format_of(past.status) for past in obj.past_failures)])
-        elif obj.build_architecture or obj.paths:
-            own_format = 5
-        elif has_format_3_field:
-            own_format = 3
-        else:
-            own_format = 1
-        return max(self._seen_format, format_of(obj.status), own_format)
 
 
 class LiveServiceTable(LiveTable[Service], ServiceTable):

@@ -7,7 +7,7 @@ from datetime import datetime
 
 import msgspec
 
-from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility import features, previous_release
 from pyswarm.common.compatibility.formats import format_of, without_causes
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound, UpdateOutOfSequence
 from pyswarm.common.types import Node, Service, Task, Version
@@ -84,7 +84,7 @@ class Transaction:
         must be able to read that format to apply the transaction.
         """
         staged = (obj for table in self._view.tables.values() for obj in table.staged.values())
-        return max((format_of(obj) for obj in staged if obj is not None), default=1)
+        return max((format_of(obj) for obj in staged if obj is not None), default=previous_release.FORMAT)
 
     def create(self, obj: Stored) -> None:
         """Adds a new object, and sets its creation and update times. Raises AlreadyExists if its ID is taken, or

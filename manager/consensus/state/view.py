@@ -6,6 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Mapping
 from typing import cast
 
+from pyswarm.common.compatibility import previous_release
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.types import Cluster, Config, Network, Secret
 from pyswarm.common.types.backup import Backup
@@ -128,7 +129,7 @@ class LiveView(View):
         """The lowest format that can hold all objects in this state. A manager's release of pyswarm must be able
         to read that format.
         """
-        newest = 1
+        newest = previous_release.FORMAT
         for table in self.tables.values():
             for number in table.newer.values():
                 if number >= NEWEST_FORMAT:
