@@ -7,6 +7,7 @@ from pyswarm.common.types.base import EPOCH, Object
 #: From the least rights to the most. Operators change, for example, services, networks, secrets and configs.
 #: Admins change everything.
 ROLES = ("viewer", "operator", "admin")
+MAX_USERS = 1000
 
 
 class User(Object, frozen=True):
