@@ -37,7 +37,7 @@ class ShownCertificates:
 
     def of_node(self, node: Node) -> Json:
         """Returns a node's ``TLSInfo``: the root certificates that it trusts, and the issuer of its certificate. A
-        node that has not reported them, as with pyswarm 0.1, is shown with the swarm's values.
+        node that has not reported them yet is shown with the swarm's values.
         """
         credentials = credentials_of(node.description)
         if credentials is None:

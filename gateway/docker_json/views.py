@@ -290,8 +290,7 @@ def swarm_spec(spec: ClusterSpec) -> Json:
     """Returns a cluster's settings as Docker's JSON."""
     policy, driver = spec.pyswarm.policy, spec.log_driver
     defaults = {"LogDriver": {"Name": driver.name, "Options": driver.options}} if driver is not None else {}
-    # These fields are left out unless they are set: a spec that is sent back later, or to an earlier release, then
-    # changes nothing.
+    # These fields are left out unless they are set: a spec that is sent back later then changes nothing.
     encrypted = {"Encrypted": True} if spec.encrypted else {}
     https = {"Https": fields} if (fields := plain(spec.pyswarm.https)) else {}
     backups = {"VolumeBackupEvery": every_s} if (every_s := spec.pyswarm.volume_backup_every_s) else {}

@@ -65,12 +65,10 @@ async def test(request: web.Request) -> web.Response:
 
 async def silence(request: web.Request) -> web.Response:
     """Silences notifications for the body's ``Seconds``, or changes or ends a silence. With a node's ID in the
-    query's ``reboot``, the silence covers only what that node's reboot causes, unless a manager still runs release
-    0.5.
+    query's ``reboot``, the silence covers only what that node's reboot causes.
     """
     given = convert(decode_json(await request.read()), _Silence, "silence")
     control = await request.app[BACKEND].control()
-    # The node is in the query, which release 0.5 ignores. That release would refuse a new field of the body.
     wanted = pb.SilenceRequest(duration_s=given.seconds, rebooted_node_id=request.query.get("reboot", ""))
     await control.call(calls.SILENCE_NOTIFIERS, wanted)
     return web.Response(status=204)

@@ -4,7 +4,7 @@ way as those of ``docker exec``, and need the same rights.
 
 from aiohttp import web
 
-from pyswarm.common.errors import FailedPrecondition, InvalidArgument, Unavailable
+from pyswarm.common.errors import InvalidArgument, Unavailable
 from pyswarm.common.text import excerpt, is_number
 from pyswarm.gateway import exec_attach
 from pyswarm.gateway.auth.rights import may_use_engine
@@ -30,15 +30,11 @@ async def forward_port(request: web.Request) -> web.StreamResponse:
     # The manager's link is used even for a task on this host, as only the agent can enter containers.
     link = await control.reach_engine(task.node_id)
     try:
-        answer = await exec_attach.forward(
+        return await exec_attach.forward(
             request, link.removeprefix("unix://"), port_path(container_of(task), int(port or 0))
         )
     except (OSError, TimeoutError) as exc:
         raise Unavailable(f"the node of task {task.name} cannot be reached") from exc
-    if answer.status == 404:
-        # An agent of an earlier release passes the request to its engine, which does not know it.
-        raise FailedPrecondition(f"the node of task {task.name} needs a newer release of pyswarm to forward ports")
-    return answer
 
 
 ROUTES = (Route("POST", "/pyswarm/containers/{ref}/port-forward", forward_port, "operator"),)

@@ -72,8 +72,7 @@ def _in_full(obj: Object) -> dict[str, object]:
 
 async def begin(request: web.Request) -> web.Response:
     """Adds a deployment to a Compose project's history. The body has the client's description of the deployment
-    (``Note``), and the ``Backups`` that were taken before it. Nothing is recorded if a manager's release is too
-    old for that, or if the project is too large.
+    (``Note``), and the ``Backups`` that were taken before it. Nothing is recorded if the project is too large.
     """
     (name, token), new = (
         _name_and_token(request),

@@ -131,7 +131,7 @@ async def update(request: web.Request) -> web.Response:
         raise InvalidArgument(f"invalid registryAuthFrom '{excerpt(auth_from)}'")
     version = version_of(request)
     ref, raw = request.match_info["ref"], decode_json(await request.read())
-    # Every release of pyswarm's client sends this parameter with an update that may remove an option.
+    # pyswarm's client sends this parameter with an update that may remove an option.
     knows_all_fields = "resolveImage" in request.query
     present = await control.get_service(ref) if rollback or not knows_all_fields or needs_present(raw) else None
     warnings: list[str] = []

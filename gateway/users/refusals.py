@@ -68,5 +68,4 @@ async def _report(backend: Backend, event: ClusterEvent) -> None:
         asked = pb.AuditRefusalRequest(event=encode_spec(event))
         await (await backend.control()).call(calls.AUDIT_REFUSAL, asked, timeout_s=_TIMEOUT_S)
     except PyswarmError as exc:
-        # There is no leader, or it runs release 0.2.
         log.warning("a refusal is not in the audit trail", request=event.attributes["request"], reason=str(exc))

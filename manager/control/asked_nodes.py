@@ -24,3 +24,11 @@ def left_out(nodes: Mapping[str, Node], answers: Answers[Any]) -> list[str]:
     """Returns a warning for each node that refused a query or did not answer it."""
     failed = ((nodes[node_id].display_name, exc) for node_id, exc in answers.failed.items())
     return [f"node {hostname} is left out: {exc}" for hostname, exc in sorted(failed, key=lambda f: f[0])]
+
+
+def has_reported(node: Node) -> bool:
+    """Returns whether the node's agent has ever described its host. A node that has only joined has no data yet.
+
+    Every agent adds its format to its engine's plugins, so their list is empty only before the first report.
+    """
+    return bool(node.description.engine.plugins)

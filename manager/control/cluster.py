@@ -2,8 +2,6 @@
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import require_format
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.ids import new_id
 from pyswarm.common.security.join_token import new_join_token
@@ -48,7 +46,7 @@ class ClusterControl:
             await run_check(specs.check_cluster, spec)
         await self._raft.read_barrier()
         present = cluster_of(self._store.view)
-        # Only a changed log driver is checked, as the first release had no limit.
+        # Only a changed log driver is checked, as a stored log driver may exceed today's limits.
         if spec is not None and spec.log_driver != present.spec.log_driver:
             check_log_driver(spec)
         if spec is not None and spec.pyswarm.policy.nodes != present.spec.pyswarm.policy.nodes:
@@ -73,8 +71,6 @@ class ClusterControl:
                 unlock_key=_unlock_key(cluster, spec or cluster.spec, rotate=request.rotate_unlock_key),
                 longest_cert_expiry_ns=longest,
             )
-            if changed.spec.pyswarm.ipv6_ports and not cluster.spec.pyswarm.ipv6_ports:
-                require_format(tx.view.nodes.values(), features.IPV6_PORTS, "--ipv6-ports")
             tx.update(change(tx.view, changed))
             if changed.spec.encrypted and not cluster.spec.encrypted:
                 encrypt_swarm(tx, ingress_id)
@@ -89,8 +85,8 @@ def encrypt_swarm(tx: Transaction, ingress_id: str) -> None:
     """Completes a transaction that has turned on the encryption of the swarm's networks: replaces the ingress
     network, if it is unused and unencrypted, by an encrypted network with the ID ``ingress_id``.
 
-    Raises FailedPrecondition if a node's release is too old, if a service publishes WireGuard's port, or if a node
-    that is up cannot use WireGuard and so would lose its published ports.
+    Raises FailedPrecondition if a service publishes WireGuard's port, or if a node that is up cannot use WireGuard
+    and so would lose its published ports.
     """
     view = tx.view
     require_support(view, NetworkTransport.ENCRYPTED, "--encrypted")

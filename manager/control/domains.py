@@ -9,7 +9,6 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.domains.labels import names_of, parse_domain, parse_name
 from pyswarm.common.errors import FailedPrecondition, NotFound, PyswarmError
 from pyswarm.common.runtime.clock import Clock
@@ -165,7 +164,6 @@ class DomainControl:
         Raises FailedPrecondition if the name has no such certificate, or cannot get a successor.
         """
         name = _name_in(request.name)
-        await self._store.require_readers(features.REVOCATIONS)
         await self._store.update(partial(_request_revocation, name), reason=f"revoke the certificates of {name}")
         return pb.Empty()
 

@@ -92,7 +92,7 @@ def _prepare(tx: Transaction, former: FormerService, auth: str) -> None:
         return
     # The hosts would take the ports from Docker Swarm at once, and a virtual IP might take a container's address.
     spec = replace(former.spec, endpoint_spec=EndpointSpec(mode="dnsrr"))
-    new = NewService(former.id, new_id(), tx.now, callers_auth(tx.view, auth), is_upgraded=True)
+    new = NewService(former.id, new_id(), tx.now, callers_auth(tx.view, auth))
     service = replace(add_service(tx, spec, new), move_in=MoveIn.PREPARED)
     # A job has run in Docker Swarm, and runs again when it is updated.
     tx.update(not_started(replace(service, stopped=ServiceStop(tx.now)), None, tx.now))

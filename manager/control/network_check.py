@@ -14,7 +14,6 @@ from pyswarm.common.types import (
     Node,
     NodeCheck,
     NodeReport,
-    TransportProbe,
     UnreachableContainer,
 )
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
@@ -112,13 +111,5 @@ def _report_of(node: Node, answers: Answers[NodeReport]) -> NodeReport:
     failed: PyswarmError | None = answers.failed.get(node.id)
     if failed is not None:
         return NodeReport(node_id=node.id, hostname=hostname, error=str(failed))
-    check = answers.replies[node.id]
-    # Earlier releases name no transport, as they have only one.
-    reached = []
-    for peer in check.reached:
-        if peer.ok and not peer.transports:
-            reached.append(msgspec.structs.replace(peer, transports=(TransportProbe("vxlan", True),)))
-        else:
-            reached.append(peer)
     # The ID and name are overwritten, so that a host cannot report in another host's name.
-    return msgspec.structs.replace(check, node_id=node.id, hostname=hostname, reached=tuple(reached))
+    return msgspec.structs.replace(answers.replies[node.id], node_id=node.id, hostname=hostname)

@@ -6,7 +6,6 @@ import asyncio
 import math
 from collections.abc import Iterable
 
-from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Node
 from pyswarm.common.types.paths import (
@@ -74,9 +73,6 @@ def merged(nodes: Iterable[Node], answers: Answers[ProbedPaths]) -> SwarmPaths:
 
     def row(node: Node) -> NodePaths:
         hostname = node.display_name
-        # This is how an agent refuses a query that it does not know.
-        if isinstance(answers.failed.get(node.id), InvalidArgument):
-            return NodePaths(node.id, hostname, is_too_old=True)
         if node.id in answers.failed:
             return NodePaths(node.id, hostname, str(answers.failed[node.id]))
         probed = answers.replies[node.id]

@@ -2,7 +2,6 @@
 
 from datetime import datetime
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.runtime.clock import Clock
@@ -43,7 +42,6 @@ class NewerImageControl:
     @handles(calls.CHECK_IMAGES)
     async def check(self, request: pb.NewerImagesRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Asks the registries for the services' tags, and returns the results."""
-        await self._store.require_readers(features.IMAGE_CHECKS)
         began_at, until_s = self._began_at(request.resume), self._clock.monotonic() + _CALL_S
         while True:
             view, now = self._store.view, timestamp(self._clock.now())

@@ -9,7 +9,6 @@ from typing import NamedTuple, Protocol
 from msgspec.structs import replace
 
 from pyswarm.common.command_lines import quoted_command
-from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.errors import FailedPrecondition, NotFound, UpdateOutOfSequence
 from pyswarm.common.runtime.clock import Clock
@@ -28,6 +27,7 @@ from pyswarm.common.types.volume import RemovedNode
 from pyswarm.manager.ca.returning import READMISSION
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction, View
+from pyswarm.manager.control.asked_nodes import has_reported
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.requests import decoded
@@ -54,6 +54,8 @@ REMOVALS_KEPT = 1000
 #: The managers' default port, on which a node is probed before its promotion. A host that will use another port
 #: refuses the probe, which also shows that it is reachable.
 _MANAGER_PORT = 2377
+#: The words with which messages say what becomes of the slots that have data on a removed node.
+_FATE_OF_SLOTS = "these slots wait until its host joins again"
 
 
 class RaftMembers(Protocol):
@@ -90,8 +92,6 @@ class _DataOnNode(NamedTuple):
 
     #: The slots that keep data on the node.
     slots: str
-    #: Whether all managers can keep the records of that data after the removal.
-    is_kept: bool
     #: The lost volumes of other nodes whose last standby or backup is on the node.
     lost_volumes: str
     #: The other volumes whose last standby or backup is on the node.
@@ -186,7 +186,7 @@ class NodeHandlers:
         node that has not reported its release yet passes: it notices the problem itself when it becomes a manager.
         """
         description = node.description
-        if description.engine.plugins and read_by(description) < self._store.log_format:
+        if has_reported(node) and read_by(description) < self._store.log_format:
             raise FailedPrecondition(
                 f"the release of pyswarm on {description.hostname} cannot read what the managers of this swarm "
                 "store: upgrade it there first"
@@ -221,8 +221,8 @@ class NodeHandlers:
         that is not down, or that has the data of services, the last copy of a lost volume, or the only copy of a
         backup.
 
-        Replicas that have data on the node keep waiting for it, provided that all managers are upgraded. The
-        leader replaces the node's tasks later, as they may be too many for one transaction.
+        Replicas that have data on the node keep waiting for it. The leader replaces the node's tasks later, as
+        they may be too many for one transaction.
         """
         now = timestamp(self._clock.now())
         former_member_id = await self._remove_lost_manager_from_raft(ref, force=force)
@@ -233,23 +233,21 @@ class NodeHandlers:
                 raise FailedPrecondition(_still_a_manager(node) + self._failover_advice(tx.view, node))
             backups = redundancy.only_on(tx.view, node.id)
             if node.status.state is not NodeState.DOWN and not force:
-                raise FailedPrecondition(_not_down(tx, node, backups))
+                raise FailedPrecondition(_not_down(node, backups))
             data = _DataOnNode(
                 slots=slots_of_node(tx.view, node.id),
-                is_kept=tx.can_store(features.KEPT_VOLUMES),
                 lost_volumes=last_copies_on(tx.view, node.id, of_lost=True),
                 intact_volumes=last_copies_on(tx.view, node.id, of_lost=False),
                 backups=backups,
             )
             if data.slots and not force and (advice := self._failover_advice(tx.view, node)):
                 raise FailedPrecondition(
-                    f"node {node.id} has the data of {data.slots}{advice}. "
-                    f"After --force, {_fate_of_slots(data.is_kept)}"
+                    f"node {node.id} has the data of {data.slots}{advice}. After --force, {_FATE_OF_SLOTS}"
                 )
             cluster = cluster_of(tx.view)
             tx.update(replace(cluster, removed_nodes={**removals_to_keep(cluster, now), node.id: now}))
             seen_at = down_since(tx.view, node) if node.status.is_away else now
-            forget_node(tx, node.id, RemovedNode(node.description.hostname, seen_at) if data.is_kept else None)
+            forget_node(tx, node.id, RemovedNode(node.description.hostname, seen_at))
             tx.delete(node)
             # The remedies have to be worded for the swarm without the node, so these checks come last. An error
             # discards the changes.
@@ -316,10 +314,10 @@ def removals_to_keep(cluster: Cluster, now: datetime) -> dict[str, datetime]:
     return dict([entry for entry in removed[:-REMOVALS_KEPT] if entry[1] > oldest] + removed[-REMOVALS_KEPT:])
 
 
-def _not_down(tx: Transaction, node: Node, backups: Sequence[Backup]) -> str:
+def _not_down(node: Node, backups: Sequence[Backup]) -> str:
     """Returns the error message for the removal of a node that is not down. ``backups`` are only on that node."""
     message = f"node {node.id} is not down and can't be removed"
-    if not backups or not tx.can_store(features.BACKUP_COPIES):
+    if not backups:
         return message
     drain = quoted_command("pyswarm node update --availability drain --move-data --wait", node.id)
     return f"{message}. It has the only copy of {records.summary(backups)}: run {drain} first"
@@ -331,7 +329,7 @@ def _require_no_needed_data(node_id: str, data: _DataOnNode, remedies: list[str]
     for the message.
     """
     if data.slots:
-        consequences = "; ".join([_fate_of_slots(data.is_kept), *remedies])
+        consequences = "; ".join([_FATE_OF_SLOTS, *remedies])
         raise FailedPrecondition(f"node {node_id} has the data of {data.slots}. After --force, {consequences}")
     if data.lost_volumes:
         raise FailedPrecondition(
@@ -352,7 +350,7 @@ def _removal_warnings(view: View, node_id: str, data: _DataOnNode, remedies: lis
     """
     warnings = []
     if data.slots:
-        warnings.append(f"node {node_id} has the data of {data.slots}: {_fate_of_slots(data.is_kept)}")
+        warnings.append(f"node {node_id} has the data of {data.slots}: {_FATE_OF_SLOTS}")
     elif has_current_volumes(view, node_id):
         warnings.append(
             f"node {node_id} has the data of removed services, which a Compose project waits for if you deploy "
@@ -376,15 +374,6 @@ def _still_a_manager(node: Node) -> str:
         f"node {node.id} is a cluster manager and is a member of the raft cluster. "
         "It must be demoted to worker before removal; one that is down for good may also be removed with --force"
     )
-
-
-def _fate_of_slots(keeps_data: bool) -> str:
-    """Returns words for a message that say what becomes of the slots with data on a removed node: they wait for
-    its host if ``keeps_data`` is set, and else start elsewhere without their data.
-    """
-    if not keeps_data:
-        return "these slots start on other nodes without their data, as not all managers are known to be upgraded"
-    return "these slots wait until its host joins again"
 
 
 def _is_manager(node: Node) -> bool:

@@ -6,7 +6,6 @@ from datetime import timedelta
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import timestamp
@@ -67,7 +66,6 @@ class NotifyControl:
         """
         new = NotifyTarget(name=check_name(request.name), url=request.url)
         check_url(new.name, new.url)
-        await self._store.require_readers(features.NOTIFICATIONS)
         if error := (await deliver(DeliveryOrder("check", new.url))).error:
             raise InvalidArgument(f"cannot add {new.name}: {error}")
 
@@ -118,7 +116,6 @@ class NotifyControl:
         reboot of one node causes. A duration of 0 ends the silence. Heartbeats, and reports that a problem is
         resolved, are still sent.
 
-        Until all managers are known to run a release after 0.5, a request for one node silences all announcements.
         Without notification targets, nothing is stored.
         """
         if request.duration_s > MAX_SILENCE_S:
@@ -129,8 +126,7 @@ class NotifyControl:
         def silenced(stored: Notifications) -> Notifications:
             if not stored.targets:
                 return stored
-            # While a manager of release 0.5 is left, a reboot silences all problems, as that release does.
-            if request.rebooted_node_id and self._store.can_store(features.REBOOT_SILENCES):
+            if request.rebooted_node_id:
                 node = self._store.view.nodes.find(request.rebooted_node_id)
                 return stored.with_reboot_silence(RebootSilence(node.id, until), now)
             if not request.duration_s:

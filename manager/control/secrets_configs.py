@@ -5,7 +5,6 @@ from contextlib import contextmanager
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.docker.labels import DOMAIN_SECRET_LABELS, STACK_LABEL
 from pyswarm.common.docker.secret_versions import file_of, split_name, version_id, versioned
 from pyswarm.common.docker.secrets_configs import FileKind, file_keys, key_of, kind_of_file
@@ -175,12 +174,11 @@ def update_file(
 def _keeping_deployed(tx: Transaction, kind: FileKind, file_id: str) -> Iterator[None]:
     """Wraps the removal of versions of a secret or config, so that it stays known which content a stack last
     deployed. If the removal loses that content's digest, the digest is stored in the field ``deployed_digest``
-    of the newest version. That is done only if every manager runs a release of pyswarm that supports this
-    field. Otherwise the digest is lost.
+    of the newest version.
     """
     digest = last_deployed(tx.view, kind, file_id)
     yield
-    if last_deployed(tx.view, kind, file_id) != digest and tx.can_store(features.DEPLOYED_DIGESTS):
+    if last_deployed(tx.view, kind, file_id) != digest:
         tx.update(replace(file_versions(tx.view, kind, file_id)[-1], deployed_digest=digest))
 
 

@@ -6,14 +6,12 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import require_format
 from pyswarm.common.docker.image import is_image_reference
 from pyswarm.common.errors import InvalidArgument, Unavailable
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import excerpt
-from pyswarm.common.types import SECOND_NS, Node, Service, Task
+from pyswarm.common.types import SECOND_NS, Service, Task
 from pyswarm.common.types.execs import ContainerSignal
 from pyswarm.common.types.service import ServiceStop
 from pyswarm.manager.access.users import callers_view, check_object, require_caller, require_owner
@@ -53,8 +51,6 @@ class ServiceLifecycle:
         def build(tx: Transaction) -> list[Task]:
             service = _own_service(tx.view, request.ref)
             tasks = _tasks_with_process(tx.view, service)
-            if grace_ns is not None:
-                require_format(_nodes_of(tx.view, tasks), features.STOPPED_SERVICES, "a kill or a timeout")
             if service.stopped is None:
                 tx.update(replace(service, stopped=ServiceStop(at=tx.now, grace_ns=grace_ns)))
             return tasks
@@ -94,7 +90,6 @@ class ServiceLifecycle:
         tasks = _tasks_with_process(view, _own_service(view, request.ref))
         for task in tasks:
             require_rights_of(view, task)
-        require_format(_nodes_of(view, tasks), features.STOPPED_SERVICES, "sending a signal")
         if errors := await self._send(tasks, request.signal):
             raise Unavailable("; ".join(errors))
         return pb.Empty()
@@ -150,7 +145,3 @@ def _own_service(view: View, ref: str) -> Service:
 def _tasks_with_process(view: View, service: Service) -> list[Task]:
     tasks = view.tasks.by_service(service.id)
     return [task for task in tasks if task.status.has_process and is_on_live_node(view, task)]
-
-
-def _nodes_of(view: View, tasks: Iterable[Task]) -> list[Node]:
-    return [view.nodes.find(node_id) for node_id in {task.node_id for task in tasks}]

@@ -8,7 +8,6 @@ from typing import NamedTuple, TypeVar
 from msgspec.structs import replace
 
 from pyswarm.common.command_lines import Option, option, quoted_command
-from pyswarm.common.compatibility import features
 from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument
 from pyswarm.common.ids import new_id
@@ -188,10 +187,6 @@ class ServiceChanges:
         self._store = store
         self._clock = clock
 
-    @property
-    def _is_upgraded(self) -> bool:
-        return self._store.can_store(features.MANAGED_VOLUMES)
-
     async def create(
         self,
         spec: ServiceSpec,
@@ -213,7 +208,7 @@ class ServiceChanges:
 
         def build(tx: Transaction) -> Service:
             own = callers_auth(tx.view, auth or "")
-            service = add_service(tx, spec, NewService(service_id, ingress_id, now, own, self._is_upgraded))
+            service = add_service(tx, spec, NewService(service_id, ingress_id, now, own))
             if not starts:
                 tx.update(service := not_started(service, None, now))
             return service
@@ -347,7 +342,7 @@ class ServiceChanges:
             if is_rollback and not spec.mode.is_job:
                 leave(tx, service, spec.task_template)
                 changed = replace(changed, update_status=rolling_back(tx.now))
-            changed = with_managed_mounts(changed, service, is_upgraded=self._is_upgraded)
+            changed = with_managed_mounts(changed, service, is_upgraded=True)
             if not is_rollback:
                 check_mounts(callers_view(tx.view), changed, service)
                 check_service(callers_view(tx.view), changed, service, tx.now)
@@ -430,8 +425,6 @@ class NewService(NamedTuple):
     ingress_id: str
     now: datetime
     auth: GivenAuth
-    #: Whether all managers know of volumes with settings.
-    is_upgraded: bool
 
 
 def add_service(tx: Transaction, spec: ServiceSpec, new: NewService) -> Service:
@@ -456,7 +449,7 @@ def add_service(tx: Transaction, spec: ServiceSpec, new: NewService) -> Service:
         job_status=first_status(spec, new.now) if spec.mode.is_job else None,
         pull_auth=new.auth,
     )
-    service = with_managed_mounts(service, None, is_upgraded=new.is_upgraded)
+    service = with_managed_mounts(service, None, is_upgraded=True)
     check_mounts(visible, service, None)
     check_service(visible, service, None, tx.now)
     service = with_paths(tx, with_endpoint(tx.view, service))

@@ -212,16 +212,15 @@ def _sender() -> str:
 
 
 def _refusal_if_unaware_of_move(view: View, services: Sequence[ServiceSpec]) -> StackRefusal | None:
-    """Returns a refusal if a spec belongs to a project that the swarm has taken over from Docker Compose, but
-    lacks the label that shows this; else None.
+    """Returns a refusal if a spec belongs to a project that has moved in from Docker Compose, but lacks the
+    label that shows this; else None.
 
-    Clients before release 0.5 do not read where such a project has its data, and would give it empty volumes. So
-    would a rollback to a deployment from before the takeover.
+    A rollback to a deployment from before the project moved in would give it empty volumes.
     """
     moved = {config.spec.labels.get(MOVED_IN_LABEL) for config in view.configs.values()} - {None}
     for spec in services:
         if (project := spec.labels.get(PROJECT_LABEL)) in moved and MOVED_IN_LABEL not in spec.labels:
-            remedy = "run 'compose up' with pyswarm 0.5 or later"
+            remedy = "deploy it with 'pyswarm compose up'"
             return StackRefusal("service", spec.name, f"{project} has moved in, and would lack its data: {remedy}")
     return None
 

@@ -5,7 +5,6 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.secrets_configs import FileKey, kind_of_file
 from pyswarm.common.domains.labels import read_spec
@@ -117,18 +116,18 @@ class TrialDeployment:
 
     def put_service(self, spec: ServiceSpec) -> Service:
         """Creates or updates a service, and returns it."""
-        tx, is_upgraded = self._tx, self._tx.can_store(features.MANAGED_VOLUMES)
+        tx = self._tx
         present = callers_view(tx.view).services.by_name(spec.name)
         visible = callers_view(tx.view, present)
         spec = self._with_new_files(visible, with_newest(visible, spec))
         if present is None:
-            service = add_service(tx, spec, NewService(new_id(), new_id(), tx.now, GivenAuth(), is_upgraded))
+            service = add_service(tx, spec, NewService(new_id(), new_id(), tx.now, GivenAuth()))
         else:
             stored = changed_spec(spec, visible, present)
             require_free_names(tx.view, stored, present.spec)
             require_no_sidecar_gains_network(tx.view, stored, present.spec)
             ensure_ingress(tx, spec, new_id())
-            service = with_managed_mounts(replace(present, spec=stored), present, is_upgraded=is_upgraded)
+            service = with_managed_mounts(replace(present, spec=stored), present, is_upgraded=True)
             check_mounts(callers_view(tx.view), service, present)
             check_service(callers_view(tx.view), service, present, tx.now)
             service = with_endpoint(tx.view, service)

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 from functools import partial
 
-from pyswarm.common.errors import FailedPrecondition, Leaderless, NotLeader, PermissionDenied, PyswarmError
+from pyswarm.common.errors import Leaderless, NotLeader, PermissionDenied, PyswarmError
 from pyswarm.common.nodes import host_report
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.manager.access.users import require_caller
@@ -71,7 +71,7 @@ class StatusControl:
         ask = partial(self._leader.call, calls.GET_STATUS, request, on_leader, timeout_s=timeout_s)
         if context.forwarded_by:
             return await ask(forwarded=True)
-        cause, is_outdated = f"it has not answered in {timeout_s:g} s", False
+        cause = f"it has not answered in {timeout_s:g} s"
         try:
             if self._status.has_leader() or self._status.can_elect():
                 async with asyncio.timeout(timeout_s):
@@ -81,9 +81,8 @@ class StatusControl:
         except (Leaderless, NotLeader, TimeoutError):
             pass
         except PyswarmError as exc:
-            # That is the error of a leader whose release does not know the call.
-            cause, is_outdated = str(exc), isinstance(exc, FailedPrecondition)
+            cause = str(exc)
         if not self._status.has_leader():
             cause = self._why_no_leader()
-        status = await self._status.stale(caller, cause, is_outdated=is_outdated)
+        status = await self._status.stale(caller, cause)
         return object_reply(advice_for_user(caller, status))

@@ -3,7 +3,6 @@
 from msgspec.structs import replace
 
 from pyswarm.common.command_lines import option, quoted_command
-from pyswarm.common.compatibility import features
 from pyswarm.common.errors import NotFound, PermissionDenied
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import excerpt
@@ -43,7 +42,6 @@ class DrillControl:
     @handles(calls.DRILL_PROJECT)
     async def drill(self, request: pb.ProjectDataRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Starts a drill of the project, and returns its plan with the ID of its operation."""
-        await self._store.require_readers(features.DRILLS)
 
         def build(tx: Transaction) -> DrillPlan:
             require_project(tx.view, request.name)

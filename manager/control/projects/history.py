@@ -7,7 +7,6 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from pyswarm.common.command_lines import quoted_command
-from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.text import excerpt, one_line
@@ -57,8 +56,7 @@ class ProjectHistory:
         """Returns a summary of each of the project's deployments, the oldest first."""
         await self._raft.read_barrier()
         view, lock = callers_view(self._store.view), self._locks.held(request.name)
-        if not (history := history_of(view, request.name)):
-            await self._store.require_readers(features.DEPLOYMENTS)
+        history = history_of(view, request.name)
         needed = [needed_builds(view, deployment) for deployment in history]
         infos = [_info(view, history, deployment, lock.token if lock else None) for deployment in history]
         gone = await gone_builds(self._copies, set[LocalBuild]().union(*needed))
@@ -70,7 +68,7 @@ class ProjectHistory:
     @handles(calls.CREATE_DEPLOYMENT)
     async def begin(self, request: pb.DeploymentRequest, _context: HandlerContext) -> pb.Empty:
         """Adds a deployment to the project's history, before the client changes the project. Nothing is recorded
-        until all managers can store deployments, or if the project is too large.
+        if the project is too large.
         """
         await self._locks.require(request.name, request.token)
         if (op := restore.running_for(self._store.view, request.name)) is not None:
@@ -82,17 +80,13 @@ class ProjectHistory:
             )
         if len(request.backups) > _MAX_BACKUPS:
             raise InvalidArgument(f"a deployment can have at most {_MAX_BACKUPS} backups")
-        if self._store.can_store(features.DEPLOYMENTS):
-            note, backups = (
-                _truncated(decoded(request.note, DeploymentNote)),
-                _lines(request.backups, _MAX_BACKUPS),
-            )
-            new = Deployment(id="", user=callers_name(self._store.view), token=request.token, note=note)
-            snapshot = await self._snapshot(request.name)
-            try:
-                await self._store.update(lambda tx: records.begin(tx, snapshot, new, backups), reason="deployment")
-            except ChangeTooLarge as exc:
-                log.warning("a project is too large for its history", project=request.name, reason=str(exc))
+        note, backups = _truncated(decoded(request.note, DeploymentNote)), _lines(request.backups, _MAX_BACKUPS)
+        new = Deployment(id="", user=callers_name(self._store.view), token=request.token, note=note)
+        snapshot = await self._snapshot(request.name)
+        try:
+            await self._store.update(lambda tx: records.begin(tx, snapshot, new, backups), reason="deployment")
+        except ChangeTooLarge as exc:
+            log.warning("a project is too large for its history", project=request.name, reason=str(exc))
         return pb.Empty()
 
     @handles(calls.UPDATE_DEPLOYMENT)

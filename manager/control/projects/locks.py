@@ -14,7 +14,6 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PermissionDenied
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
@@ -101,7 +100,7 @@ class ProjectLocks:
         def build(tx: Transaction) -> None:
             if (stored := tx.view.project_locks.get(request.name)) is not None and stored.token == request.token:
                 tx.delete(stored)
-            if request.shown_notices and self._store.can_store(features.SHOWN_NOTICES):
+            if request.shown_notices:
                 add_shown_notices(tx, request.name, request.shown_notices)
 
         if (granted := self._granted.get(request.name)) is not None and granted.token == request.token:
@@ -159,7 +158,7 @@ class ProjectLocks:
             else:
                 tx.update(replace(lock, version=stored.version))
 
-        if store and self._store.can_store(features.DEPLOYMENTS):
+        if store:
             await self._store.update(build, reason="project lock")
 
 

@@ -10,7 +10,6 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.docker.secret_versions import file_of, split_name
 from pyswarm.common.docker.secrets_configs import FileKind
 from pyswarm.common.errors import FailedPrecondition
@@ -71,7 +70,6 @@ class ProjectRollback:
         such as a locally built image that no host has any more.
         """
         require_project(self._store.view, request.name)
-        await self._store.require_readers(features.DEPLOYMENTS)
         plan = await self._checked_plan(request)
         view = self._store.view
         target = find_target(history_of(view, request.name), request.name, plan.number)

@@ -77,8 +77,6 @@ def _conflict(spec: ServiceSpec) -> str:
     """
     template = spec.task_template
     container, bandwidth = template.container_spec, template.pyswarm.bandwidth
-    # With the network none, a release that does not know sidecars gives the task no network, instead of a network
-    # that bypasses a VPN.
     if [attachment.target for attachment in template.networks] != ["none"]:
         return "its own network must be none"
     given = {

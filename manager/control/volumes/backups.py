@@ -5,8 +5,6 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from pyswarm.common.command_lines import quoted_command
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.host_paths import why_left_out
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.recorded_paths import FILE_LABEL, bound_path, normalized
@@ -38,6 +36,7 @@ from pyswarm.manager.access.users.rights import require_bind, require_writable
 from pyswarm.manager.access.users.visibility import sees_listed
 from pyswarm.manager.access.users.volumes import require_own_path, require_own_volumes
 from pyswarm.manager.consensus.state import Store, Transaction, View
+from pyswarm.manager.control.asked_nodes import has_reported
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import encoded
 from pyswarm.manager.control.validate.labels import check_labels
@@ -61,7 +60,6 @@ from pyswarm.manager.volume_data.backups.restoring.replacement_plan import plan_
 from pyswarm.manager.volume_data.backups.verifying import verify
 from pyswarm.manager.volume_data.backupstores import ensure_recovery_key, require_store
 from pyswarm.manager.volume_data.operations.restorability import PathReports, room_for, why_not_restorable
-from pyswarm.manager.volume_data.operations.steps import require_upgraded
 from pyswarm.manager.volume_data.returned_volumes import node_to_return_to
 from pyswarm.manager.volume_data.synchronous.refusals import check_new
 from pyswarm.proto.control import calls
@@ -98,7 +96,7 @@ class VolumeBackups:
 
         def build(tx: Transaction) -> Operation:
             volume = unsent or tx.view.volumes.find(found.id)
-            _require_up_and_upgraded(tx.view.nodes.get(volume.node_id), hostname_of(tx.view, volume))
+            _require_up(tx.view.nodes.get(volume.node_id), hostname_of(tx.view, volume))
             if is_path(volume.spec.name) and Dataset(volume).is_missing_on_host:
                 raise FailedPrecondition(f"{request.ref} is missing: {remedies(tx.view, volume)}")
             return create.begin(tx, volume, max_pause_s=max_pause_s, store_name=store_name)
@@ -237,7 +235,6 @@ class VolumeBackups:
             raise InvalidArgument(
                 "--replace keeps the volume's settings: change them with 'pyswarm volume update'"
             )
-        await self._store.require_readers(features.REPLACED_VOLUMES)
         is_its_node = any(request.node in (volume.hostname, volume.node_id) for volume in found)
         target = await self._volumes.resolve(on_host(request.node if is_its_node else "", request.name))
         path = target.spec.name
@@ -410,23 +407,20 @@ def _is_only_a_failed_restore(volume: VolumeInfo) -> bool:
 
 
 def _is_up(node: Node | None) -> bool:
-    return node is not None and not node.status.is_away
+    return node is not None and has_reported(node) and not node.status.is_away
 
 
-def _require_up_and_upgraded(node: Node | None, hostname: str) -> None:
-    if node is None or not _is_up(node):
+def _require_up(node: Node | None, hostname: str) -> None:
+    if not _is_up(node):
         raise FailedPrecondition(f"{hostname} is down or has left the swarm: check it with 'pyswarm node ls'")
-    require_upgraded(node)
 
 
 def _named_node(view: View, ref: str) -> Node | None:
-    """Returns the node that ``ref`` names, or None if ``ref`` is empty. Raises an error if that node is down or
-    its release is too old.
-    """
+    """Returns the node that ``ref`` names, or None if ``ref`` is empty. Raises an error if that node is down."""
     if not ref:
         return None
     node = view.nodes.find(ref)
-    _require_up_and_upgraded(node, ref)
+    _require_up(node, ref)
     return node
 
 
@@ -437,16 +431,15 @@ def _node_of_original(view: View, backup: Backup) -> Node | None:
 
 
 def _choose_node(view: View, backup: Backup | None) -> Node:
-    """Chooses the node for a restored volume, among the nodes that are active, up and of a release that can
-    restore: the node of the backup's volume, or else the node with the fewest recorded volumes. Raises NotFound if
-    there is no such node.
+    """Chooses the node for a restored volume, among the nodes that are active and up: the node of the backup's
+    volume, or else the node with the fewest recorded volumes. Raises NotFound if there is no such node.
     """
     home = _node_of_original(view, backup) if backup is not None else None
     counts = Counter(volume.node_id for volume in view.volumes.values())
     active = (node for node in view.nodes.values() if node.spec.availability is NodeAvailability.ACTIVE)
-    nodes = [node for node in active if _is_up(node) and read_by(node.description) >= features.VOLUME_JOBS]
+    nodes = [node for node in active if _is_up(node)]
     if not nodes:
-        raise NotFound("no node is active, ready and upgraded: name one with --node")
+        raise NotFound("no node is active and ready: name one with --node")
     return min(nodes, key=lambda node: (node != home, counts[node.id], node.description.hostname))
 
 

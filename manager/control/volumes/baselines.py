@@ -8,15 +8,13 @@ A host's path, given as ``HOST:/PATH``, needs the permission to mount it.
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound, UpdateOutOfSequence
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Volume
 from pyswarm.common.types.baseline import MAX_BASELINE_BYTES, Baseline, BaselineInfo, FilesQuery
 from pyswarm.common.types.operation import Operation
-from pyswarm.common.volumes.names import is_path, split_ref
+from pyswarm.common.volumes.names import split_ref
 from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.access.users.rights import require_writable
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
@@ -57,10 +55,8 @@ class Baselines:
         await self._raft.read_barrier()
         view = self._store.view
         volume = _volume(view, request.name)
-        baseline, node = view.baselines.get(volume.uid), view.nodes.get(volume.node_id)
+        baseline = view.baselines.get(volume.uid)
         running, epoch = steps.running_on(view, volume.id), volume.replication.epoch
-        needed_format = features.PATH_EDITS if is_path(volume.spec.name) else features.BASELINES
-        is_old_node = node is not None and read_by(node.description) < needed_format
         info = BaselineInfo(
             hostname=hostname_of(view, volume),
             version=baseline.version.index if baseline else 0,
@@ -70,7 +66,6 @@ class Baselines:
             labels=volume.spec.labels,
             is_original=Dataset(volume).is_restored and not epoch,
             operation_id=running.id if running else "",
-            is_outdated=is_old_node or not self._store.can_store(features.BASELINES),
         )
         return object_reply(info)
 

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from pyswarm.common.causes import NodeCause
 from pyswarm.common.command_lines import command_line, quoted_command
-from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound
 from pyswarm.common.ids import new_id
 from pyswarm.common.services.colocation import follows, follows_by_name
@@ -137,7 +136,7 @@ class VolumeCopies:
         if record is None:
             return []
         info = (await inspect_paths(self._queries, node_id, [path]))[path]
-        if info.real_path in ("", path, record.real_path) or not self._store.can_store(features.PATHS_IN_PLACE):
+        if info.real_path in ("", path, record.real_path):
             return []
         ref = on_host(self._store.view.nodes.ref_of(node_id), path)
         if not is_acceptable(info):

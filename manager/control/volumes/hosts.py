@@ -4,8 +4,6 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
@@ -15,6 +13,7 @@ from pyswarm.manager.access.users import callers_view, require_bind, require_cal
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.consensus.state.loop import Slices
+from pyswarm.manager.control.asked_nodes import has_reported
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import list_reply
 from pyswarm.manager.control.requests import decoded
@@ -64,16 +63,11 @@ class HostSearch:
         view = self._store.view
         nodes = sorted(view.nodes.values(), key=lambda node: (node.created_at, node.id))
         answers, infos = None, {}
-        can_record_paths = {
-            n.id
-            for n in nodes
-            if read_by(n.description) >= features.HOST_PATHS and self._store.can_store(features.HOST_PATHS)
-        }
         if query.paths:
             require_bind(require_caller(view, ORIGIN.get()))
             requests = {node.id: list(query.paths) for node in nodes}
             answers = await self._queries.ask_all(INSPECT_BINDS, requests)
-            requests = {node_id: requests[node_id] for node_id in can_record_paths & answers.replies.keys()}
+            requests = {node_id: requests[node_id] for node_id in answers.replies}
             infos = (await self._queries.ask_all(INSPECT_PATHS, requests)).replies
         slices = Slices(self._clock)
         fits = await _fits_by_node(nodes, query, slices)
@@ -90,12 +84,8 @@ class HostSearch:
             host = _host_answer(node, fits[node.id], answers, len(query.paths))
             details = details_of(view, node.id, query.paths, infos.get(node.id, ()))
             states = without_outdated(view, node.id, query.paths, host.paths)
-            host = replace(
-                host, paths=states, keeps_paths=node.id in can_record_paths, path_details=tuple(details)
-            )
             has_room = tuple(not TargetCapacity(view, [node]).obstacle(group, node.id) for group in groups)
-            host = replace(host, keeps_any_spelling=self._store.can_store(features.PATH_SPELLINGS))
-            hosts.append(replace(host, has_room=has_room, keeps_groups=self._store.can_store(features.GROUPS)))
+            hosts.append(replace(host, paths=states, path_details=tuple(details), has_room=has_room))
         return list_reply(hosts)
 
 
@@ -148,8 +138,10 @@ def _host_answer(
         id=node.id,
         hostname=node.description.hostname,
         state=why_closed(node),
-        outdated=read_by(node.description) < features.VOLUME_JOBS,
         fits=tuple(fits),
+        keeps_paths=has_reported(node),
+        keeps_groups=True,
+        keeps_any_spelling=True,
     )
     if answers is None:
         return host

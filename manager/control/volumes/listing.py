@@ -6,7 +6,6 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.docker.recorded_paths import bound_path
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound
 from pyswarm.common.ids import new_id
@@ -129,7 +128,7 @@ class VolumeControl:
                 claims = _claims(view, node_id, volume.name)
                 stored = view.volumes.get(volume_id(node_id, volume.name))
                 shown = replace(volume, node_id=node_id, hostname=hostname, claims=claims, stored=stored)
-                shown = with_provenance(view, with_state(view, node_id, shown), node)
+                shown = with_provenance(view, with_state(view, node_id, shown))
                 if stored is not None and Dataset(stored).has_failed_restore:
                     problem = restore_problem(stored, view.nodes.ref_of(node_id))
                     shown = replace(shown, usage=VolumeUsage(problem=problem))
@@ -172,9 +171,7 @@ class VolumeControl:
             volume = (
                 _record_from_info(stored, info) if info.node_id in answers.replies or stored is None else stored
             )
-            volume = replace(volume, uid=volume.uid or uid)
-            if tx.can_store(features.DATA_IDENTITY):
-                volume = with_reported_mark(tx.view, volume, info)
+            volume = with_reported_mark(tx.view, replace(volume, uid=volume.uid or uid), info)
             if stored is None:
                 tx.create(volume)
             elif volume != stored:

@@ -3,9 +3,8 @@
 
 1. A volume that the swarm has created for a stack usually has the stack's label on its Docker engine.
 2. An engine cannot add labels, so a volume that was there before the stack has the label only in the managers'
-   record of it. The list shows that label if Docker Compose has made the volume for the same project, unless the
-   node's release cannot tell whether rule 3 applies. The record alone proves nothing: an external volume gets the
-   label there if its name begins with the stack's.
+   record of it. The list shows that label if Docker Compose has made the volume for the same project. The record
+   alone proves nothing: an external volume gets the label there if its name begins with the stack's.
 3. A filter for a stack's label does not select a volume that Docker Compose has taken back from the swarm,
    although its engine may still have the label. This is checked only for volumes in which no service keeps data,
    on nodes that have listed their volumes.
@@ -16,21 +15,20 @@ from collections.abc import Collection, Sequence
 from msgspec.structs import replace
 
 from pyswarm.common.docker.labels import STACK_LABEL
-from pyswarm.common.docker.ownership import EXTERNAL_VOLUME_LABEL, is_volume_of_compose
+from pyswarm.common.docker.ownership import is_volume_of_compose
 from pyswarm.common.services.volume_removal import provenance_in_labels
-from pyswarm.common.types import Node, VolumeInfo
-from pyswarm.common.types.copies import Provenance
+from pyswarm.common.types import VolumeInfo
 from pyswarm.common.types.volume import ForeignUse
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.control.asked_nodes import left_out
 from pyswarm.manager.control.volumes.filters import Filters
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.dataset import Dataset
-from pyswarm.manager.resources.volume_records.moved_out import compose_projects_of, reports_foreign_use
+from pyswarm.manager.resources.volume_records.moved_out import compose_projects_of
 from pyswarm.proto.queries import FOREIGN_USE
 
 
-def with_provenance(view: View, volume: VolumeInfo, node: Node) -> VolumeInfo:
+def with_provenance(view: View, volume: VolumeInfo) -> VolumeInfo:
     """Returns a listed volume with its provenance, and with the labels that only its record has."""
     if volume.stored is None:
         return replace(volume, provenance=provenance_in_labels(volume.labels))
@@ -38,12 +36,8 @@ def with_provenance(view: View, volume: VolumeInfo, node: Node) -> VolumeInfo:
     labels, stack = volume.labels, spec.labels.get(STACK_LABEL)
     if spec.image_mount is not None:
         labels = {**spec.labels, **labels}
-    elif stack and is_volume_of_compose(volume.name, labels, stack) and reports_foreign_use(node):
+    elif stack and is_volume_of_compose(volume.name, labels, stack):
         labels = {STACK_LABEL: stack, **labels}
-    is_own = provenance == Provenance(made_for=labels.get(STACK_LABEL, "")) and volume.set_aside is None
-    if STACK_LABEL in labels and not is_own:
-        # A client of release 0.6 knows neither provenances nor marks, and spares a volume with this label.
-        labels = {**labels, EXTERNAL_VOLUME_LABEL: "true"}
     return replace(volume, labels=labels, provenance=provenance)
 
 
@@ -66,7 +60,7 @@ async def without_moved_out(
     for volume in volumes:
         if volume.claims or volume.node_id in silent_ids:
             continue
-        if (node := view.nodes.get(volume.node_id)) is not None and reports_foreign_use(node):
+        if view.nodes.get(volume.node_id) is not None:
             names_by_node.setdefault(volume.node_id, []).append(volume.name)
     answers = await queries.ask_all(FOREIGN_USE, names_by_node)
     remaining = []

@@ -9,7 +9,6 @@ from collections.abc import Iterable, Mapping, Sequence
 from msgspec.structs import replace
 
 from pyswarm.common.command_lines import quoted_command
-from pyswarm.common.compatibility import features
 from pyswarm.common.docker.object_names import MAX_COMPOSE_SERVICE_NAME_CHARS
 from pyswarm.common.docker.recorded_paths import MAX_PATHS, is_within
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PermissionDenied, VolumeInUse
@@ -55,7 +54,7 @@ from pyswarm.manager.resources.volume_records.stopped import tasks_using
 from pyswarm.manager.tasks.orchestrator.actions import VOLUME_ADOPTED
 from pyswarm.manager.tasks.orchestrator.replacement import replace_tasks
 from pyswarm.manager.volume_data.operations.restorability import why_backups_are_not_restorable
-from pyswarm.manager.volume_data.operations.steps import require_idle, require_upgraded, running_on
+from pyswarm.manager.volume_data.operations.steps import require_idle, running_on
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
@@ -76,7 +75,6 @@ class PathHandlers:
         asked = decoded(request.record, PathsRecord)
         await self._raft.read_barrier()
         node, uses = checked_request(self._store.view, asked)
-        await self._store.require_readers(features.HOST_PATHS)
         infos = await inspect_paths(self._queries, node.id, _paths_in(uses))
         warnings = await self._store.update(
             lambda tx: _record(tx, node, uses, infos, adopts=asked.adopts), reason="record paths"
@@ -86,15 +84,14 @@ class PathHandlers:
 
 def checked_request(view: View, asked: PathsRecord) -> tuple[Node, Uses]:
     """Returns the node of a request to record paths, and the paths that can be recorded. Raises an error if the
-    request is invalid, the caller may not make it, or the node's release is too old.
+    request is invalid, or the caller may not make it.
     """
     uses = {name: recordable(label) for name, label in asked.services.items()}
     names_fit = all(0 < len(name) <= MAX_COMPOSE_SERVICE_NAME_CHARS for name in uses)
     if max(len(_paths_in(uses)), len(uses)) > MAX_PATHS or not names_fit:
         raise InvalidArgument(f"at most {MAX_PATHS} paths and services, each with a valid name, can be recorded")
     _require_rights(view, require_caller(view, ORIGIN.get()), uses)
-    require_upgraded(node := view.nodes.find(asked.node_id), features.HOST_PATHS)
-    return node, uses
+    return view.nodes.find(asked.node_id), uses
 
 
 def check_options(view: View, node_id: str, uses: Uses) -> None:
@@ -142,8 +139,7 @@ def _record(tx: Transaction, node: Node, uses: Uses, infos: Mapping[str, PathInf
     record_paths(tx, node.id, uses)
     records = paths_on(view, node.id)
     for path in records.keys() - before.keys():
-        new = as_inspected(records[path], infos[path])
-        tx.update(with_inner_disks(new, infos[path]) if tx.can_store(features.PATH_DISKS) else new)
+        tx.update(with_inner_disks(as_inspected(records[path], infos[path]), infos[path]))
         for volume, copy in outdated_on(view, node.id, path):
             forget_copy(tx, volume.uid, copy)
     for path in sorted(before.keys() & infos.keys()):
@@ -174,7 +170,7 @@ def _record_links(tx: Transaction, node: Node, infos: Mapping[str, PathInfo]) ->
     for path, record in sorted(paths_on(view, node.id).items()):
         if path not in infos:
             continue
-        linked = with_first_target(view, record, infos[path]) if tx.can_store(features.PATHS_IN_PLACE) else record
+        linked = with_first_target(view, record, infos[path])
         if linked != record:
             tx.update(linked)
         is_missing = Dataset(linked).is_missing_on_host
@@ -284,7 +280,7 @@ def without_outdated(
     """Returns the ``states`` of a node's host paths, with MISSING for each path that lies in data which stayed
     behind when a path moved or failed over to another node.
 
-    This protects clients of release 0.4, which read only the states, and choose the oldest host that has data.
+    A client that chooses a host by these states must not take such data for the current data.
     """
     names = [path for path, at in outdated_paths(view) if at == node_id]
     return tuple(

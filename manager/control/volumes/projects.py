@@ -2,7 +2,6 @@
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.errors import InvalidArgument, NotFound, PermissionDenied, Unavailable
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import excerpt
@@ -60,7 +59,6 @@ class ProjectDataControl:
             require_store(self._store.view, wanted.store)
         if not (recorded := data.volumes_of(self._store.view, project)):
             return object_reply(ProjectData())
-        await self._store.require_readers(features.PROJECT_BACKUPS)
         await ensure_recovery_key(self._store)
         sizes_bytes = await self._surveys.measure(backup.to_measure(self._store.view, recorded, wanted))
         measurements = backup.Measurements(sizes_bytes, frozenset(self._surveys.slow))
@@ -126,7 +124,6 @@ class ProjectDataControl:
         what to wait for.
         """
         wanted, project = decoded(request.options, ProjectRestoreRequest), request.name
-        await self._store.require_readers(features.PROJECT_BACKUPS)
         reports = await self._ask_about_paths(project)
 
         def build(tx: Transaction) -> ProjectData:

@@ -73,9 +73,7 @@ class VolumeRemoval:
 
     @handles(calls.PURGE_VOLUME)
     async def purge(self, request: pb.VolumesRequest, _context: HandlerContext) -> pb.WarningsReply:
-        """Removes a volume as ``remove`` does, but deletes its data at once. It is a call of its own, because a
-        leader of release 0.6 would ignore a new field of the request.
-        """
+        """Removes a volume as ``remove`` does, but deletes its data at once."""
         return await self._remove(request, purge=True)
 
     async def _remove(self, request: pb.VolumesRequest, *, purge: bool) -> pb.WarningsReply:

@@ -8,8 +8,6 @@ from collections.abc import Iterator, Sequence
 from msgspec.structs import replace
 
 from pyswarm.common.command_lines import quoted_command
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.image_volumes import keeps_image_volumes, mounted_paths
 from pyswarm.common.docker.labels import PROJECT_LABEL, SOURCE_LABEL, STACK_LABEL
 from pyswarm.common.docker.templates import has_template
@@ -24,6 +22,7 @@ from pyswarm.common.volumes.names import on_host
 from pyswarm.common.volumes.trash_refs import DELETION_ID, entry_ref
 from pyswarm.manager.access.users import require_caller
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.control.asked_nodes import has_reported
 from pyswarm.manager.control.validate import specs
 from pyswarm.manager.control.validate.thread import run_check
 from pyswarm.manager.nodes.queries import QueryBroker
@@ -57,7 +56,7 @@ async def empty_start_warnings(
     if not replaced:
         return []
     now = timestamp(clock.now())
-    with_trash = [node for node in view.nodes.values() if read_by(node.description) >= features.VOLUME_TRASH]
+    with_trash = [node for node in view.nodes.values() if has_reported(node)]
     reporting = {node.id for node in with_trash if not node.status.is_away}
     node_ids = {record.node_id for _, record in replaced} & reporting
     if any(is_gone(view, r.node_id) and may_be_in_trash(view, removed, now) for removed, r in replaced):

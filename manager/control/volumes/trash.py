@@ -5,8 +5,6 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import InvalidArgument, NotFound
 from pyswarm.common.text import abridged, excerpt
@@ -16,7 +14,7 @@ from pyswarm.common.volumes.names import on_host
 from pyswarm.common.volumes.trash_refs import TrashRef, parse_trash_ref
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, View
-from pyswarm.manager.control.asked_nodes import asked_nodes, left_out
+from pyswarm.manager.control.asked_nodes import asked_nodes, has_reported, left_out
 from pyswarm.manager.control.filters import decode_filters
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import list_reply
@@ -60,7 +58,7 @@ class TrashControl:
         """Asks these nodes for their trash. An empty reference means all nodes."""
         await self._raft.read_barrier()
         named = (node for ref in node_refs for node in asked_nodes(self._store.view, ref).values())
-        nodes = {node.id: node for node in named if read_by(node.description) >= features.VOLUME_TRASH}
+        nodes = {node.id: node for node in named if has_reported(node)}
         answers = await self._queries.ask_all(LIST_TRASH, dict.fromkeys(nodes))
         entries = [
             replace(entry, node_id=node_id, hostname=nodes[node_id].display_name)

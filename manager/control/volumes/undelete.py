@@ -16,7 +16,6 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from pyswarm.common.command_lines import quoted_command
-from pyswarm.common.compatibility import features
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument, NotFound
 from pyswarm.common.runtime.clock import Clock
@@ -170,7 +169,6 @@ class UndeleteControl:
                 f"({', '.join(item.occupant for item in taken)}): {command} swaps the deleted data in, and keeps "
                 "the present data"
             )
-        await self._store.require_readers(features.DATA_IDENTITY)
         for item in taken:
             volume = item.successor or await self._record_of(item.occupant)
             require_idle(self._store.view, volume.id)

@@ -5,7 +5,6 @@ older copy, such as a standby. The copies that a user names are restored togethe
 from collections.abc import Sequence
 
 from pyswarm.common.command_lines import quoted_command
-from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound, PermissionDenied
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import excerpt
@@ -124,7 +123,6 @@ class UnsentData:
         node. Also returns the nodes' reports about the host paths whose data these copies are to replace.
         """
         await self._raft.read_barrier()
-        await self._store.require_readers(features.UNSENT_DATA)
         node = _node_of(self._store.view, wanted.copies)
         listed = await self._queries.ask(node.id, LIST_VOLUMES, VolumeQuery())
         view = self._store.view

@@ -7,7 +7,6 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, Unavailable
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
@@ -31,7 +30,7 @@ from pyswarm.manager.resources.volume_records.settings import check_settings
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.operations import conversion, growth, standby_change
 from pyswarm.manager.volume_data.operations.preemption import preempt
-from pyswarm.manager.volume_data.operations.steps import require_idle, require_upgraded, running_on
+from pyswarm.manager.volume_data.operations.steps import require_idle, running_on
 from pyswarm.manager.volume_data.roles.nodes import standby_id
 from pyswarm.manager.volume_data.synchronous.refusals import check_volume
 from pyswarm.manager.volume_data.synchronous.warnings import warnings_for
@@ -92,8 +91,7 @@ class VolumeUpdates:
                 require_idle(tx.view, volume.id)  # The end of the conversion would undo this change.
             stored = tx.view.volumes.find(volume.id)
             changed = _changed(tx.view, stored, options)
-            # Managers of release 0.3 have no default schedule to turn off.
-            if "backup-every" in options and self._store.can_store(features.DEFAULT_BACKUPS):
+            if "backup-every" in options:
                 is_off = not changed.settings.backup_every_s
                 changed = replace(changed, settings=replace(changed.settings, backups_off=is_off))
             if is_conversion:
@@ -176,6 +174,4 @@ def _changed(view: View, volume: Volume, options: Mapping[str, str]) -> Volume:
     """
     settings = with_options(volume.settings, options)
     check_settings(view, volume.spec.name, settings, volume.settings)
-    if settings.backup_every_s and (node := view.nodes.get(volume.node_id)) is not None:
-        require_upgraded(node)
     return replace(volume, settings=settings)
