@@ -6,9 +6,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from pyswarm.cli.api.client import Client
 from pyswarm.cli.specs.backups import INTERVAL, interval_text
-from pyswarm.cli.specs.manager_releases import require_managers
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import SwarmSpec
@@ -18,14 +16,9 @@ drill_option = click.option(
 )
 
 
-def apply_drill_interval(client: Client, spec: SwarmSpec, every_s: int | None) -> None:
-    """Sets the interval of drills in a swarm's spec, in place. Does nothing for None. Raises CliError while a
-    manager runs a release without drills, because its API would ignore the value 0.
-    """
+def apply_drill_interval(spec: SwarmSpec, every_s: int | None) -> None:
+    """Sets the interval of drills in a swarm's spec, in place. Does nothing for None."""
     if every_s is not None:
-        from pyswarm.common.compatibility import features
-
-        require_managers(client, "--drill-every", features.DRILLS)
         spec["Pyswarm"] = {**spec.get("Pyswarm", {}), "DrillEvery": every_s}
 
 

@@ -8,7 +8,6 @@ import click
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.specs.backups import INTERVAL, interval_text
-from pyswarm.cli.specs.manager_releases import require_managers
 from pyswarm.common.text import abridged
 
 if TYPE_CHECKING:
@@ -23,14 +22,9 @@ image_check_option = click.option(
 )
 
 
-def apply_image_check_interval(client: Client, spec: SwarmSpec, every_s: int | None) -> None:
-    """Sets the interval of image checks in a swarm's spec, in place. Does nothing for None. Raises CliError while
-    a manager runs a release without these checks.
-    """
+def apply_image_check_interval(spec: SwarmSpec, every_s: int | None) -> None:
+    """Sets the interval of image checks in a swarm's spec, in place. Does nothing for None."""
     if every_s is not None:
-        from pyswarm.common.compatibility import features
-
-        require_managers(client, "--image-check-every", features.IMAGE_CHECKS)
         spec["Pyswarm"] = {**spec.get("Pyswarm", {}), "ImageCheckEvery": every_s}
 
 

@@ -7,9 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.json_objects import without_none
-from pyswarm.cli.specs.manager_releases import require_managers
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import SwarmExtras, SwarmSpec
@@ -25,16 +23,10 @@ def large_backup_options(command: Callable[..., Any]) -> Callable[..., Any]:
     )(command)
 
 
-def apply_large_backups(client: Client, spec: SwarmSpec, given: Mapping[str, Any]) -> None:
-    """Sets the given options for large backups in a swarm's spec, in place. Raises CliError while a manager runs a
-    release without them, because its API would ignore them.
-    """
+def apply_large_backups(spec: SwarmSpec, given: Mapping[str, Any]) -> None:
+    """Sets the given options for large backups in a swarm's spec, in place."""
     values: SwarmExtras = {"LargeBackups": given["large_backups"], "LargeDataBytes": given["large_data_bytes"]}
     if changes := without_none(values):
-        # Imported here, as the other commands start faster without it.
-        from pyswarm.common.compatibility import features
-
-        require_managers(client, "--large-backups", features.LARGE_BACKUPS)
         spec["Pyswarm"] = {**spec.get("Pyswarm", {}), **changes}
 
 

@@ -6,10 +6,8 @@ from typing import TYPE_CHECKING
 
 import click
 
-from pyswarm.cli.api.client import Client
 from pyswarm.cli.parsing.spellings import duration_type
 from pyswarm.cli.specs.backups import interval_text
-from pyswarm.cli.specs.manager_releases import require_managers
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import SwarmSpec
@@ -31,17 +29,10 @@ trash_option = click.option(
 )
 
 
-def apply_volume_trash(client: Client, spec: SwarmSpec, duration_s: int | None) -> None:
-    """Sets for how long the trash keeps volumes in a swarm's spec, in place. Does nothing for None. Raises
-    CliError while a manager runs a release without a trash, because its API would ignore the value 0.
-    """
-    if duration_s is None:
-        return
-    # Imported here, as the other commands start faster without it.
-    from pyswarm.common.compatibility import features
-
-    require_managers(client, "--volume-trash", features.VOLUME_TRASH)
-    spec["Pyswarm"] = {**spec.get("Pyswarm", {}), "VolumeTrash": duration_s}
+def apply_volume_trash(spec: SwarmSpec, duration_s: int | None) -> None:
+    """Sets for how long the trash keeps volumes in a swarm's spec, in place. Does nothing for None."""
+    if duration_s is not None:
+        spec["Pyswarm"] = {**spec.get("Pyswarm", {}), "VolumeTrash": duration_s}
 
 
 def trash_lines(spec: SwarmSpec) -> list[str]:

@@ -316,12 +316,12 @@ def update(client: Client, **given: Any) -> None:
     apply_policy(spec, given)
     apply_https(spec, given_https(given))
     apply_backup_interval(spec, given["volume_backup_every"])
-    apply_large_backups(client, spec, given)
+    apply_large_backups(spec, given)
     _apply_log_driver(spec, given["log_driver"], given["log_opt"])
     apply_ipv6_ports(spec, given["ipv6_ports"])
-    apply_volume_trash(client, spec, given["volume_trash"])
-    apply_drill_interval(client, spec, given["drill_every"])
-    apply_image_check_interval(client, spec, given["image_check_every"])
+    apply_volume_trash(spec, given["volume_trash"])
+    apply_drill_interval(spec, given["drill_every"])
+    apply_image_check_interval(spec, given["image_check_every"])
     autolock = given["autolock"]
     locks = autolock and not spec["EncryptionConfig"]["AutoLockManagers"]
     if autolock is not None:

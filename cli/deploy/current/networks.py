@@ -12,8 +12,6 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
-import msgspec
-
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.composefile.cluster.addresses import (
     POOL_KEYS,
@@ -25,15 +23,10 @@ from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.parsing.typed_command import typed_compose
 from pyswarm.common.command_lines import quoted_command
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.labels import STACK_LABEL
-from pyswarm.common.types import NodeDescription
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import IPAMConfig, Network, Service
-
-_NOT_UPGRADED = SwarmNetwork("some nodes run a release of pyswarm before 0.8")
 
 
 class _Deployed(NamedTuple):
@@ -59,7 +52,6 @@ def known_networks(
     if not declared:
         return {}
     present = {network["Name"]: network for network in client.listed("networks", {"scope": ["swarm"]})}
-    is_upgraded = _is_upgraded(client)
     services = client.listed("services", {})
     defined = {service_name(project.name, name): name for name in project.all_services}
     own = {s["Spec"]["Name"] for s in services if s["Spec"]["Labels"].get(STACK_LABEL) == project.name}
@@ -73,11 +65,11 @@ def known_networks(
     for key, given in declared.items():
         network = present.get(given["name"])
         if network is not None and _pool_of(network):
-            found[key] = _existing(client, project, key, network, deployed, is_upgraded=is_upgraded)
+            found[key] = _existing(client, project, key, network, deployed)
         elif given.get("external"):
             found[key] = SwarmNetwork(f"the swarm has no overlay network {given['name']} with that subnet")
         else:
-            found[key] = SwarmNetwork() if is_upgraded else _NOT_UPGRADED
+            found[key] = SwarmNetwork()
     return found
 
 
@@ -91,26 +83,11 @@ def _has_addresses(project: Project, key: str) -> bool:
     return bool(written_addresses(project, key)) or any(option in pool for pool in pools for option in POOL_KEYS)
 
 
-def _is_upgraded(client: Client) -> bool:
-    """Returns whether all nodes know fixed addresses. A node that has never reported does not count."""
-    for node in client.listed("nodes", {}):
-        description = msgspec.convert(node.get("Description", {}), NodeDescription)
-        has_reported = node["Status"]["State"] != "unknown" or read_by(description) > 1
-        if has_reported and read_by(description) < features.FIXED_ADDRESSES:
-            return False
-    return True
-
-
-def _existing(
-    client: Client, project: Project, key: str, network: Network, deployed: _Deployed, *, is_upgraded: bool
-) -> SwarmNetwork:
+def _existing(client: Client, project: Project, key: str, network: Network, deployed: _Deployed) -> SwarmNetwork:
     """Returns what the swarm says about ``network``, which is the project's network ``key``."""
     pool, services = _pool_of(network), deployed.services
     wanting = {service_name(project.name, name) for name in written_addresses(project, key)}
     held = [_fixed_address(s, network["Id"]) for s in services if s["Spec"]["Name"] in wanting]
-    # Services keep the addresses that they have, even if a host goes back to an earlier release.
-    if not is_upgraded and not any(held):
-        return _NOT_UPGRADED
     down, up = quoted_command(typed_compose(), "down"), quoted_command(typed_compose(), "up")
     advice = f"; {down} and then {up} apply the addresses"
     is_external = project.model["networks"][key].get("external")

@@ -157,13 +157,7 @@ def _check_service(project: ProjectFacts, service: ServiceFacts, decision: Guard
         moves = still_needed(moves, service.new_image)
         moves += _new_moves(project, service, service.new_image, volumes, moves, decision)
     else:
-        unchecked_moves = _unchecked_moves(project, service, volumes, moves)
-        moves += unchecked_moves
-        if unchecked_moves and project.old_hostname:
-            decision.warnings.append(
-                f"{service.name} starts empty if the VOLUME of its image has moved: "
-                f"{image_of(service.spec)} cannot be read on this manager"
-            )
+        moves += _unchecked_moves(project, service, volumes, moves)
     decision.moves[service.name] = moves
 
 
@@ -325,16 +319,14 @@ def _empty_paths(
 
 
 def _refuse_impossible_keep(project: ProjectFacts, volumes: Iterable[ImageVolume]) -> None:
-    """Raises CliError if the user has chosen ``--keep-data``, but the data in these volumes cannot be kept now: a
-    volume's host is down, or a host's release of pyswarm is too old.
+    """Raises CliError if the user has chosen ``--keep-data``, but the data in these volumes cannot be kept now,
+    because a volume's host is down.
     """
     if project.choice.answer != "keep":
         return
     for volume in volumes:
         if not volume.is_host_ready:
             raise CliError(f"the data in {volume.ref} cannot be taken along while its host is down")
-    if project.old_hostname:
-        raise CliError(f"--keep-data needs a newer release of pyswarm: upgrade {project.old_hostname}")
 
 
 def _moved_problem(name: str, path: str, ref: str, target: str, empty_paths: Collection[str]) -> str:

@@ -53,8 +53,6 @@ class ProjectFacts(NamedTuple):
     volumes: Sequence[Volume]
     #: The volumes with data at the ``VOLUME`` paths of their images, by service. They outlast ``compose down``.
     image_volumes: Mapping[str, Sequence[ImageVolume]]
-    #: The name of a ready host whose release cannot mount a volume at another path. Empty if there is none.
-    old_hostname: str
 
     def former_services(self) -> list[str]:
         """Returns the services that have data in volumes of their images, but that the files no longer define."""

@@ -8,22 +8,17 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING
 
-import msgspec
-
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.deploy.stack.service_request import ServiceRequest, image_of
 from pyswarm.cli.deploy.storage.data_guard.decide import needs_deployed_image, needs_new_image, needs_running_image
 from pyswarm.cli.deploy.storage.data_guard.facts import DataChoice, ImageVolume, ProjectFacts, ServiceFacts
 from pyswarm.cli.deploy.storage.data_guard.image_data import recorded, volume_ref
 from pyswarm.cli.deploy.storage.data_guard.image_paths import ImagePaths, container_paths, image_paths
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.image_volumes import RemountedVolume
 from pyswarm.common.docker.labels import STACK_LABEL
-from pyswarm.common.types import NodeDescription
 
 if TYPE_CHECKING:
-    from pyswarm.cli.api.types.objects import Node, Volume
+    from pyswarm.cli.api.types.objects import Volume
     from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
 
 
@@ -34,7 +29,7 @@ def project_facts(
     deployed specs, the volumes with data at an image's ``VOLUME``, and the user's options. ``defined`` are the
     services in the Compose files.
     """
-    ready_nodes = {node["ID"]: node for node in snapshot.nodes.values() if node["Status"]["State"] == "ready"}
+    ready_node_ids = {node["ID"] for node in snapshot.nodes.values() if node["Status"]["State"] == "ready"}
     image_volumes: dict[str, list[ImageVolume]] = {}
     for volume, mount in recorded(volumes):
         # A shadowed volume has older data, as a mount of the Compose file has taken its place.
@@ -42,7 +37,7 @@ def project_facts(
             continue
         node_id = volume["Pyswarm"]["NodeID"]
         image_volume = ImageVolume(
-            volume["Name"], volume_ref(volume), mount.target, node_id, node_id in ready_nodes
+            volume["Name"], volume_ref(volume), mount.target, node_id, node_id in ready_node_ids
         )
         image_volumes.setdefault(mount.service_name, []).append(image_volume)
     return ProjectFacts(
@@ -52,7 +47,6 @@ def project_facts(
         deployed={service_name: service["Spec"] for service_name, service in snapshot.services.items()},
         volumes=volumes,
         image_volumes=image_volumes,
-        old_hostname=_old_hostname(ready_nodes.values()),
     )
 
 
@@ -93,14 +87,3 @@ def _running_image(client: Client, snapshot: ProjectSnapshot, name: str) -> Imag
         return None
     container_id = tasks[0]["Status"].get("ContainerStatus", {}).get("ContainerID")
     return container_paths(client, container_id) if container_id else None
-
-
-def _old_hostname(nodes: Collection[Node]) -> str:
-    """Returns the name of a node whose pyswarm release is too old to mount the volume of an image's ``VOLUME`` at
-    another path, or an empty text.
-    """
-    for node in nodes:
-        description = msgspec.convert(node["Description"], NodeDescription)
-        if read_by(description) < features.MOVED_VOLUMES:
-            return description.hostname
-    return ""

@@ -47,7 +47,7 @@ from pyswarm.cli.deploy.storage.placement.pins import (
     needs_host,
     needs_pin,
 )
-from pyswarm.cli.deploy.storage.placement.port_hosts import old_manager_notices, port_hosts
+from pyswarm.cli.deploy.storage.placement.port_hosts import port_hosts
 from pyswarm.cli.deploy.storage.placement.required_host import required_host
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.docker.recorded_paths import MAX_PATHS, PathUse, encode_paths, is_below
@@ -110,7 +110,6 @@ def decide(facts: PlacementFacts) -> PlacementDecision:
     """
     decision = PlacementDecision(partners=_earlier_partners(facts), notices=_notices_of_left_out_paths(facts))
     decision.port_hosts = port_hosts(facts)
-    decision.notices += old_manager_notices(facts, decision.port_hosts)
     if not facts.hosts:
         _refuse_groups_that_need_hosts(facts)
         return decision

@@ -58,8 +58,6 @@ class PortHostCandidate(NamedTuple):
 
     name: str
     takes_tasks: bool
-    #: True for a manager whose release does not keep services on their port hosts.
-    is_old_manager: bool
 
 
 class VolumeOnNode(NamedTuple):

@@ -24,11 +24,8 @@ from pyswarm.cli.deploy.storage.placement.facts import (
 from pyswarm.cli.deploy.storage.placement.groups import groups_to_place
 from pyswarm.cli.shared.errors import Unsupported
 from pyswarm.cli.shared.json_objects import JsonObject, without_keys
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.labels import HOST_LABEL, ONE_OFF_LABEL, PORT_HOST_LABEL, PROJECT_LABEL
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, decode_paths
-from pyswarm.common.types import NodeDescription
 from pyswarm.common.types import hosts as api
 
 if TYPE_CHECKING:
@@ -114,11 +111,9 @@ def _answers_only_on_its_host(spec: ServiceSpec) -> bool:
 
 
 def _member(node: Node) -> PortHostCandidate:
-    description = msgspec.convert(node["Description"], NodeDescription)
     return PortHostCandidate(
-        name=description.hostname or node["ID"],
+        name=node["Description"]["Hostname"] or node["ID"],
         takes_tasks=node["Status"]["State"] == "ready" and node["Spec"]["Availability"] == "active",
-        is_old_manager=node["Spec"]["Role"] == "manager" and read_by(description) < features.PORT_HOSTS,
     )
 
 

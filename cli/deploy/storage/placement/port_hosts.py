@@ -30,23 +30,6 @@ def port_hosts(facts: PlacementFacts) -> dict[str, str]:
     return node_ids
 
 
-def old_manager_notices(facts: PlacementFacts, node_ids: dict[str, str]) -> list[str]:
-    """Returns a notice for each service in ``node_ids``, which maps it to the node on which it must stay for its
-    ports, if some manager's release is too old to keep it there.
-    """
-    old_managers = sorted(member.name for member in facts.members.values() if member.is_old_manager)
-    if not old_managers:
-        return []
-    notices = []
-    for name, node_id in node_ids.items():
-        hostname = facts.members[node_id].name
-        notices.append(
-            f"{name} stays on {hostname} for its ports only once {', '.join(old_managers)} is upgraded; "
-            f"until then, give it the constraint node.hostname=={hostname}"
-        )
-    return notices
-
-
 def _port_host_of_project(facts: PlacementFacts) -> str:
     """Returns the ID of the node on which a deployed service of the project stays for its ports, or else of the
     node on which Docker Compose ran the project.

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from support.compose_swarm import ComposeSwarm, compose_swarm
 from support.raft_cluster import eventually
 
-from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.labels import HAS_SIDECARS_LABEL
 from pyswarm.manager.consensus.state import Transaction
@@ -28,7 +28,7 @@ async def swarm(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
 
         def upgrade(tx: Transaction) -> None:
             for node in list(tx.view.nodes.values()):
-                tx.update(replace(node, description=with_format(node.description, features.SIDECARS)))
+                tx.update(replace(node, description=with_format(node.description, NEWEST_FORMAT)))
 
         await swarm.store.update(upgrade)
         yield swarm

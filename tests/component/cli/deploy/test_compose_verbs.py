@@ -15,7 +15,7 @@ from support.raft_cluster import eventually
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.specs.digests import FailedLookup, ImageResolver
-from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.manager.consensus.state import Transaction
@@ -353,15 +353,13 @@ async def test_users_act_only_on_their_own_stacks(swarm: ComposeSwarm) -> None:
     assert swarm.store.view.services.find("other_web") == foreign
 
 
-async def test_a_long_name_is_deployed_once_all_nodes_are_upgraded(swarm: ComposeSwarm) -> None:
+async def test_a_long_name_is_deployed(swarm: ComposeSwarm) -> None:
     def upgrade(tx: Transaction) -> None:
         for node in list(tx.view.nodes.values()):
-            tx.update(replace(node, description=with_format(node.description, features.LONG_SERVICE_NAMES)))
+            tx.update(replace(node, description=with_format(node.description, NEWEST_FORMAT)))
 
     key = "w" * 63
     swarm.write({"db": service(), key: service(depends_on=["db"])})
-    assert "more than 63 characters needs a newer release" in await swarm.compose("up", code=1)
-    assert not list(swarm.store.view.services.values())
     await swarm.store.update(upgrade)
     await swarm.compose("up")
     assert await swarm.compose("ps", "--format", "{{.Service}}", key) == f"{key}\n"

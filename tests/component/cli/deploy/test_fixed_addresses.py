@@ -3,10 +3,10 @@
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import msgspec
 import pytest
-from msgspec.structs import replace
 from support.repository import ROOT
 from support.simulated.addresses import watch_addresses
 from support.simulated.admin import suggested_in
@@ -15,8 +15,8 @@ from support.simulated.model import Model
 from support.simulated.world import PROJECT, World, simulated_swarm
 
 from pyswarm.cli.commands.service.commands import scale_service
-from pyswarm.common.compatibility.formats import NEWEST_FORMAT, format_of
-from pyswarm.common.compatibility.node_formats import with_format
+from pyswarm.cli.composefile.cluster.addresses import SwarmNetwork
+from pyswarm.cli.deploy.current import networks
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import Endpoint, NetworkAttachmentConfig, Service, ServiceSpec, Task, TaskSpec
 from pyswarm.gateway.docker_json.kept_options import with_fixed_addresses
@@ -90,12 +90,6 @@ def address_of(world: World, name: str) -> str:
 def create_dns(world: World, options: str = "") -> None:
     run(world, f"network create -d overlay --subnet {SUBNET} --aux-address printer=172.29.0.77 lan")
     run(world, f"{CREATE} dns --network name=lan,ip={FIXED} {options} web")
-
-
-def set_format(world: World, number: int) -> None:
-    node = world.store.view.nodes.find(world.host("h1").node_id)
-    bare = replace(node.description, engine=replace(node.description.engine, plugins=()))
-    world.run(world.store.update(lambda tx: tx.update(replace(node, description=with_format(bare, number)))))
 
 
 def test_the_address_follows_the_service(world: World) -> None:
@@ -216,10 +210,9 @@ def test_an_unusable_gateway_or_range_gets_a_notice(world: World, keys: dict[str
 def test_what_was_deployed_without_addresses_stays_until_down_and_up(world: World, network: Any) -> None:
     if network is EXTERNAL:
         run(world, f"network create -d overlay --subnet {SUBNET} lan")
-    set_format(world, 7)
-    assert "before 0.8" in up(world, network, dns=at("172.29.0.9"))
+    with mock.patch.object(networks, "known_networks", return_value={"default": SwarmNetwork("it is unknown")}):
+        assert "it is unknown" in up(world, network, dns=at("172.29.0.9"))
     before = task_of(world, DNS).id
-    set_format(world, NEWEST_FORMAT)
 
     assert "apply the addresses" in run(world, "compose up -d")
     assert task_of(world, DNS).id == before
@@ -233,12 +226,6 @@ def test_what_was_deployed_without_addresses_stays_until_down_and_up(world: Worl
 def test_an_unneeded_address_that_another_project_has_gets_a_notice(world: World) -> None:
     create_dns(world)
     assert f"{FIXED} is in use" in up(world, EXTERNAL, app=at(FIXED))
-
-
-def test_a_host_that_goes_back_takes_no_address_away(world: World) -> None:
-    up(world, pool(), dns=at(FIXED))
-    set_format(world, 7)
-    assert "is up to date" in run(world, "compose up -d")
 
 
 def test_an_ignored_range_stays_ignored_when_the_project_shrinks(world: World) -> None:
@@ -336,10 +323,9 @@ def test_a_project_outgrows_its_range(world: World) -> None:
     assert address_of(world, DNS) == FIXED
 
 
-def test_fixed_addresses_are_stored_in_format_8() -> None:
+def test_the_fixed_addresses_of_format_8_are_read() -> None:
     template = TaskSpec(networks=(NetworkAttachmentConfig(target="n", ipv4_address=FIXED),))
     endpoint = Endpoint(fixed_addresses={"n": f"{FIXED}/24"})
     service = Service(id="s", spec=ServiceSpec(task_template=template), endpoint=endpoint)
     golden = bytes.fromhex((ROOT / "tests/golden/state/fixed_address_v8.hex").read_text())
     assert entry.decode_object(entry.kind_of(service), msgspec.Raw(golden)) == service
-    assert format_of(service) == 8

@@ -3,16 +3,12 @@
 from pathlib import Path
 from typing import Any, cast
 
-import msgspec
 import pytest
 from support.mounted_project import translated
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.deploy.storage.placement.place import Placed, place_data
-from pyswarm.common.compatibility.formats import NEWEST_FORMAT
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.labels import PORT_HOST_LABEL
-from pyswarm.common.types import NodeDescription
 
 LOOPBACK = {"ports": ["127.0.0.1:8080:80"]}
 
@@ -23,7 +19,6 @@ class Swarm:
     def __init__(self, directory: Path) -> None:
         self.directory = directory
         self.states = dict.fromkeys(["h1", "h2", "h3"], "ready")
-        self.format = NEWEST_FORMAT
         self.server_id = "h2"
         self.deployed: dict[str, Any] = {}
 
@@ -31,7 +26,7 @@ class Swarm:
         return {"Volumes": []}
 
     def post(self, _path: str, query: Any) -> Any:
-        answer = {"Fits": [True for _ in query.get("Placements", ())], "HasRoom": [True], "KeepsGroups": True}
+        answer = {"Fits": [True for _ in query.get("Placements", ())], "HasRoom": [True]}
         return [{"ID": name, "Hostname": name, **answer} for name in self.states]
 
     def listed(self, _kind: str) -> Any:
@@ -40,7 +35,7 @@ class Swarm:
                 "ID": name,
                 "Spec": {"Role": "manager" if name == "h1" else "worker", "Availability": "active"},
                 "Status": {"State": state},
-                "Description": msgspec.to_builtins(with_format(NodeDescription(hostname=name), self.format)),
+                "Description": {"Hostname": name},
             }
             for name, state in self.states.items()
         ]
@@ -102,10 +97,3 @@ def test_a_service_that_runs_without_a_port_host_gets_none_that_is_down(swarm: S
 def test_new_data_of_the_service_is_put_on_its_port_host(swarm: Swarm) -> None:
     (seed,) = swarm.plan(a={**LOOPBACK, "volumes": ["./new:/new"]}).seeds
     assert seed.host.name == "h2"
-
-
-def test_a_manager_that_would_ignore_the_label_is_named(swarm: Swarm) -> None:
-    assert swarm.plan(a=LOOPBACK).notices == []
-    swarm.format = 5
-    (notice,) = swarm.plan(a=LOOPBACK).notices
-    assert notice.startswith("p_a stays on h2 for its ports only once h1 is upgraded")
