@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from support.clients import docker, pyswarm
 from support.user_api import UserApi, serving_users
 
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.types import Network, NetworkTransport, Node, NodeDescription, NodeState, NodeStatus
 from pyswarm.gateway.docker_json.views import VXLAN_OPTION
 from pyswarm.manager.consensus.state import Transaction
@@ -25,11 +24,11 @@ STACK = "services:\n  web: {image: busybox, networks: [back]}\nnetworks:\n  back
 async def api(tmp_path: Path) -> AsyncIterator[UserApi]:
     async with serving_users(tmp_path) as api:
 
-        def upgrade(tx: Transaction) -> None:
+        def set_mtu(tx: Transaction) -> None:
             for node in list(tx.view.nodes.values()):
-                tx.update(replace(node, description=with_format(replace(node.description, mtu=1450), 3)))
+                tx.update(replace(node, description=replace(node.description, mtu=1450)))
 
-        await api.cluster.store.update(upgrade)
+        await api.cluster.store.update(set_mtu)
         yield api
 
 
@@ -68,20 +67,8 @@ async def test_a_network_shows_its_options_as_they_were_given(api: UserApi) -> N
     assert await shown("by-default") == {"encrypted": "true"}
 
 
-async def test_nodes_of_an_earlier_release_are_named(api: UserApi) -> None:
-    for name in ("h3", "h2"):
-        await add_node(api, with_format(NodeDescription(hostname=name), 2))
-    for argv in (
-        (*CREATE, "-o", "encrypted", "a"),
-        (*CREATE, "-o", "transport=routed", "a"),
-        ("swarm", "update", "--encrypted"),
-    ):
-        assert (await pyswarm(api.rig, *argv, code=1)).endswith("on every node: upgrade or remove h2, h3")
-    assert api.cluster.store.format < 3
-
-
 async def test_a_swarm_is_not_encrypted_while_a_node_lacks_wireguard(api: UserApi) -> None:
-    await add_node(api, with_format(NodeDescription(hostname="h2", wireguard_error="install wireguard-go"), 3))
+    await add_node(api, NodeDescription(hostname="h2", wireguard_error="install wireguard-go"))
     assert (await pyswarm(api.rig, "swarm", "update", "--encrypted", code=1)).endswith("h2: install wireguard-go")
     assert not is_encrypted(api)
 
@@ -151,7 +138,7 @@ async def test_a_stack_does_not_stay_in_clear_unnoticed(api: UserApi, tmp_path: 
 
 async def test_a_swarm_stays_encrypted_while_a_node_is_behind_nat(api: UserApi) -> None:
     await pyswarm(api.rig, "swarm", "update", "--encrypted")
-    await add_node(api, with_public_addr(with_format(NodeDescription(hostname="h2"), 3), "203.0.113.7"))
+    await add_node(api, with_public_addr(NodeDescription(hostname="h2"), "203.0.113.7"))
     said = await pyswarm(api.rig, "swarm", "update", "--encrypted=false", code=1)
     assert "would cut off h2, which is behind NAT" in said
     assert is_encrypted(api)

@@ -12,7 +12,7 @@ from support.feed_hosts import query_feed
 from support.managers import eventually, running_cluster
 
 from pyswarm.agent.network.dataplane import register_network_queries
-from pyswarm.common.errors import InvalidArgument, Unavailable
+from pyswarm.common.errors import Unavailable
 from pyswarm.common.types import Node, NodeDescription, NodeState, NodeStatus, ProbeResult, TransportProbe
 from pyswarm.common.types.paths import MAX_KINDS, PathKind, ProbedPaths, SwarmPaths
 from pyswarm.manager.control.network_paths import merged
@@ -52,12 +52,6 @@ def test_each_pair_has_what_its_source_found() -> None:
     assert kinds_from(paths, 1) == [vxlan, None, PathKind(("vxlan", "routed")), None]
     assert len(paths.kinds) == 3
     assert [node.error for node in paths.nodes] == ["", "", "the node is down", "its response is invalid"]
-
-
-def test_a_host_of_release_0_2_has_no_error() -> None:
-    refusal = InvalidArgument('this node cannot answer "network.paths"; it may run an older version')
-    paths = merged(NODES[:2], Answers({"a": answer(probe("b", "vxlan"))}, {"b": refusal}))
-    assert [(node.error, node.is_too_old) for node in paths.nodes] == [("", False), ("", True)]
 
 
 def test_kinds_beyond_the_limit_and_unlisted_ones_have_no_result() -> None:

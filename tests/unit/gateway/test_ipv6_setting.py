@@ -5,8 +5,6 @@ from typing import Any
 
 import pytest
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types import Cluster, ClusterSpec
 from pyswarm.common.types.cluster import ClusterExtras, Policy
 from pyswarm.gateway.docker_json.fields import convert
@@ -30,8 +28,7 @@ def test_only_a_client_that_names_it_changes_it(present: ClusterSpec) -> None:
     assert cluster_spec({"Pyswarm": {"IPv6Ports": False}}, present) == OFF
 
 
-def test_it_is_stored_in_format_6() -> None:
+def test_its_stored_form_does_not_change() -> None:
     cluster = Cluster(id="c", spec=ON)
     golden = Path(__file__).parents[2] / "golden" / "state" / "cluster_ipv6_ports_v6.hex"
     assert bytes(entry.encode_object(cluster)).hex() == golden.read_text().strip()
-    assert format_of(cluster) == features.IPV6_PORTS

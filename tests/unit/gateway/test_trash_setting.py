@@ -2,10 +2,8 @@
 
 import pytest
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.types import Cluster, ClusterSpec
+from pyswarm.common.types import ClusterSpec
 from pyswarm.common.types.cluster import ClusterExtras, Policy
 from pyswarm.gateway.docker_json.specs import cluster_spec
 from pyswarm.gateway.docker_json.views import swarm_spec
@@ -26,11 +24,9 @@ def test_only_a_client_that_names_the_setting_changes_it(trash_s: int) -> None:
     assert cluster_spec({"Pyswarm": {"VolumeTrash": trash_s}}, with_trash(60)) == present
 
 
-def test_the_default_is_a_week_and_earlier_releases_can_read_it() -> None:
+def test_the_default_is_a_week() -> None:
     assert cluster_spec({}).pyswarm.volume_trash_s == WEEK_S
     assert "VolumeTrash" not in swarm_spec(with_trash(WEEK_S))["Pyswarm"]
-    assert format_of(Cluster(id="c", spec=with_trash(WEEK_S))) < features.VOLUME_TRASH
-    assert format_of(Cluster(id="c", spec=with_trash(0))) == features.VOLUME_TRASH
 
 
 @pytest.mark.parametrize("trash_s", [-1, 59, 366 * 24 * 3600, 2**62])

@@ -24,7 +24,7 @@ async def test_an_operator_reads_the_record_of_their_project_and_changes_none(tm
             assert (await world.operator("POST", "/pyswarm/stacks/foreign", query)).status == status
 
 
-async def test_a_client_that_has_not_read_the_record_is_refused(tmp_path: Path) -> None:
+async def test_a_spec_from_before_the_move_is_refused(tmp_path: Path) -> None:
     async with stack_world(tmp_path) as world:
         await world.reset()
 
@@ -38,5 +38,5 @@ async def test_a_client_that_has_not_read_the_record_is_refused(tmp_path: Path) 
         assert not await refusal(labels)
         record = {**file_spec(f"{MINE}_record", MINE, "{}"), "Labels": {MOVED_IN_LABEL: MINE}}
         await world.admin("POST", "/configs/create", record)
-        assert "with pyswarm 0.5 or later" in await refusal(labels)
+        assert "has moved in, and would lack its data" in await refusal(labels)
         assert not await refusal({**labels, MOVED_IN_LABEL: MINE})

@@ -6,7 +6,6 @@ from typing import Any
 
 import grpc
 import grpc.aio
-import msgspec
 import pytest
 from msgspec.structs import replace
 from support.control import service_spec
@@ -17,7 +16,6 @@ from pyswarm.common.causes import ErrorCause
 from pyswarm.common.compatibility.formats import encode_spec
 from pyswarm.common.errors import (
     AlreadyExists,
-    FailedPrecondition,
     Leaderless,
     NotLeader,
     OutcomeUnknown,
@@ -27,17 +25,12 @@ from pyswarm.common.errors import (
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.security.tls import PeerIdentity
 from pyswarm.common.types import (
-    ClusterSpec,
-    ConfigSpec,
-    Driver,
     NodeAvailability,
     NodeRole,
     PortConfig,
-    RaftSettings,
 )
 from pyswarm.manager.consensus.leading import forward
 from pyswarm.manager.consensus.leading.forward import LeaderCalls
-from pyswarm.manager.control import requests
 from pyswarm.proto.control import calls
 from pyswarm.proto.control.calls import CREATE_SERVICE, GET, LIST_OPERATIONS
 from pyswarm.proto.errors import error_from_rpc, was_never_sent
@@ -367,19 +360,3 @@ async def test_an_unreachable_manager_is_named(cluster: TestCluster) -> None:
 
 def port(published_port: int, **fields: Any) -> PortConfig:
     return PortConfig(target_port=80, published_port=published_port, **fields)
-
-
-async def test_a_leader_of_the_first_release_gets_no_spec_that_it_cannot_read_completely(
-    three: TestCluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """It decodes specs without looking for anything newer."""
-    monkeypatch.setattr(
-        requests, "decode_spec", lambda data, kind, _newest: msgspec.msgpack.decode(data, type=kind)
-    )
-    client = three.client(manager=1)
-    plain = ConfigSpec(name="conf", data=b"x")
-    with pytest.raises(FailedPrecondition, match=r"on every manager: upgrade the leader, at .*, first$"):
-        await client.create_config(replace(plain, templating=Driver(name="golang")))
-    with pytest.raises(FailedPrecondition, match="upgrade the leader"):
-        await client.update_cluster(spec=ClusterSpec(raft=RaftSettings(snapshot_interval=7)))
-    assert (await client.create_config(plain)).spec == plain

@@ -10,11 +10,9 @@ from msgspec.structs import replace
 from support.simulated.host import Directory, Host
 from support.simulated.world import PROJECT, World, simulated_swarm
 
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.ownership import COMPOSE_PROJECT_LABEL
 from pyswarm.common.errors import Unavailable
-from pyswarm.common.types import NodeDescription
 from pyswarm.common.types.volume import ForeignUse
 
 pytestmark = pytest.mark.slow
@@ -201,15 +199,6 @@ def test_nothing_is_removed_from_a_host_that_does_not_say_what_has_moved_out(wor
     with mock.patch.object(host, "foreign_use", side_effect=Unavailable("the engine does not answer")):
         said = run(world, "compose down -v", is_ok=False)
     assert f"Volumes may be left: node {host.name} is left out" in said
-    assert NAME in host.volumes
-
-
-def test_a_host_of_an_earlier_release_keeps_the_volumes_that_have_moved_in(world: World) -> None:
-    host = up(world, is_made_by_compose=True)
-    node = world.store.view.nodes.find(host.node_id)
-    earlier = replace(node, description=with_format(NodeDescription(hostname=host.name), 5))
-    world.run(world.store.update(lambda tx: tx.update(earlier)))
-    run(world, "compose down -v")
     assert NAME in host.volumes
 
 

@@ -8,8 +8,6 @@ from support.stack_world import MINE, stack_world
 from support.swarm import service_spec
 from support.volume_hosts import running
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.recorded_paths import PathUse, encode_paths
 from pyswarm.common.types import (
     HostRoute,
@@ -28,11 +26,6 @@ from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
 
-def _upgrade_h2(tx: Transaction) -> None:
-    node = next(node for node in tx.view.nodes.values() if node.description.hostname == "h2")
-    tx.update(replace(node, description=with_format(node.description, features.VOLUME_JOBS)))
-
-
 async def test_each_node_says_what_it_has_or_why_it_cannot(tmp_path: Path) -> None:
     (tmp_path / "empty").mkdir()
     (tmp_path / "file").touch()
@@ -40,13 +33,12 @@ async def test_each_node_says_what_it_has_or_why_it_cannot(tmp_path: Path) -> No
     query = HostsQuery(placements=(Placement(), Placement(constraints=("node.hostname==h2",))), paths=paths)
     async with running(2) as (cluster, _):
         await cluster.add_worker("silent")
-        await cluster.store.update(_upgrade_h2)
         request = pb.FindHostsRequest(query=msgspec.msgpack.encode(query))
         reply = await cluster.client(0).call(calls.FIND_HOSTS, request)
     one, two, silent = (msgspec.msgpack.decode(host, type=HostAnswer) for host in reply.objects)
     assert (one.hostname, one.state, one.fits, two.fits) == ("h1", "", (True, False), (True, True))
     assert [state.value for state in two.paths] == ["data", "empty", "data", "missing"]
-    assert (one.outdated, two.outdated) == (True, False)
+    assert (two.keeps_groups, two.keeps_any_spelling) == (True, True), "a client of 0.9 reads them"
     assert (silent.paths, bool(silent.state), bool(silent.error)) == ((), True, True)
 
 

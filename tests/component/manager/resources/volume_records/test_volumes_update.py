@@ -36,10 +36,6 @@ async def test_what_cannot_get_a_size_is_refused() -> None:
             await update(cluster, "share", size="1G")
         with pytest.raises(InvalidArgument, match='a volume has no setting "colour"'):
             await update(cluster, "h1/data", colour="red")
-        with pytest.raises(FailedPrecondition, match="h1 runs an earlier release of pyswarm: upgrade it first"):
-            await update(cluster, "h1/data", size="1G")
-        with pytest.raises(FailedPrecondition, match="h1 runs an earlier release of pyswarm: upgrade it first"):
-            await update(cluster, "h1/data", **{"backup-every": "1h", "backup-max-pause": "5s"})
         with pytest.raises(
             InvalidArgument, match=r"without a size: .* 'pyswarm volume update h\d/data --size 1G'"
         ):
