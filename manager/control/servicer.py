@@ -38,7 +38,6 @@ from pyswarm.manager.control.engine_reach import EngineReach
 from pyswarm.manager.control.handler_table import HANDLERS, Handler, HandlerContext
 from pyswarm.manager.control.host_loss import HostLossControl
 from pyswarm.manager.control.images import ImageControl
-from pyswarm.manager.control.move_in import MoveInControl
 from pyswarm.manager.control.network_check import NetworkCheckControl
 from pyswarm.manager.control.network_isolation import NetworkIsolationControl
 from pyswarm.manager.control.network_paths import NetworkPaths
@@ -62,6 +61,7 @@ from pyswarm.manager.control.services import ServiceControl
 from pyswarm.manager.control.stack_check import StackCheck
 from pyswarm.manager.control.stack_compare import StackComparison
 from pyswarm.manager.control.status import StatusControl
+from pyswarm.manager.control.takeover import TakeoverControl
 from pyswarm.manager.control.usage import UsageControl
 from pyswarm.manager.control.users import UserControl
 from pyswarm.manager.control.volumes.backups import VolumeBackups
@@ -165,7 +165,7 @@ class ControlServicer:
             HostSearch(store, raft, clock, queries, image_copies),
             HostLossControl(store, raft, status.losses, stores_read),
             ImageControl(store, raft, queries, image_copies),
-            MoveInControl(store, raft, queries, image_copies),
+            TakeoverControl(store, raft, queries, image_copies),
             NetworkCheckControl(store, raft, queries),
             NetworkControl(store, raft, clock),
             NetworkIsolationControl(store, raft, queries, clock),

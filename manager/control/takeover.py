@@ -39,10 +39,10 @@ from pyswarm.manager.tasks.orchestrator.schedule import not_started
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
-_MOVED_IN = "moved in from Docker Swarm"
+_TAKEN_OVER = "moved in from Docker Swarm"
 
 
-class MoveInControl:
+class TakeoverControl:
     """Handles the call that prepares or starts a service of Docker Swarm. Runs on the leader only."""
 
     def __init__(self, store: Store, raft: RaftLeadership, queries: QueryBroker, copies: ImageCopies) -> None:
@@ -118,7 +118,7 @@ def _start(tx: Transaction, former: FormerService, start: ServiceStart, found: F
 
 
 def _create_first_task(tx: Transaction, service: Service, replica: FormerReplica) -> None:
-    task = create_task(tx, service, act.CreateTask(replica.slot, TaskState.RUNNING, _MOVED_IN, replica.node_id))
+    task = create_task(tx, service, act.CreateTask(replica.slot, TaskState.RUNNING, _TAKEN_OVER, replica.node_id))
     if replica.exit_code is not None:
         tx.update(_as_ended(tx, task, replica.exit_code))
 
