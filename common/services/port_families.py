@@ -72,11 +72,6 @@ def parse_ports(label: str, text: str) -> list[NamedPorts]:
     return entries
 
 
-def is_read_by_0_6(text: str) -> bool:
-    """Returns whether release 0.6 understands this value of a label that limits ports to one IP version."""
-    return all(re.fullmatch(r"(:?[1-9][0-9]*/(tcp|udp|sctp))?", word) for word in text.split(","))
-
-
 def mesh_ports(spec: "ServiceSpec") -> list["PortConfig"]:
     """Returns the ports that a service's spec publishes through the routing mesh."""
     ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()

@@ -1,8 +1,7 @@
 """Nodes behind NAT: how the leader recognizes them, and what they cannot do.
 
 A node is behind NAT if its connection comes from an address that it does not have. The leader records that public
-address as a pseudo-plugin in the node's list of engine plugins, because managers of every release of pyswarm store
-that list.
+address as a pseudo-plugin in the node's list of engine plugins.
 """
 
 from collections.abc import Collection
@@ -23,7 +22,7 @@ def translated_addr(source: str, local_addrs: Collection[str]) -> str:
     ``local_addrs``; otherwise an empty string.
 
     Such a host is behind NAT. Without a local address of the same IP version that cannot be told, and the result
-    is empty. Hosts with older releases of pyswarm report no local addresses.
+    is empty.
     """
     comparable = [addr for addr in local_addrs if (":" in addr) == (":" in source)]
     return source if comparable and source not in comparable else ""

@@ -65,7 +65,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "clone-takes-the-session",
         "the daemon whose session still answers keeps its node",
         "Dispatcher._register",
-        "            await self.conflicts.require_vacant(node_id, whole)\n",
+        "            await self.conflicts.require_vacant(node_id, given)\n",
         "",
         "component/manager/tasks/dispatcher/test_conflicts.py",
     ),

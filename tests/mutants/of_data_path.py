@@ -8,22 +8,6 @@ _RESTRICTED = "integration/test_restricted_ports.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
-        "data-path-beside-old-nodes",
-        "no host joins with a data-path address while a node runs an earlier release",
-        "JoinServer._admit",
-        "                    require_data_path_support(tx.view.nodes.values())\n",
-        "",
-        f"{_TESTS}::test_nodes_of_an_earlier_release_are_named",
-    ),
-    safeguard(
-        "old-node-joins-data-path",
-        "no earlier release joins a swarm in which a node has a data-path address",
-        "JoinServer._admit",
-        "                refuse_older_release(tx.view.nodes.values(), wanted.reads)\n",
-        "",
-        f"{_TESTS}::test_an_earlier_release_cannot_join_a_swarm_with_a_data_path",
-    ),
-    safeguard(
         "data-path-address-shared",
         "no two nodes have one data-path address",
         "JoinServer._admit",

@@ -164,14 +164,6 @@ MUTANTS: tuple[Mutant, ...] = (
         f"{_REVOKING}::test_a_key_that_is_replaced_while_the_ca_learns_it_is_kept",
     ),
     safeguard(
-        "renewal-needs-the-newest-format",
-        "certificates are renewed while a manager has an earlier release",
-        "store_issued",
-        "if tx.can_store(features.REVOCATIONS):",
-        "if True:",
-        f"{_REVOKING}::test_beside_a_manager_of_an_earlier_release_renewals_work_and_revoking_is_refused",
-    ),
-    safeguard(
         "https-keys-to-clients",
         "clients get neither the key of the CA for domains nor that of the ACME account",
         "encoded",

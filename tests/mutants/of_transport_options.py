@@ -32,14 +32,6 @@ MUTANTS: tuple[Mutant, ...] = (
         f"{_UNIT}::test_a_spec_without_the_setting_keeps_it",
     ),
     safeguard(
-        "encrypted-task-on-old-node",
-        "no task of an encrypted or routed network goes to an earlier release",
-        "on_networks",
-        "max(found.format, features.TRANSPORTS)",
-        "found.format",
-        f"{_UNIT}::test_an_unable_node_gets_no_container",
-    ),
-    safeguard(
         "encrypted-container-on-old-node",
         "no container is attached on a node that cannot run the network",
         "attachment",

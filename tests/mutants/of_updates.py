@@ -93,7 +93,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "stopped-before-the-new-one-runs",
         "start-first keeps what runs until the new task does",
         "_replace",
-        "    kept = running[:1] if start_first or planning.is_upgraded else []\n",
+        "    kept = running[:1]\n",
         "    kept = []\n",
         f"{UPDATE_PLANS}::test_start_first_keeps_the_old_task_until_the_new_one_runs",
     ),

@@ -72,14 +72,6 @@ MUTANTS: tuple[Mutant, ...] = (
         "unit/overlay/test_encrypted_names.py::test_only_outside_names_are_forwarded",
     ),
     safeguard(
-        "old-agent-gets-encrypted-network",
-        "a downgraded worker is sent no encrypted network",
-        "AssignmentSet._network_changes",
-        "and not encrypts:",
-        "and False:",
-        "unit/manager/tasks/dispatcher/test_assignments.py::test_an_agent_that_cannot_encrypt_gets_no_encrypted_network",
-    ),
-    safeguard(
         "old-agent-reads-encrypted-network",
         "a downgraded worker finds no encrypted network in its task database",
         "_apply",

@@ -9,7 +9,6 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.serialization import Encoding
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument, NotFound, Unavailable
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
@@ -158,17 +157,14 @@ class UserActions:
         """Changes the swarm's users and their CA in one transaction. ``build`` gets the cluster object, and
         returns the ``Access`` to store and a result, which this method returns.
 
-        A stack that loses the last operator who was limited to it is recorded, provided that all managers can
-        store that. The stack then stays isolated: other stacks do not share its volumes and secrets merely by
-        using the same names.
+        A stack that loses the last operator who was limited to it is recorded. The stack then stays confined:
+        other stacks do not share its volumes and secrets merely by using the same names.
         """
 
         def change(tx: Transaction) -> T:
             cluster = present_cluster(tx.view)
             access, result = build(cluster)
-            no_longer_limited = cluster.access.isolated_stacks - access.isolated_stacks
-            # Revoking a user must also work while a manager runs an earlier release.
-            if no_longer_limited and self._store.can_store(features.FORMERLY_LIMITED_USERS):
+            if no_longer_limited := cluster.access.isolated_stacks - access.isolated_stacks:
                 access = replace(access, formerly_limited=(*access.formerly_limited, *sorted(no_longer_limited)))
             tx.update(replace(cluster, access=access))
             return result

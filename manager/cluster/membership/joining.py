@@ -62,18 +62,12 @@ from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction
 from pyswarm.manager.consensus.state.requester import acting_for
 from pyswarm.manager.nodes.nat import require_reachable, translated_addr
-from pyswarm.manager.resources.allocator.domains import refuse_host_without_proxy
-from pyswarm.manager.resources.allocator.endpoints import refuse_host_that_opens_ports
-from pyswarm.manager.resources.allocator.fixed_addresses import refuse_host_without_fixed_addresses
 from pyswarm.manager.resources.allocator.meshindex import free_mesh_index
 from pyswarm.manager.resources.allocator.ports import require_unpublished
-from pyswarm.manager.resources.allocator.transports import refuse_older_host
 from pyswarm.manager.tasks.dispatcher.underlay import (
     check_data_path_free,
     check_underlay_addr,
     in_same_address_space,
-    refuse_older_release,
-    require_data_path_support,
 )
 
 log = get_logger("joining")
@@ -286,13 +280,7 @@ class JoinServer:
             # The node exists already if its host did not get the first answer and asks again.
             if tx.view.nodes.get(node.id) is None:
                 require_unpublished(tx.view, wanted.port)
-                refuse_older_release(tx.view.nodes.values(), wanted.reads)
-                refuse_older_host(tx.view, wanted.reads)
-                refuse_host_without_proxy(tx.view, wanted.reads)
-                refuse_host_that_opens_ports(tx.view, wanted.reads)
-                refuse_host_without_fixed_addresses(tx.view, wanted.reads)
                 if node.data_path_addr:
-                    require_data_path_support(tx.view.nodes.values())
                     others = in_same_address_space(tx.view, public)
                     check_data_path_free(others, node.id, node.data_path_addr)
                 tx.create(msgspec.structs.replace(node, mesh_index=free_mesh_index(tx.view)))

@@ -15,7 +15,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.errors import PyswarmError, Unavailable
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.backoff import Backoff
@@ -181,8 +180,6 @@ class Notifier:
 
         def decided(stored: Notifications) -> Notifications:
             changed = alerts.decide(timers, self._unstored.added_to(stored), status, self._store.view, now_s)
-            if not self._store.can_store(features.PENDING_ALERTS):
-                changed = replace(changed, pending=())
             return changed.without_old_losses(status.time)
 
         if await self._try_to_store(decided):
@@ -290,7 +287,7 @@ class Notifier:
         """
         for target in stored_in(self._store.view).receivers:
             is_due = self._clock.monotonic() >= self._attempts_of(target).check_due_s
-            if is_due and self._raft.is_leader and self._store.can_store(features.URL_FLAWS):
+            if is_due and self._raft.is_leader:
                 await self._check_url(target)
 
     async def _check_url(self, target: NotifyTarget) -> None:

@@ -183,13 +183,13 @@ class StatusCollector:
         """Returns the status of the whole swarm as the leader knows it, without reading the log of any task."""
         return await self._shared(None, None)
 
-    async def stale(self, caller: User | None, cause: str, *, is_outdated: bool = False) -> SwarmStatus:
+    async def stale(self, caller: User | None, cause: str) -> SwarmStatus:
         """Returns a status computed from this manager's own copy of the store, for when the leader gives no
-        status. ``cause`` says why the leader gave none, and ``is_outdated`` that its release is too old.
+        status. ``cause`` says why the leader gave none.
         """
         is_elected = self.has_leader()
         since, trouble = self._leaderless_since, self.disk_trouble()
-        return await self._shared(caller, NoLeader(cause, since, is_elected, is_outdated, trouble, self._node_id))
+        return await self._shared(caller, NoLeader(cause, since, is_elected, trouble, self._node_id))
 
     async def _shared(self, caller: User | None, no_leader: NoLeader | None) -> SwarmStatus:
         """Returns the cached status for the stacks that the calling user may see, or computes and caches a new

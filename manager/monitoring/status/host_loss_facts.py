@@ -7,10 +7,9 @@ import socket
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.templates import has_template
 from pyswarm.common.nodes.public_addrs import known_addrs
+from pyswarm.common.types import NodeState
 from pyswarm.common.types.hosts import PathInfo, PathState
 from pyswarm.common.types.volume import VolumeQuery
 from pyswarm.common.volumes.names import is_path
@@ -87,7 +86,6 @@ class FactFinder:
             # An address of no node may be that of a load balancer.
             domain_hosts={name: min(ids) for name, ids in hosts.items() if len(ids) == 1 and "" not in ids},
             unreachable=frozenset(node.id for node in view.nodes.managers() if not self._is_reachable(node.id)),
-            needs_upgrade=not self._store.can_store(features.OUTDATED_COPIES),
             stored_images=self._stored_images(),
             stray_ids=frozenset().union(*self._stray_ids.values()),
             path_infos=self._path_infos,
@@ -106,13 +104,11 @@ class FactFinder:
         await asyncio.gather(self._ask_strays(), self.ask_recorded_paths())
 
     def lacks_path_reports(self) -> bool:
-        """Returns whether any node that is up, and new enough to answer, has not yet reported on one of the
-        recorded paths.
-        """
+        """Returns whether any node that is up has not yet reported on one of the recorded paths."""
         view = self._store.view
         paths = _recorded_paths(view)
         for node in view.nodes.values():
-            can_answer = read_by(node.description) >= features.HOST_PATHS and not node.status.is_away
+            can_answer = node.status.state is not NodeState.UNKNOWN and not node.status.is_away
             if can_answer and any(volume_id(node.id, path) not in self._path_infos for path in paths):
                 return True
         return False

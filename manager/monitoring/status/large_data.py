@@ -21,8 +21,6 @@ _DATABASE_GUIDE = "docs/guides/large-database.md"
 
 def remedy_for(view: View, volume: Volume, obstacle: large.LargeObstacle) -> tuple[str, tuple[str, ...]]:
     """Returns what to do about an obstacle to the backups of large data, and the commands for it."""
-    if obstacle.cause is large.Cause.NOT_UPGRADED:
-        return "Upgrade all hosts.", ()
     if obstacle.cause is large.Cause.OFF:
         remedy = "Turn large backups on. They go to another host, if a fifth of its disk stays free."
         return remedy, (_setting_command(LargeBackups.ON),)

@@ -44,14 +44,13 @@ class NoLeader(NamedTuple):
     status.
 
     ``since`` is when the manager lost its leader. ``is_elected`` is true if there is a leader, but that leader
-    gave no status, and ``is_outdated`` if the reason is the leader's release. ``disk_trouble`` says why the
-    manager ``node_id``, which computes the status, cannot write its Raft log.
+    gave no status. ``disk_trouble`` says why the manager ``node_id``, which computes the status,
+    cannot write its Raft log.
     """
 
     cause: str
     since: datetime | None
     is_elected: bool = False
-    is_outdated: bool = False
     disk_trouble: str = ""
     node_id: str = ""
 
@@ -62,11 +61,10 @@ def leader_problem(
     """Returns the problem that a manager reports when it gets no status from a leader: there is no leader, the
     quorum is lost, this manager is cut off or cannot write to its disk, or the leader does not answer.
 
-    It is an error unless the leader is only too old to give a status, because a leader that does not answer for a
-    status does not store changes either.
+    It is always an error, because a leader that does not answer for a status does not store changes either.
     """
     managers = len(all_managers)
-    severity, title, cause = Severity.ERROR, "The swarm has no leader", sentence(no_leader.cause)
+    title, cause = "The swarm has no leader", sentence(no_leader.cause)
     remedy = (
         "Wait a few seconds for an election. If this lasts, run 'pyswarm doctor' on each manager: "
         "a manager whose disk is full cannot vote."
@@ -76,8 +74,6 @@ def leader_problem(
         name = next((node.display_name for node in all_managers if node.id == no_leader.node_id), "")
         title, cause = f"Manager {name} cannot store changes", sentence(no_leader.disk_trouble)
         remedy = f"Free up space on its disk, or repair the disk. 'pyswarm doctor' on {name} checks it."
-    elif no_leader.is_outdated:
-        severity, title, remedy = Severity.WARNING, "The leader gives no status", "Upgrade the leader."
     elif no_leader.is_elected:
         title = "The leader does not answer in time"
         cause += " Tasks keep running, but changes may fail, and failed tasks may not be replaced."
@@ -107,7 +103,7 @@ def leader_problem(
         )
     return Problem(
         id=LEADER_PROBLEM_ID,
-        severity=severity,
+        severity=Severity.ERROR,
         kind="swarm",
         name="",
         title=title,
@@ -287,7 +283,7 @@ def _is_exhausted(usage: NodeUsage) -> bool:
 
 
 def _file_system(path: str) -> str:
-    """Returns the subject of a sentence about the file system with this path, which nodes of 0.6 do not report."""
+    """Returns the subject of a sentence about the file system with this path, which old samples lack."""
     return f"The file system with {one_line(path, _MAX_PATH_CHARS)}" if path else "It"
 
 

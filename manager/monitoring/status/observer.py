@@ -10,8 +10,6 @@ from itertools import islice
 
 import msgspec
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.text import one_line
 from pyswarm.common.types import EPOCH, Node, NodeState, VolumeInfo, VolumeQuery, paths, timestamp
@@ -108,8 +106,7 @@ class NodeObserver:
 
     async def _ask_keeper_faults(self) -> dict[str, str]:
         """Asks the nodes whose turn it is, and those with a fault. A ready node that is silent keeps its fault."""
-        ready = (node for node in self._store.view.nodes.values() if node.status.state is NodeState.READY)
-        node_ids = [node.id for node in ready if read_by(node.description) >= features.PRUNE_GUARDS]
+        node_ids = [node.id for node in self._store.view.nodes.values() if node.status.state is NodeState.READY]
         if not node_ids:
             return {}
         requests = dict.fromkeys([*self._in_turn(node_ids), *islice(self.keeper_faults, SAMPLE_NODES)])

@@ -29,8 +29,7 @@ def stalled_promotions(view: View, pending: Mapping[str, datetime], now: datetim
     """Yields a warning for each promoted node that is ready, has not become a manager in the usual time, and
     reports no reason.
 
-    A node that reports a reason gets its warning from ``node_warnings``. Nodes of earlier releases seldom report a
-    reason.
+    A node that reports a reason gets its warning from ``node_warnings``.
     """
     for node_id, since in pending.items():
         node = view.nodes.get(node_id)

@@ -31,7 +31,6 @@ _MAX_HOSTNAMES = 3
 _REMEDIES = {
     None: "Its first copy is pending.",
     protection.Gap.NO_OTHER_HOST: "Add a node, or a store with 'pyswarm backup store add'.",
-    protection.Gap.NOT_UPGRADED: "Upgrade its host.",
 }
 _UNRECORDED_REMEDIES: dict[_Kind, str] = {
     "path": "Host paths are not backed up: keep data in a named volume.",

@@ -99,12 +99,7 @@ def copy_problems(view: View, now: datetime) -> Iterator[Problem]:
         elif attempt is not None and _has_failed(attempt, own):
             cause, remedy = sentence(attempt.error), f"{failure_remedy(attempt.causes)} Then make a backup."
             yield _backup_problem(view, node, volume, "has failed", cause, remedy, attempt.updated_at)
-        elif (
-            found.backup_every_s
-            and Dataset(volume).was_made
-            and is_overdue
-            and gap is not protection.Gap.NOT_UPGRADED
-        ):
+        elif found.backup_every_s and Dataset(volume).was_made and is_overdue:
             cause = "No backup was made in twice the interval of its schedule."
             remedy = "Make a backup now. If the backup fails, its error names the cause."
             yield _backup_problem(view, node, volume, "is overdue", cause, remedy, late_at)

@@ -109,7 +109,7 @@ class UsageLoop:
             except NotLeader:
                 return
             except PyswarmError as exc:
-                # Agents of release 0.2 do not know the query. Others send what is missing the next time.
+                # The node sends what is missing the next time.
                 log.debug("a node has not sent its usage", node=node_id, reason=str(exc))
 
     async def _fetch(self, node_id: str) -> None:

@@ -6,10 +6,8 @@ Errors name only services that the calling user may see.
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import require_format
-from pyswarm.common.domains.labels import is_wildcard, names_of, read_spec
-from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument
+from pyswarm.common.domains.labels import names_of, read_spec
+from pyswarm.common.errors import AlreadyExists, InvalidArgument
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Endpoint, PortConfig, Service
 from pyswarm.manager.consensus.state.domains import port_conflicts, sharing_names, taken_domains
@@ -22,8 +20,8 @@ def allocate_domains(view: View, service: Service, visible: View) -> Service:
     of the store that the calling user may see.
 
     Raises PyswarmError if the domains cannot be given: for example if a label is invalid, a domain is taken, a
-    published port conflicts with the HTTPS proxy, a secret is missing or conflicts with another service's
-    certificate, or a node's release is too old.
+    published port conflicts with the HTTPS proxy, or a secret is missing or conflicts with another service's
+    certificate.
     """
     labels = read_spec(service.spec)
     stored = view.services.get(service.id)
@@ -41,13 +39,6 @@ def allocate_domains(view: View, service: Service, visible: View) -> Service:
     service = replace(service, endpoint=endpoint)
     if endpoint == before:
         return service
-    if endpoint.domains and not before.domains:
-        require_format(view.nodes.values(), features.DOMAINS, "a domain")
-    # A host that was downgraded serves no service with options, so it blocks no further change of such a service.
-    if endpoint.has_domain_options and not before.has_domain_options:
-        require_format(view.nodes.values(), features.DOMAIN_OPTIONS, "this option of a domain")
-    if _has_wildcard(endpoint) and not _has_wildcard(before):
-        require_format(view.nodes.values(), features.WILDCARD_DOMAINS, "a wildcard domain")
     if (taken := next(iter(taken_domains(view, service)), None)) is not None:
         domain, other = taken
         raise AlreadyExists(f"domain {domain} is already in use by {_named(other, visible)}")
@@ -80,30 +71,6 @@ def port_refusal(
             "remove that port first"
         )
     return InvalidArgument(problem + advice)
-
-
-def refuse_host_without_proxy(view: View, reads: int) -> None:
-    """Raises FailedPrecondition if the pyswarm release of a joining host is too old for the domains, domain
-    options or wildcard domains that services use. ``reads`` is the newest version of pyswarm's data format that
-    the host understands.
-    """
-    endpoints = [service.endpoint for service in view.services.values()]
-    if reads < features.DOMAINS and any(endpoint.domains for endpoint in endpoints):
-        unknown = "domains"
-    elif reads < features.DOMAIN_OPTIONS and any(endpoint.has_domain_options for endpoint in endpoints):
-        unknown = "options for their domains"
-    elif reads < features.WILDCARD_DOMAINS and any(map(_has_wildcard, endpoints)):
-        unknown = "wildcard domains"
-    else:
-        return
-    raise FailedPrecondition(
-        f"this swarm has services with {unknown}, which the release of pyswarm on this host does not support: "
-        "upgrade it, then join"
-    )
-
-
-def _has_wildcard(endpoint: Endpoint) -> bool:
-    return any(is_wildcard(domain.name) for domain in endpoint.domains)
 
 
 def _secret_id(view: View, name: str, id_before: str, visible: View) -> str:

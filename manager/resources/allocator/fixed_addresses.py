@@ -10,10 +10,8 @@
 from msgspec.structs import replace
 
 from pyswarm.common.command_lines import option, quoted_command
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import require_format
 from pyswarm.common.docker.labels import STACK_LABEL, UNNEEDED_ADDRESSES_LABEL
-from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument
+from pyswarm.common.errors import AlreadyExists, InvalidArgument
 from pyswarm.common.services.fixed_addresses import ONE_REPLICA_REASON, RESERVATION_PREFIX, why_unusable
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Network, NodeState, Service, ServiceSpec, Task
@@ -42,8 +40,6 @@ def allocate_fixed_addresses(view: View, service: Service, visible: View) -> dic
         if (rival := rival_for(view, service.id, (target, found[target]))) is not None:
             holder = rival.spec.name if isinstance(rival, Service) and rival.id in visible.services else ""
             raise AlreadyExists(f"{what} is in use {_user_in_words(rival, visible)}").held_by(holder)
-    if found and found != service.endpoint.fixed_addresses:
-        require_format(view.nodes.values(), features.FIXED_ADDRESSES, "a fixed address")
     return found
 
 
@@ -120,14 +116,3 @@ def why_address_is_busy(view: View, task: Task) -> str:
             if (holder.service_id, holder.slot) != (task.service_id, task.slot) and not is_given_up:
                 return f"address {text} is still in use by task {holder.id}"
     return ""
-
-
-def refuse_host_without_fixed_addresses(view: View, reads: int) -> None:
-    """Raises FailedPrecondition if a service has a fixed address, and ``reads``, the newest format that a joining
-    host understands, is too old for that.
-    """
-    if reads < features.FIXED_ADDRESSES and any(s.endpoint.fixed_addresses for s in view.services.values()):
-        raise FailedPrecondition(
-            "this swarm has services with fixed addresses, which the release of pyswarm on this host does not "
-            "support: upgrade it, then join"
-        )

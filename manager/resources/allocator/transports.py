@@ -5,8 +5,6 @@ settings, and checks which nodes can run it. Pure.
 from collections.abc import Mapping
 from typing import Final
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import read_by, require_format
 from pyswarm.common.docker.encrypted_option import asks_encryption
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.network.isolation import IsolationMode
@@ -69,18 +67,10 @@ def wireguard_port(view: View) -> int:
     return (view.cluster.data_path_port if view.cluster is not None else 4789) + 1
 
 
-def require_support(view: View, transport: NetworkTransport, option: str = "") -> None:
-    """Raises FailedPrecondition if the swarm cannot use ``transport``, a way for overlay packets to travel between
-    hosts: because a node's release is too old for it, or because a service publishes the port that WireGuard needs
-    for encryption. Plain VXLAN is always possible. ``option`` is what the message names as the reason for the
-    transport, such as ``--encrypted``. By default it is "a routed network" or "an encrypted network".
+def require_support(view: View, transport: NetworkTransport, option: str = "an encrypted network") -> None:
+    """Raises FailedPrecondition if ``transport`` encrypts, and a service publishes the port that WireGuard needs.
+    ``option`` is what the message names as the reason for the transport, such as ``--encrypted``.
     """
-    if transport is NetworkTransport.VXLAN:
-        return
-    if not option:
-        routed = transport is NetworkTransport.ROUTED
-        option = "a routed network" if routed else "an encrypted network"
-    require_format(view.nodes.values(), features.TRANSPORTS, option)
     port = wireguard_port(view)
     published = (held for service in view.services.values() for held in service.endpoint.ports)
     if transport is NetworkTransport.ENCRYPTED and any(
@@ -91,39 +81,17 @@ def require_support(view: View, transport: NetworkTransport, option: str = "") -
         )
 
 
-def refuse_older_host(view: View, reads: int) -> None:
-    """Raises FailedPrecondition if the swarm uses encrypted or routed (not tunnelled) networks, and the pyswarm
-    release of a joining host is too old for them. ``reads`` is the newest version of pyswarm's data format that
-    the host understands.
-    """
-    special = any(network.transport is not NetworkTransport.VXLAN for network in view.networks.values())
-    if reads < features.TRANSPORTS and (special or is_encrypted(view)):
-        raise FailedPrecondition(
-            "this swarm uses encrypted or routed networks, which the release of pyswarm on this host does not "
-            "support: upgrade it, then join"
-        )
-
-
 def why_no_wireguard(node: Node) -> str:
-    """Returns why a node has no WireGuard for encrypted networks, or an empty string if it has. Whether the node's
-    release is new enough is not checked.
-    """
+    """Returns why a node has no WireGuard for encrypted networks, or an empty string if it has."""
     if node.description.wireguard_key:
         return ""
     return node.description.wireguard_error or "it has not reported its WireGuard key yet"
 
 
 def require_capable(node: Node, network: Network) -> None:
-    """Raises FailedPrecondition if the node cannot run an isolated, encrypted or routed overlay network, because
-    its release is too old, or because its host lacks something. Every node can run a plain VXLAN network.
-    """
+    """Raises FailedPrecondition if the node's host lacks something that an isolated or encrypted network needs."""
     if network.isolation.mode is not IsolationMode.OFF and (why := why_no_isolation(node.description)):
         raise FailedPrecondition(f"{node.display_name} cannot run the isolated network {network.spec.name}: {why}")
-    if network.transport is NetworkTransport.VXLAN:
-        return
-    why = why_no_wireguard(node) if network.transport is NetworkTransport.ENCRYPTED else ""
-    if read_by(node.description) < features.TRANSPORTS:
-        why = "upgrade pyswarm there"
-    if why:
+    if network.transport is NetworkTransport.ENCRYPTED and (why := why_no_wireguard(node)):
         name = node.display_name
         raise FailedPrecondition(f"{name} cannot run the {network.transport} network {network.spec.name}: {why}")

@@ -7,7 +7,6 @@ service of a shorter path.
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.domains.labels import names_of, wildcard_of
 from pyswarm.common.domains.protection import Site, paths_to_close
@@ -39,13 +38,13 @@ def update_closed_paths(tx: Transaction, before: Service | None, after: Service 
 
     A protected path that the service gives up is closed if its host name is still served, unless another service
     has that very path or its requests keep the same protection. A closed path is forgotten when a service has it
-    again, or when neither its host name nor a wildcard for that name has a service left. Nothing changes until all
-    managers can store closed paths. Raises FailedPrecondition if the stack would have too many closed paths.
+    again, or when neither its host name nor a wildcard for that name has a service left. Raises FailedPrecondition
+    if the stack would have too many closed paths.
     """
     cluster, service = tx.view.cluster, before or after
     had = before.endpoint.domains if before is not None else ()
     has = after.endpoint.domains if after is not None else ()
-    if had == has or service is None or cluster is None or not tx.can_store(features.CLOSED_PATHS):
+    if had == has or service is None or cluster is None:
         return
     sites = [site_of(other) for other in tx.view.services.values() if other.id != service.id]
     of_others = {domain for site in sites for domain in site.domains}

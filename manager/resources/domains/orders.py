@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, TypeVar
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.errors import NotLeader, OutcomeUnknown, Unavailable
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
@@ -218,9 +217,7 @@ class CertificateOrders:
 
 def store_issued(tx: Transaction, record: DomainCertificate, issued: CertifiedKey) -> None:
     """Makes ``issued`` the name's current certificate, and keeps the replaced certificate for a revocation."""
-    if tx.can_store(features.REVOCATIONS):
-        record = revocation.with_current_kept(record)
-    tx.update(plan.with_issued(record, issued, tx.now))
+    tx.update(plan.with_issued(revocation.with_current_kept(record), issued, tx.now))
 
 
 def _store_ordered(name: str, issued: CertifiedKey, tx: Transaction) -> None:

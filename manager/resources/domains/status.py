@@ -1,14 +1,12 @@
 """The status of services' domains: their certificates, the proxies, and the tasks behind them. Pure."""
 
-from collections.abc import Iterator, Mapping, Sequence, Set
+from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 from types import MappingProxyType
 
 from msgspec.structs import replace
 
 from pyswarm.common.command_lines import quoted_command
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.domains.labels import PROXY_LABEL, may_run_proxy, protection_of, wildcard_of
 from pyswarm.common.text import abridged
 from pyswarm.common.types import ClosedPath, Domain, HttpsSettings, Node, Service, Task
@@ -18,7 +16,6 @@ from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.domains.availability import Availability
 from pyswarm.manager.resources.domains.issuers import acme_server
 from pyswarm.manager.resources.domains.passwords import why_passwords
-from pyswarm.manager.resources.domains.protection import has_name_among, names_with_protected_path
 from pyswarm.manager.resources.domains.tasks import is_stopped, serving_tasks
 from pyswarm.manager.resources.domains.why import why_certificate, why_not_revoked
 
@@ -42,14 +39,13 @@ class DomainStatuses:
         self._settings = view.cluster.spec.pyswarm.https if view.cluster is not None else HttpsSettings()
         self._nodes = tuple(view.nodes.values())
         self._proxy_problems = tuple(why_proxies(self._nodes))
-        self._protected_names = names_with_protected_path(view)
 
     def of(self, service: Service, found: Mapping[str, DomainProblem] = _NONE) -> Iterator[DomainStatus]:
         """Yields the status of each domain of a service. ``found`` has further problems by domain, which the
         caller has found and the store does not show.
         """
         endpoint, serving = service.endpoint, serving_tasks(self._view, service)
-        of_proxies = [*self._proxy_problems, *_why_releases(service, self._nodes, self._protected_names)]
+        of_proxies = list(self._proxy_problems)
         of_requests = list(self._why_requests(service, serving))
         availability = self._availability.get(service.id, Availability())
         for domain in endpoint.domains:
@@ -146,24 +142,6 @@ def why_proxies(nodes: Sequence[Node]) -> Iterator[DomainProblem]:
     state = DomainState.WARNING if failing.pop("", None) else DomainState.UNAVAILABLE
     for error in sorted(failing, key=lambda error: (-len(failing[error]), error))[:_MAX_PROXY_ERRORS]:
         yield DomainProblem(state, f"the proxy does not run on {abridged(sorted(failing[error]))}", error)
-
-
-def _why_releases(service: Service, nodes: Sequence[Node], protected_names: Set[str]) -> Iterator[DomainProblem]:
-    """Yields a problem if hosts with the HTTPS proxy run a pyswarm release that is too old to serve the service's
-    domains: because the domains have options, or because one of their host names is among ``protected_names``,
-    which have a URL path with restricted access.
-    """
-    if service.endpoint.has_domain_options:
-        lack = "does not know its options"
-    elif has_name_among(service, protected_names):
-        lack = "cannot protect another service's path of the same name"
-    else:
-        return
-    hosts = proxy_hosts(nodes)
-    if old := sorted(n.display_name for n in hosts if read_by(n.description) < features.DOMAIN_OPTIONS):
-        state = DomainState.WARNING if len(old) < len(hosts) else DomainState.UNAVAILABLE
-        text = f"it is not served by {abridged(old)}, whose release {lack}"
-        yield DomainProblem(state, text, hint="upgrade pyswarm there")
 
 
 def _issuer_kind(served: CertifiedKey | None) -> IssuerKind:

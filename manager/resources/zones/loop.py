@@ -10,7 +10,6 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.errors import InvalidArgument, NotFound, NotLeader, OutcomeUnknown, Unavailable
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.backoff import Backoff
@@ -201,10 +200,6 @@ class ZoneLoop(StoreLoop):
 
         def with_result(current: Zone, now: datetime) -> Zone:
             result = stored.after_changes(current, wanted, plan, failures, now)
-            if not self.store.can_store(features.ENDED_WILDCARDS):
-                result = replace(result, ended_wildcards={})
-            if not self.store.can_store(features.ZONE_FINDINGS):
-                result = stored.for_earlier_managers(result)
             return replace(result, nameservers=stored.nameservers(request, reply))
 
         await self._change(zone, with_result)

@@ -13,7 +13,6 @@ from pyswarm.common.types.zone import Withdrawal, Zone
 from pyswarm.manager.resources.zones.hosts import published_addrs
 from pyswarm.manager.resources.zones.plan import ZonePlan
 from pyswarm.manager.resources.zones.protocol import DNS_PORT, Failure, ZoneReply, ZoneRequest
-from pyswarm.manager.resources.zones.status import failure_summary
 from pyswarm.manager.resources.zones.wanted import Values, WantedRecords, merged
 
 
@@ -64,13 +63,6 @@ def after_changes(
     absent = wanted.host_addrs - published_addrs(after)
     withdrawn = sorted(absent.intersection(withdrawals))
     return replace(after, withdrawals=tuple(withdrawals[addr] for addr in withdrawn))
-
-
-def for_earlier_managers(zone: Zone) -> Zone:
-    """Returns the store's object for a DNS zone without ``failures`` and ``bypassed_wildcards``, the fields that
-    managers of release 0.5 cannot store. A summary of the failures becomes the zone's ``error``.
-    """
-    return replace(zone, error=failure_summary(zone), failures={}, bypassed_wildcards={})
 
 
 def nameservers(request: ZoneRequest, reply: ZoneReply) -> tuple[tuple[str, int], ...]:

@@ -11,10 +11,8 @@ from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.secrets_configs import FileKey, file_keys
-from pyswarm.common.types import Config, Network, NetworkTransport, Secret, Task, TaskState
+from pyswarm.common.types import Config, Network, Secret, Task, TaskState
 from pyswarm.common.types.failures import FailedObject
 from pyswarm.manager.access.registries import awaits_image, with_login
 from pyswarm.manager.consensus.state import View
@@ -139,14 +137,10 @@ class AssignmentSet:
         A file is removed as soon as no task needs it, even if the service's next task is about to come.
         """
         needed = {key for keys in self.files_of.values() for key in keys}
-        node = view.nodes.get(self.node_id)
-        supports_templates = node is not None and read_by(node.description) >= features.TEMPLATED_FILES
         stored: dict[FileKey, Secret | Config] = {}
         for kind, file_id in needed:
             file = file_content(view, kind, file_id)
-            # An agent that does not support templates would give its task the raw template, so it gets no such
-            # files.
-            if file is not None and (supports_templates or file.spec.templating is None):
+            if file is not None:
                 stored[kind, file_id] = replace(file, deployed_digest=b"")
         updates = [AssignmentChange(*key, stored[key]) for key in sorted(stored.keys() - self.files)]
         removals = [AssignmentChange(*key, None) for key in sorted(self.files - stored.keys())]
@@ -160,13 +154,9 @@ class AssignmentSet:
         tear the network down and build it up again between a task's end and its replacement's start.
         """
         needed = {attached.network_id for task in self.tasks.values() for attached in task.networks}
-        node = view.nodes.get(self.node_id)
-        encrypts = node is not None and read_by(node.description) >= features.TRANSPORTS
         updates, removals = [], []
         for network_id in sorted(needed):
             network, sent = view.networks.get(network_id), self.networks.get(network_id)
-            if network is not None and network.transport is NetworkTransport.ENCRYPTED and not encrypts:
-                continue  # an agent that was downgraded under its tasks would not encrypt it
             if network is not None and (sent is None or _network_fields(sent) != _network_fields(network)):
                 self.networks[network_id] = network
                 updates.append(AssignmentChange("network", network_id, network))

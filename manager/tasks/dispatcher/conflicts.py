@@ -9,8 +9,6 @@ Nothing is stored. A refused daemon keeps reporting itself until it is reset, so
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.errors import NodeConflict, PyswarmError
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
@@ -51,11 +49,8 @@ class Conflicts:
     async def require_vacant(self, node_id: str, newcomer: NodeDescription) -> None:
         """Raises NodeConflict if the daemon that has the node's current session still answers a ping. The daemon
         that asks for a new session, whose description is ``newcomer``, is then a clone of that host.
-
-        A newcomer whose pyswarm release predates this check cannot handle a refusal, so it is never refused. An
-        agent of such a release does not know the ping either, so a newcomer always replaces its session.
         """
-        if self._queries is None or read_by(newcomer) < features.NODE_CONFLICTS:
+        if self._queries is None:
             return
         try:
             await self._queries.ask(node_id, PING, None, at_most_s=ANSWER_TIMEOUT_S)

@@ -16,7 +16,6 @@ import msgspec
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.errors import NodeRemoved, PermissionDenied, PyswarmError
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends
@@ -206,8 +205,7 @@ class Dispatcher:
         self._require_active()
         node_id, underlay_addr, data_path_addr = caller.node_id, request.underlay_addr, request.data_path_addr
         public = translated_addr(peer_host, request.local_addrs)
-        whole = with_public_addr(decode_description(request.description), public)
-        given = self._storable(whole)
+        given = with_public_addr(decode_description(request.description), public)
         if underlay_addr:
             check_underlay_addr(underlay_addr)
         if data_path_addr:
@@ -216,7 +214,7 @@ class Dispatcher:
             raise PermissionDenied(f"node {node_id} is not a member of this swarm")
         self._heard(node_id)
         if node_id in self._sessions and not self._is_leader_at(node_id, underlay_addr):
-            await self.conflicts.require_vacant(node_id, whole)
+            await self.conflicts.require_vacant(node_id, given)
             self._heard(node_id)
 
         def build(tx: Transaction) -> None:
@@ -231,7 +229,7 @@ class Dispatcher:
             addr = underlay_addr or node.status.addr or peer_host
             own = without_copied_key(tx.view.nodes.values(), node, given)
             heard = described(node, own, tx.now, is_locked=caller.is_locked)
-            if not node.description.platform.architecture and tx.can_store(features.FOREIGN_IMAGES):
+            if not node.description.platform.architecture:
                 heard = as_newcomer(tx.view, heard, tx.now)
             changed = replace(
                 heard,
@@ -248,7 +246,6 @@ class Dispatcher:
         if old is not None:
             old.end(None)
         session = self._sessions[node_id] = AgentSession(node_id, is_locked=caller.is_locked, public_addr=public)
-        session.withheld = whole if whole != given else None
         self._withdrawals.opened(node_id)
         self._liveness.opened(node_id, probed_host(peer_host, underlay_addr, request.local_addrs))
         self._check()
@@ -282,37 +279,9 @@ class Dispatcher:
             await self._store_description(
                 session, with_public_addr(decode_description(description), session.public_addr)
             )
-        elif session.withheld is not None and self._storable(session.withheld) is session.withheld:
-            await self._store_description(session, session.withheld)
         return self._period_s()
 
-    def _storable(self, given: NodeDescription) -> NodeDescription:
-        """Returns a node's description without those fields, such as its WireGuard key or its free space for
-        volumes, that are too new for the format version in which the swarm's state is currently stored.
-
-        Storing these fields would raise the format version, and managers with an earlier pyswarm release could no
-        longer read the state.
-        """
-        if given.shares and self._store.format < features.HOST_PATHS:
-            given = replace(given, shares={})
-        # A swarm's only manager never raises the format by itself, but must still report what a trash has lost,
-        # and what fails.
-        if given.volume_space is not None and not self._store.can_store(features.TRASH_REPORTS):
-            space = replace(given.volume_space, trash_margin_bytes=None, trash_losses=())
-            given = given if space == given.volume_space else replace(given, volume_space=space)
-        if given.failures and not self._store.can_store(features.REPORTED_FAILURES):
-            given = replace(given, failures=())
-        if given.volume_space is not None and self._store.format < features.LARGE_BACKUPS:
-            given = replace(given, volume_space=replace(given.volume_space, disk_bytes=0, reserve_bytes=0))
-        if self._store.format >= features.MANAGED_VOLUMES:
-            return given
-        return replace(
-            given, volume_space=None, wireguard_key="", wireguard_error="", noted_refused_key="", proxy_error=""
-        )
-
-    async def _store_description(self, session: AgentSession, whole: NodeDescription) -> None:
-        given = self._storable(whole)
-
+    async def _store_description(self, session: AgentSession, given: NodeDescription) -> None:
         def build(tx: Transaction) -> None:
             node = tx.view.nodes.get(session.node_id)
             if node is not None:
@@ -320,7 +289,6 @@ class Dispatcher:
                 tx.update(described(node, own, tx.now, is_locked=session.is_locked))
 
         await self._update_for(session.node_id, build, "node description")
-        session.withheld = whole if whole != given else None
 
     async def assignments(self, node_id: str, session_id: str) -> AsyncGenerator[pb.AssignmentsMessage, None]:
         """Yields numbered messages with the node's tasks and the objects that the node needs, such as networks,
@@ -544,7 +512,6 @@ class Dispatcher:
         )
         # A separate data path need not lead through the router.
         is_cut_off = session.public_addr and not node.data_path_addr and not cluster.spec.encrypted
-        has_keepers = self._store.can_store(features.PRUNE_GUARDS)
         return pb.SessionMessage(
             session_id=session.id,
             node=msgspec.msgpack.encode(node),
@@ -558,9 +525,7 @@ class Dispatcher:
             volumes=pb.VolumeOrders(
                 trash_s=cluster.spec.pyswarm.volume_trash_s,
                 recorded=sorted(v.spec.name for v in view.volumes.by_node(node.id) if may_lack_label(v)),
-                claimed=sorted(
-                    v.spec.name for v in view.volumes.by_node(node.id) if has_keepers and _may_be_claimed(view, v)
-                ),
+                claimed=sorted(v.spec.name for v in view.volumes.by_node(node.id) if _may_be_claimed(view, v)),
             ),
         )
 

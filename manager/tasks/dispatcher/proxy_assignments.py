@@ -5,8 +5,6 @@ Private keys and the hashes of passwords go only to hosts that may run the proxy
 
 from dataclasses import dataclass, field
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.domains.labels import may_run_proxy
 from pyswarm.common.types import Node
 from pyswarm.common.types.domain_certificate import CertifiedKey
@@ -19,12 +17,11 @@ from pyswarm.manager.tasks.dispatcher.changes import AssignmentChange
 
 
 def is_proxy_host(node: Node | None) -> bool:
-    """Returns whether the node may run the swarm's HTTPS proxy: no label of the node forbids that, and its pyswarm
-    release can serve services under domain names.
+    """Returns whether the node may run the swarm's HTTPS proxy, which a label of the node can forbid.
 
     Only such nodes are sent the proxy's settings and certificates.
     """
-    return node is not None and may_run_proxy(node) and read_by(node.description) >= features.DOMAINS
+    return node is not None and may_run_proxy(node)
 
 
 @dataclass

@@ -7,7 +7,6 @@ import asyncio
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.types import NodeDescription
 from pyswarm.manager.tasks.dispatcher.assignments import AssignmentSet
 from pyswarm.manager.tasks.dispatcher.batching import BatchTrigger
 
@@ -64,8 +63,6 @@ class AgentSession:
         self.is_locked = is_locked
         #: The address of the node's router, if it is behind NAT.
         self.public_addr = public_addr
-        #: The node's whole description, kept while the store's format cannot hold all of it; else None.
-        self.withheld: NodeDescription | None = None
         #: Set when the session message may differ from the last one sent, and at the end.
         self.message_ready = asyncio.Event()
         self.feed: Feed | None = None

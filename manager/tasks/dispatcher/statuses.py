@@ -10,7 +10,6 @@ from datetime import datetime
 import msgspec
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.formats import without_causes
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PyswarmError
 from pyswarm.common.runtime.clock import Clock
@@ -138,16 +137,6 @@ class StatusWriter:
             await self._write(items[start : start + MAX_CHANGES], refused)
         return refused
 
-    def _storable(self, status: TaskStatus) -> TaskStatus:
-        """Returns the status without the facts that a manager of an earlier release could not store."""
-        if status.traits is not None and not self._store.can_store(features.CONTAINER_TRAITS):
-            status = replace(status, traits=None)
-        if status.has_listened and not self._store.can_store(features.START_TERMS):
-            status = replace(status, has_listened=False)
-        if status.traits and status.open_ports and not self._store.can_store(features.INHERITED_PORTS):
-            status = replace(status, traits=replace(status.traits, open_ports=()))
-        return status
-
     async def _write(self, items: list[tuple[str, StatusReport]], refused: Refused) -> None:
         """Writes task status reports, given as pairs of task ID and report, in one transaction. If the transaction
         fails, for example because it is too large, each half is written in the same way.
@@ -160,12 +149,12 @@ class StatusWriter:
                 task = tx.view.tasks.get(task_id)
                 if task is None or task.status.state.ended:
                     continue
-                if heard.status.image_volumes and self._store.can_store(features.IMAGE_VOLUMES):
+                if heard.status.image_volumes:
                     if outdated := record_written(tx, task, heard.status.image_volumes):
                         replace_outdated(tx, outdated)
                     task = tx.view.tasks.find(task_id)
-                reported = self._storable(heard.status)
-                if reported.declared_paths is not None and self._store.can_store(features.DECLARED_MOUNTS):
+                reported = heard.status
+                if reported.declared_paths is not None:
                     record_declared(tx, task, reported.declared_paths)
                 status = next_status(task, reported, tx.now) or task.status
                 networks = networks_with(tx.view, task, heard.macs)

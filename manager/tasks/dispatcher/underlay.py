@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from ipaddress import AddressValueError, IPv4Address
 
-from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility import previous_release
 from pyswarm.common.compatibility.node_formats import require_format
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.text import one_line
@@ -75,21 +75,5 @@ def check_data_path_free(nodes: Iterable[Node], node_id: str, addr: str) -> None
 
 
 def require_data_path_support(nodes: Iterable[Node]) -> None:
-    """Raises FailedPrecondition if any of ``nodes`` is known to run a pyswarm release that does not support
-    ``--data-path-addr``.
-    """
-    require_format(nodes, features.DATA_PATH_ADDRS, "--data-path-addr")
-
-
-def refuse_older_release(nodes: Iterable[Node], reads: int) -> None:
-    """Raises FailedPrecondition if a joining host's pyswarm release does not support ``--data-path-addr``, and one
-    of the swarm's ``nodes`` uses that option.
-
-    ``reads`` stands for the host's release: it is the newest version of pyswarm's data format that the host can
-    read.
-    """
-    if reads < features.DATA_PATH_ADDRS and (user := next((node for node in nodes if node.data_path_addr), None)):
-        raise FailedPrecondition(
-            f"node {user.display_name} uses --data-path-addr, which the release of pyswarm on "
-            "this host does not support: upgrade it, then join"
-        )
+    """Raises FailedPrecondition if any of ``nodes`` runs a release that does not support ``--data-path-addr``."""
+    require_format(nodes, previous_release.FORMAT, "--data-path-addr")

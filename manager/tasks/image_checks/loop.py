@@ -2,7 +2,6 @@
 
 from functools import partial
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.errors import NotLeader, PyswarmError
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import timestamp
@@ -61,8 +60,7 @@ class ImageCheckLoop(StoreLoop):
     async def tick(self) -> None:
         if self.clock.monotonic() >= self._round_at_s:
             self._round_at_s = self.clock.monotonic() + ROUND_S
-            if self.store.can_store(features.IMAGE_CHECKS):
-                await self._run_checks()
+            await self._run_checks()
         self.wake_in(self._round_at_s - self.clock.monotonic())
 
     async def _run_checks(self) -> None:

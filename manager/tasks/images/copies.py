@@ -6,10 +6,8 @@ image's layers and configuration.
   that a node has the image. ``choice.py`` decides which node's image counts.
 - An update that names the same image again takes a new build of it, but not a leftover older build.
 - Any other update, except a rollback, keeps the key. It may warn that the user's host has a new build.
-- No key is stored while a manager's pyswarm release is too old to read it.
 """
 
-import asyncio
 import math
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
@@ -17,10 +15,9 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.docker.image import is_image_reference
 from pyswarm.common.docker.image_content import is_key
-from pyswarm.common.errors import NotFound, PyswarmError, Unavailable
+from pyswarm.common.errors import NotFound, Unavailable
 from pyswarm.common.types import ImageCopy, ImageOrder, ImageQuery, Node, Service, ServiceSpec
 from pyswarm.common.types.image import INCOMPLETE_REMEDY
 from pyswarm.manager.consensus.state import Store
@@ -31,17 +28,10 @@ from pyswarm.manager.tasks.images.builds import build_architecture, is_mixed
 from pyswarm.manager.tasks.images.choice import difference, in_order, is_decided, is_newer_than_tasks, is_outdated
 from pyswarm.proto.queries import FIND_IMAGE, GIVE_IMAGE
 
-#: How long to wait for all managers to say which format they read. Without their answers, services are stored
-#: without an image key, as in the first release.
-READERS_S = 0.3
 #: The most nodes that ``ImageCopies.everywhere`` asks all at once. In a larger swarm, it asks workers only for an
 #: image that no manager has.
 MOST_ASKED = 50
 _STAYS = "the service keeps the build of {name} that it has, as {why}; 'pyswarm service update --force' {remedy}"
-_STAYS_ON_WORKERS = (
-    "only workers have the image {}, and other nodes do not get it, as a manager is down or of the first release; "
-    "run 'pyswarm service update --force' for this service when that has changed"
-)
 #: For how long a query waits for a node's answer when a service's image is looked up for a user. The manager that
 #: the user talks to is then asked again, with the full timeout.
 SETTLE_S = 1.0
@@ -119,13 +109,11 @@ class ImageCopies:
             return ResolvedSpec(_with_key(spec, old.image_key, old.build_architecture))
         if present is not None and is_mixed(self._store.view.nodes.values()):
             spec = _without_former_platforms(spec, present.spec)
-        key = copies[0].key if copies and await self._can_be_stored() else ""
-        architecture = self._architecture(spec, copies) if key else ""
+        key = copies[0].key if copies else ""
+        architecture = build_architecture(self._store.view, spec, copies) if key else ""
         if problem and architecture:
             raise Unavailable(problem)  # another host's build is an earlier release of the project
         warnings = [problem] if problem else _differences(image, copies, architecture)
-        if copies and not key and copies[0].node_id not in self._managers():
-            warnings.append(_STAYS_ON_WORKERS.format(image))
         return ResolvedSpec(_with_key(spec, key, architecture), warnings)
 
     async def _has_only_lost_its_name(self, name: str, service: Service) -> bool:
@@ -150,34 +138,26 @@ class ImageCopies:
             return list(specs)
         return [(await self.settle(spec, None, typed_at)).spec for spec in specs]
 
-    def _architecture(self, spec: ServiceSpec, copies: Sequence[ImageCopy]) -> str:
-        can_store = self._store.can_store(features.COMPOSE_BUILDS)
-        return build_architecture(self._store.view, spec, copies) if can_store else ""
-
     async def _with_newest_build(self, spec: ServiceSpec, service_id: str, typed_at: str) -> ResolvedSpec:
         """Returns the service's spec pinned to a new build of its image if a node has one, and warnings for the
         user.
 
-        Without a new build, the result replaces no task because of the image. The service also keeps its build,
-        with a warning, while not all managers support such a change. ``typed_at`` is the ID of the manager that
-        the user talks to.
+        Without a new build, the result replaces no task because of the image. ``typed_at`` is the ID of the
+        manager that the user talks to.
         """
         name, key = spec.image, spec.pyswarm.image_key
         copies, problem = await self.everywhere(name, typed_at)
         if problem or not copies or copies[0].key == key:
             warnings = [problem] if problem else _differences(name, copies, spec.pyswarm.build_architecture)
             return ResolvedSpec(spec, warnings)
-        first, architecture = copies[0], self._architecture(spec, copies)
+        first, architecture = copies[0], build_architecture(self._store.view, spec, copies)
         if not key and not is_newer_than_tasks(copies, self._store.view.tasks.by_service(service_id)):
-            return ResolvedSpec(_with_key(spec, first.key, architecture) if await self._can_be_stored() else spec)
+            return ResolvedSpec(_with_key(spec, first.key, architecture))
         if key and is_outdated(await self._with_nameless(copies, name, key), key, self._managers(), typed_at):
             warnings = [
                 _STAYS.format(name=name, why=f"that of {first.hostname} is older", remedy="takes that one")
             ]
             return ResolvedSpec(spec, [] if first.from_swarm else warnings)
-        if not self._store.can_store(features.REBUILDS):
-            why = "a manager has an earlier release or does not answer"
-            return ResolvedSpec(spec, [_STAYS.format(name=name, why=why, remedy="takes the new one")])
         rebuilt = _with_key(spec, first.key, architecture, rebuilt=True)
         return ResolvedSpec(rebuilt, _differences(name, copies, architecture))
 
@@ -242,17 +222,6 @@ class ImageCopies:
             if not again.has_answered(typed_at):
                 problem = f"this host did not say whether it has a new image {name}; try again"
         return SearchResult(in_order(copies, managers, typed_at), problem)
-
-    async def _can_be_stored(self) -> bool:
-        """Returns whether all managers are known to run a pyswarm release that can store the content hash of an
-        image in a service's spec.
-        """
-        try:
-            async with asyncio.timeout(READERS_S):
-                await self._store.require_readers(features.REMEMBERED_IMAGES)
-        except (PyswarmError, TimeoutError):
-            return False
-        return True
 
     async def find(self, name: str, key: str) -> list[ImageCopy]:
         """Returns the images that nodes have under ``name``, with the best source for a transfer first. ``key`` is
@@ -344,8 +313,7 @@ class _Search:
         """Asks these nodes for the image, by its content hash ``key`` if one is given and otherwise by name, and
         returns a description of the image of each node that has it.
 
-        A node that does not answer, or whose pyswarm release does not know the query, counts as not having the
-        image.
+        A node that does not answer counts as not having the image.
         """
         known = self._answers[key]
         unasked = [node_id for node_id in node_ids if node_id not in known]

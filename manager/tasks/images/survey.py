@@ -7,7 +7,6 @@ import math
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from functools import partial
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.docker.image import is_image_reference
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.clock import Clock
@@ -51,7 +50,7 @@ class PlatformSurvey:
 
     def doubtful(self, uses: Iterable[ImageUse]) -> list[ImageUse]:
         """Returns those of the images that may be foreign to some node."""
-        if not is_mixed(self._store.view.nodes.values()) or not self._store.can_store(features.FOREIGN_IMAGES):
+        if not is_mixed(self._store.view.nodes.values()):
             return []
         return [use for use in set(uses) if use.mark and is_image_reference(use.name)]
 

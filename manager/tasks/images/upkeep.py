@@ -10,8 +10,6 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.image import with_tag
 from pyswarm.common.docker.labels import PROJECT_LABEL
 from pyswarm.common.runtime.clock import Clock
@@ -90,14 +88,11 @@ class ImageUpkeep:
         return (await self.copy(await self.inventories(), service_names)).arrivals
 
     async def inventories(self) -> Mapping[str, ImageInventory]:
-        """Asks the ready nodes for their lists of images, and returns the answers by node ID. A node whose pyswarm
-        release is too old for the query is not asked.
+        """Asks the ready nodes for their lists of images, and returns the answers by node ID.
 
         Services and recorded deployments may be pinned to the content of an image. The method also stores with
-        each node which of these images the node has. The result is empty while not all managers support that.
+        each node which of these images the node has.
         """
-        if not self._store.can_store(features.IMAGE_COPIES):
-            return {}
         asked = {node.id: None for node in self._store.view.nodes.values() if _can_be_asked(node)}
         replies = (await self._queries.ask_all(IMAGE_INVENTORY, asked, _INVENTORY_EXTRA_S)).replies
         view = self._store.view
@@ -117,7 +112,7 @@ class ImageUpkeep:
 
     async def mark_builds(self) -> None:
         """Stores the CPU architecture (``build_architecture``) in the specs of services whose image ``pyswarm
-        compose`` has built, and that were deployed before all managers could store that field.
+        compose`` has built, and that a release before 0.5 has stored without that field.
 
         One call changes at most ``_MARKED_AT_ONCE`` services. The change is not a service update, so no task is
         replaced and no job runs.
@@ -128,7 +123,7 @@ class ImageUpkeep:
                 extras = replace(service.spec.pyswarm, build_architecture=architecture)
                 tx.update(replace(service, spec=replace(service.spec, pyswarm=extras)))
 
-        if self._store.can_store(features.COMPOSE_BUILDS) and any(unmarked_builds(self._store.view)):
+        if any(unmarked_builds(self._store.view)):
             await self._store.update(change, reason="builds of services")
 
     async def copy(
@@ -163,10 +158,7 @@ class ImageUpkeep:
         needs = saving_needs(set(needs_in(view, now)), machines, inventories)
         orders = plan_saving(needs, inventories)
         await self._queries.ask_all(SAVE_IMAGES, orders)
-        # A node of an earlier release saves nothing, however much room it has.
-        able = {node.id for node in view.nodes.values() if read_by(node.description) >= features.PRUNE_GUARDS}
-        unmet = unmet_needs(needs, inventories, orders, unmet_before)
-        return frozenset(need for need in unmet if need.node_id in able)
+        return frozenset(unmet_needs(needs, inventories, orders, unmet_before))
 
     async def remove_superseded(self, inventories: Mapping[str, ImageInventory]) -> None:
         """Tells nodes to remove the images that pyswarm has put there and that newer images have replaced, unless
@@ -268,7 +260,7 @@ def _image_fields(obj: object) -> object:
 
 
 def _can_be_asked(node: Node) -> bool:
-    return node.status.state is NodeState.READY and read_by(node.description) >= features.IMAGE_COPIES
+    return node.status.state is NodeState.READY
 
 
 def _local_keys(view: View) -> set[str]:

@@ -10,7 +10,6 @@ from functools import partial
 from msgspec.structs import replace
 
 from pyswarm.common.causes import caused
-from pyswarm.common.compatibility import features
 from pyswarm.common.ids import new_id
 from pyswarm.common.types import (
     JobStatus,
@@ -270,7 +269,7 @@ def _new_task(tx: Transaction, service: Service, action: CreateTask) -> Task:
         job_iteration=_iteration(service),
         waiting_for=action.waiting_for,
         restarts=action.restarts,
-        image_key=extras.image_key if tx.can_store(features.REBUILDS) else "",
+        image_key=extras.image_key,
         build_architecture=extras.build_architecture,
         paths=service.paths,
         replaces=action.replaces,
@@ -279,8 +278,7 @@ def _new_task(tx: Transaction, service: Service, action: CreateTask) -> Task:
     if service.pull_auth.value:
         task = replace(task, pull_auth=RegistryAuth(value=service.pull_auth.value))
     task = with_settings_for_pause(tx.view, service, task, tx.now)
-    if tx.can_store(features.START_TERMS):
-        task = _with_start_terms(tx.view, service, task)
+    task = _with_start_terms(tx.view, service, task)
     return (
         with_history_event(task, TaskEvent(at=tx.now, event=HELD, why=action.held_for))
         if action.held_for

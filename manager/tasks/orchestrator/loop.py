@@ -12,7 +12,6 @@ from functools import partial
 from msgspec.structs import replace
 
 from pyswarm.common.causes import DecisionCause
-from pyswarm.common.compatibility import features
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Node, NodeState, Service, Task, TaskState, timestamp
 from pyswarm.common.types.failures import FailedObject
@@ -330,7 +329,6 @@ class Orchestrator(StoreLoop):
             waiting,
             evicted,
             since_s,
-            is_upgraded=self._is_upgraded(),
             emptying=_emptying_node_ids(view, nodes, now_s),
             omitted=omitted,
         )
@@ -367,13 +365,8 @@ class Orchestrator(StoreLoop):
             now_s,
             self._overbooked_task_ids(),
             since_s,
-            is_upgraded=self._is_upgraded(),
             emptying=_emptying_node_ids(view, nodes, now_s),
         )
-
-    def _is_upgraded(self) -> bool:
-        """Returns whether all managers support preparing a new task while the task that it replaces still runs."""
-        return self.store.can_store(features.PREPARED_REPLACEMENTS)
 
     def _times(self) -> tuple[float, float]:
         """Returns the current wall-clock time, and the time at which this manager became the leader.

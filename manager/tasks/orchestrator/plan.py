@@ -35,7 +35,6 @@ def plan_touched(
     overbooked: Collection[str] = frozenset(),
     leading_since_s: float = 0.0,
     *,
-    is_upgraded: bool = False,
     emptying: Collection[str] = frozenset(),
 ) -> Plan | None:
     """Returns a plan for only the changed slots of a service, or None if the whole service has to be planned.
@@ -46,7 +45,7 @@ def plan_touched(
     """
     if service.spec.mode.is_job or is_gated(service) or service.stopped is not None:
         return None
-    planning = PlanContext(service, nodes, now_s, "", overbooked, leading_since_s, is_upgraded, emptying)
+    planning = PlanContext(service, nodes, now_s, "", overbooked, leading_since_s, emptying)
     if has_new_crash(planning, tasks):
         return None
     if service.spec.mode.is_global:

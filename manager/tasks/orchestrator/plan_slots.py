@@ -95,14 +95,11 @@ class PlanContext:
         waits_for: str | Caused[UpdateCause] = "",
         overbooked: Collection[str] = frozenset(),
         leading_since_s: float = 0.0,
-        is_upgraded: bool = False,
         emptying: Collection[str] = frozenset(),
         omitted: OmittedSlots = NONE_OMITTED,
     ) -> None:
         self.service = service
         self.omitted = omitted
-        #: Whether all managers can store format 3.
-        self.is_upgraded = is_upgraded
         self.emptying = emptying
         self.fitness = Fitness(service, nodes, overbooked)
         self.is_job = service.spec.mode.is_job

@@ -219,12 +219,10 @@ def _replace(planning: PlanContext, slot: PlannedSlot, *, start_first: bool) -> 
     """Plans the update of one slot: creates a task with the new spec, and stops the old tasks.
 
     One running task is kept for now: with ``start_first`` until the new task runs, and otherwise until its node
-    has prepared the new task. A stop-first update keeps no task while a manager's pyswarm release is too old for
-    that. A second running task, which an interrupted update started, is stopped.
+    has prepared the new task. A second running task, which an interrupted update started, is stopped.
     """
     running = [task for task in slot.wanted if task.status.state is TaskState.RUNNING]
-    # A leader of release 0.2 would start the prepared task beside the old task.
-    kept = running[:1] if start_first or planning.is_upgraded else []
+    kept = running[:1]
     former = (running or slot.wanted or slot.tasks)[-1]
     detail = changes_of(former, planning.service)
     for task in list(slot.wanted):

@@ -2,11 +2,9 @@
 
 from collections.abc import AsyncIterator, Iterable, Iterator
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import require_format
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.services.traefik_links import proxy_links
-from pyswarm.common.types import NodeState, Service, Task, TaskState
+from pyswarm.common.types import Service, Task, TaskState
 from pyswarm.common.types.rebalance import TaskMove
 from pyswarm.common.types.task import MADE_BY_REBALANCE
 from pyswarm.manager.consensus.state import Transaction, View
@@ -23,11 +21,7 @@ async def planned_moves(view: View, slices: Slices) -> AsyncIterator[TaskMove]:
     """Yields the moves of tasks that would even out the number of tasks on the nodes, without starting them.
 
     ``slices`` gives way to the event loop meanwhile.
-
-    Raises FailedPrecondition while a node whose state is neither ``down`` nor ``unknown`` runs a pyswarm release
-    that is too old for rebalancing.
     """
-    _require_upgraded(view)
     snapshot = await take_snapshot(view, view, slices)
     partners, movable = _partners(view), list[Task]()
     for service in list(view.services.values()):
@@ -45,10 +39,7 @@ async def planned_moves(view: View, slices: Slices) -> AsyncIterator[TaskMove]:
 
 async def would_help(view: View, slices: Slices) -> bool:
     """Returns whether ``swarm rebalance`` would move at least one task now."""
-    try:
-        return await anext(planned_moves(view, slices), None) is not None
-    except FailedPrecondition:
-        return False
+    return await anext(planned_moves(view, slices), None) is not None
 
 
 def start_move(tx: Transaction, service: Service, slot: int, node_id: str) -> Task:
@@ -58,7 +49,6 @@ def start_move(tx: Transaction, service: Service, slot: int, node_id: str) -> Ta
     FailedPrecondition if the slot cannot move.
     """
     view = tx.view
-    _require_upgraded(view)
     node, name = view.nodes.find(node_id), f"{service.spec.name}.{slot}"
     wanted = _wanted(view.tasks.by_slot(service.id, slot))
     source = view.nodes.get(wanted[0].node_id) if wanted else None
@@ -70,11 +60,6 @@ def start_move(tx: Transaction, service: Service, slot: int, node_id: str) -> Ta
     new = CreateTask(slot, TaskState.RUNNING, MADE_BY_REBALANCE, node.id, replaces=old.id)
     carry_out(tx, Step(service, (new,)))
     return next(task for task in _wanted(tx.view.tasks.by_slot(service.id, slot)) if task.id != old.id)
-
-
-def _require_upgraded(view: View) -> None:
-    nodes = (node for node in view.nodes.values() if node.status.state is not NodeState.DOWN)
-    require_format(nodes, features.CONTAINER_TRAITS, "rebalancing")
 
 
 def _partners(view: View) -> dict[str, str]:

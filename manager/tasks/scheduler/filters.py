@@ -3,6 +3,7 @@
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping, Sequence
 
+from pyswarm.common.compatibility import previous_release
 from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.drbd.support import why_no_synchronous_volumes
 from pyswarm.common.nodes.engine_support import EngineNeeds, refusal
@@ -131,7 +132,7 @@ class AgentFilter(Filter):
 
     @property
     def applies(self) -> bool:
-        return self.requirements.format > 1
+        return self.requirements.format > previous_release.FORMAT
 
     def check(self, load: NodeLoad) -> bool:
         return read_by(load.node.description) >= self.requirements.format

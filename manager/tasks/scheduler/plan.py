@@ -28,8 +28,6 @@ from contextlib import nullcontext
 import msgspec
 
 from pyswarm.common.causes import Caused, DecisionCause, TaskCause, caused
-from pyswarm.common.compatibility import features
-from pyswarm.common.docker.secrets_configs import FileKey
 from pyswarm.common.types import Network, Node, Task, TaskSpec, TaskState
 from pyswarm.common.types.cluster import Policy
 from pyswarm.common.types.node import GenericResource
@@ -75,7 +73,7 @@ class SchedulerSnapshot:
         cluster: ClusterLoad,
         policy: Policy = Policy(),  # noqa: B008 - immutable
         volumes: VolumeIndex | None = None,
-        templated: Iterable[FileKey] = (),
+        templated: Iterable[tuple[str, str]] = (),
         visible: Container[str] | None = None,
         networks: Iterable[Network] = (),
     ) -> None:
@@ -83,7 +81,6 @@ class SchedulerSnapshot:
         self.volumes = volumes if volumes is not None else VolumeIndex()
         self.policy = policy
         self.index = NodeIndex(cluster, policy)
-        #: The secrets and configs with templates: not every agent can fill them in.
         self.templated = set(templated)
         #: The ids of the tasks that an explanation may name; None for all.
         self.visible = visible
@@ -132,20 +129,18 @@ class SchedulerSnapshot:
     def requirements_of(self, task: Task, data_nodes: frozenset[str] | None = None) -> TaskRequirements:
         """Returns the task's requirements for a node, including those that depend on the state of the cluster.
 
-        These follow from templated secrets and configs, overlay networks, host paths that hold
-        outdated data on some nodes, and volumes with pyswarm's own settings, such as a size. ``data_nodes``
-        restricts the task to these nodes.
+        These follow from overlay networks, host paths that hold outdated data on some nodes, and volumes with a
+        size. ``data_nodes`` restricts the task to these nodes.
         """
-        found = requirements_of(task, data_nodes, self.templated)
+        found = requirements_of(task, data_nodes)
         found = on_networks(found, task, self.networks, self.cluster.routes.overlap)
         if task.paths and self.outdated:
             mounted = {volume.name for volume in named_volumes(task)}
             node_ids = frozenset(node_id for path, node_id in self.outdated if path in mounted)
             found = msgspec.structs.replace(found, outdated_nodes=node_ids)
-        if not self.volumes.has_settings(task):
-            return found
-        newest = max(found.format, features.MANAGED_VOLUMES)
-        return msgspec.structs.replace(found, format=newest, new_volumes=self.volumes.to_create(task))
+        if new_volumes := self.volumes.to_create(task):
+            found = msgspec.structs.replace(found, new_volumes=new_volumes)
+        return found
 
     def use_policy(self, policy: Policy) -> bool:
         """Sets the swarm's policy. Returns whether it changed, in which case the cached rankings of nodes are

@@ -4,17 +4,15 @@ filters. Pure.
 Tasks with the same needs have equal ``TaskRequirements``, so the filters' results for one such task apply to all.
 """
 
-from collections.abc import Callable, Container, Mapping
+from collections.abc import Callable, Mapping
 
 import msgspec
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import format_for
+from pyswarm.common.compatibility import previous_release
+from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL
-from pyswarm.common.docker.secrets_configs import FileKey
 from pyswarm.common.network.isolation import IsolationMode
 from pyswarm.common.nodes.engine_support import EngineNeeds, needs_of
-from pyswarm.common.services.published_ports import restricted_host_ports
 from pyswarm.common.types import NetworkTransport, Task
 from pyswarm.common.types.container import Driver, HostOptions, Privileges
 from pyswarm.common.types.network import Network
@@ -50,7 +48,7 @@ class TaskRequirements(msgspec.Struct, frozen=True):
     log_driver: str = ""
     permissions: tuple[str, ...] = ()
     #: The format of tasks that the node's agent has to be able to read.
-    format: int = 1
+    format: int = previous_release.FORMAT
     #: The nodes to which the task is tied, for example by the data of its volumes; None when it may go to any
     #: node.
     data_nodes: frozenset[str] | None = None
@@ -85,14 +83,8 @@ def host_ports(task: Task) -> tuple[tuple[str, int], ...]:
     )
 
 
-def requirements_of(
-    task: Task, data_nodes: frozenset[str] | None = None, templated: Container[FileKey] = frozenset()
-) -> TaskRequirements:
-    """Returns what a task requires of its node.
-
-    ``data_nodes`` restricts the task to these nodes. ``templated`` are the secrets and configs that are templates,
-    which need a node whose pyswarm release can fill them in.
-    """
+def requirements_of(task: Task, data_nodes: frozenset[str] | None = None) -> TaskRequirements:
+    """Returns what a task requires of its node. ``data_nodes`` restricts the task to these nodes."""
     spec = task.spec
     reserved, placement = spec.resources.reservations, spec.placement
     return TaskRequirements(
@@ -107,11 +99,7 @@ def requirements_of(
         _volume_drivers(spec) if spec.container_spec.mounts else (),
         _log_driver(spec.log_driver or task.log_driver),
         _permissions(spec),
-        max(
-            format_for(spec, templated),
-            features.HOST_PATHS if task.paths else 1,
-            features.RESTRICTED_PORTS if restricted_host_ports(task) else 1,
-        ),
+        _format_for(spec),
         data_nodes,
         engine=needs_of(spec),
         shares=shares_in(task.service_labels.get(PATHS_LABEL, "")),
@@ -122,20 +110,18 @@ def on_networks(
     found: TaskRequirements, task: Task, networks: Mapping[str, Network], has_route_into: Callable[[str], bool]
 ) -> TaskRequirements:
     """Returns the requirements ``found``, extended by what the task's overlay networks need: subnets that no
-    route of the host overlaps, a pyswarm release that supports encrypted or routed networks, WireGuard for an
-    encrypted network, and a filter for an isolated network. ``networks`` are the swarm's networks by ID, and
-    ``has_route_into`` tells whether a route of any node overlaps a subnet.
+    route of the host overlaps, WireGuard for an encrypted network, and a filter for an isolated network.
+    ``networks`` are the swarm's networks by ID, and ``has_route_into`` tells whether a route of any node overlaps
+    a subnet.
     """
     joined = [networks[network_id] for network_id in task.network_ids if network_id in networks]
     if subnets := tuple((network.id, network.subnet) for network in joined if has_route_into(network.subnet)):
         found = msgspec.structs.replace(found, subnets=subnets)
     if any(network.isolation.mode is not IsolationMode.OFF for network in joined):
         found = msgspec.structs.replace(found, isolated=True)
-    used = {network.transport for network in joined} - {NetworkTransport.VXLAN}
-    if not used:
-        return found
-    newest = max(found.format, features.TRANSPORTS)
-    return msgspec.structs.replace(found, format=newest, encrypted=NetworkTransport.ENCRYPTED in used)
+    if any(network.transport is NetworkTransport.ENCRYPTED for network in joined):
+        found = msgspec.structs.replace(found, encrypted=True)
+    return found
 
 
 def generic_of(spec: TaskSpec) -> tuple[tuple[str, int], ...]:
@@ -153,6 +139,14 @@ def generic_of(spec: TaskSpec) -> tuple[tuple[str, int], ...]:
             found[named.kind] = found.get(named.kind, 0) + 1
             found[f"{named.kind}={named.value}"] = 1
     return tuple(sorted((kind, number) for kind, number in found.items() if number > 0))
+
+
+def _format_for(spec: TaskSpec) -> int:
+    """Returns the lowest format that a node's agent must read to run tasks of ``spec``. An agent that reads less
+    would run them without the options that it does not know. Only the parts that agents act on count, and not, for
+    example, the reservations.
+    """
+    return max(map(format_of, (spec.container_spec, spec.resources.limits, spec.pyswarm, *spec.networks)))
 
 
 def _log_driver(driver: Driver | None) -> str:

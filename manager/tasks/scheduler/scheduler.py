@@ -1,7 +1,7 @@
 """The loop that assigns tasks to nodes. ``plan.py`` has the rules of placement."""
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from enum import Enum, auto
 from functools import cache
 from itertools import groupby
@@ -10,10 +10,9 @@ from msgspec.structs import replace
 
 from pyswarm.common.causes import Caused, DecisionCause, TaskCause
 from pyswarm.common.compatibility.node_formats import templated
-from pyswarm.common.docker.secrets_configs import FileKey
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.services.sidecars import has_network
-from pyswarm.common.types import Cluster, Config, Network, Node, Secret, Service, Task, TaskState, Volume
+from pyswarm.common.types import Cluster, Network, Node, Service, Task, TaskState, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.cluster import Policy
 from pyswarm.common.types.failures import FailedObject
@@ -98,7 +97,6 @@ class Scheduler(StoreLoop):
             cluster,
             policy_of(view.cluster),
             self._volumes,
-            templated=templated_in(view),
             networks=view.networks.values(),
         )
         self._waiting = {}
@@ -134,12 +132,6 @@ class Scheduler(StoreLoop):
                 self._plan_waiting()
         elif isinstance(event.obj, Operation | Backup):
             self._plan_waiting()
-        elif isinstance(event.obj, Secret | Config):
-            keys, known = templated([event.obj]), self._snapshot.templated
-            if new is None:
-                known.difference_update(keys)
-            else:
-                known.update(keys)
         elif isinstance(new, Cluster):
             if self._snapshot.use_policy(policy_of(new)):
                 self._plan_soon()
@@ -305,7 +297,6 @@ async def take_snapshot(view: View, visible: View, slices: Slices) -> SchedulerS
             lambda volume, node_id: remedies(view, volume, node_id),
             view.nodes.ref_of,
         ),
-        templated=templated_in(view),
         visible=visible.tasks,
         networks=view.networks.values(),
     )
@@ -324,9 +315,9 @@ def _group_nodes_in(view: View) -> GroupNodes:
     return GroupNodes(groups_in(view), view.nodes.get)
 
 
-def templated_in(view: View) -> Iterator[FileKey]:
-    """Yields the kind and ID of each secret and config in the store that is a template."""
-    return templated([*view.secrets.values(), *view.configs.values()])
+def templated_in(view: View) -> list[tuple[str, str]]:
+    """Returns the kind and ID of each secret and config in the store that is a template."""
+    return list(templated([*view.secrets.values(), *view.configs.values()]))
 
 
 def policy_of(cluster: Cluster | None) -> Policy:

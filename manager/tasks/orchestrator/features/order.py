@@ -89,7 +89,6 @@ def plan_service(
     overbooked: Collection[str] = frozenset(),
     leading_since_s: float = 0.0,
     *,
-    is_upgraded: bool = False,
     emptying: Collection[str] = frozenset(),
     omitted: OmittedSlots = NONE_OMITTED,
 ) -> Plan:
@@ -99,10 +98,9 @@ def plan_service(
     ``nodes`` are the nodes of the service's tasks, or all nodes for a global service and for a service with a
     maximum per node. ``waits_for`` is the text that says for which other services the new tasks, or only the
     update, must wait. ``overbooked`` are the IDs of tasks whose node no longer has the resources that they
-    reserve. ``leading_since_s`` is when this leader took over, by its own clock. ``is_upgraded`` says that all
-    managers support preparing a new task while the old task still runs. ``emptying`` are the IDs of drained nodes
-    whose tasks with data stay until the other tasks have left. ``omitted`` counts the slots whose tasks are not in
-    ``tasks``. If there are any, the plan is valid only if it has ``slot_states``.
+    reserve. ``leading_since_s`` is when this leader took over, by its own clock. ``emptying`` are the IDs of
+    drained nodes whose tasks with data stay until the other tasks have left. ``omitted`` counts the slots whose
+    tasks are not in ``tasks``. If there are any, the plan is valid only if it has ``slot_states``.
     """
     if service.stopped is not None:
         return plan_stopped(service, service.stopped, tasks)
@@ -110,9 +108,7 @@ def plan_service(
         return Plan((Step(service, (act.MeetDependencies(),)),))
     if steps := plan_domain_port(service, tasks, nodes):
         return Plan(steps)
-    planning = PlanContext(
-        service, nodes, now_s, waits_for, overbooked, leading_since_s, is_upgraded, emptying, omitted
-    )
+    planning = PlanContext(service, nodes, now_s, waits_for, overbooked, leading_since_s, emptying, omitted)
     if waits_after_recovery(service):
         planning.wake_at(now_s + RECOVERY_POLL_S)
     return plan_by_mode(planning, tasks)

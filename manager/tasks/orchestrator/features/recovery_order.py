@@ -19,7 +19,6 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.types import Dependency, Service, Task, TaskState, Volume
 from pyswarm.common.types.operation import RECOVERY_KINDS, OperationState
 from pyswarm.common.types.service import ServiceRecovery
@@ -47,8 +46,6 @@ def start_in_order(tx: Transaction, service_ids: Iterable[str]) -> None:
     """Records that a recovery starts these services, so that their new tasks wait for their dependencies. Call it
     in the transaction that lets the tasks run again.
     """
-    if not tx.can_store(features.RECOVERY_ORDER):
-        return
     for service_id in sorted(set(service_ids)):
         service = tx.view.services.get(service_id)
         if service is None or service.spec.mode.is_job:

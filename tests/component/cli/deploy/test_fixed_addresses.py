@@ -17,14 +17,12 @@ from support.simulated.world import PROJECT, World, simulated_swarm
 from pyswarm.cli.commands.service.commands import scale_service
 from pyswarm.cli.composefile.cluster.addresses import SwarmNetwork
 from pyswarm.cli.deploy.current import networks
-from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import Endpoint, NetworkAttachmentConfig, Service, ServiceSpec, Task, TaskSpec
 from pyswarm.gateway.docker_json.kept_options import with_fixed_addresses
 from pyswarm.gateway.docker_json.specs import service_spec
 from pyswarm.manager.cluster.overlaymap.map import OverlayMap
 from pyswarm.manager.consensus.state import entry
 from pyswarm.manager.resources.allocator.attachments import AttachmentRequest, attachment
-from pyswarm.manager.resources.allocator.fixed_addresses import refuse_host_without_fixed_addresses
 
 pytestmark = pytest.mark.slow
 
@@ -128,8 +126,6 @@ def test_an_address_that_cannot_be_had_is_refused(world: World) -> None:
         assert why in line
     assert "one replica" in run(world, "service scale -d dns=2", is_ok=False)
     assert [service.spec.replicas for service in world.store.view.services.values()] == [1]
-    with pytest.raises(FailedPrecondition, match="upgrade it"):
-        refuse_host_without_fixed_addresses(world.store.view, 7)
 
 
 def test_an_address_can_be_taken_only_from_the_services_own_task(world: World) -> None:

@@ -86,27 +86,10 @@ async def test_frames_use_the_data_path_and_published_ports_know_both_addresses(
     assert set(mesh.table.sets["members"].elements) == {"192.0.2.1", "192.0.2.2", DATA_PATH}
 
 
-async def test_nodes_of_an_earlier_release_are_named(swarm: Swarm) -> None:
-    await swarm.add("old", 2)
-    with pytest.raises(FailedPrecondition, match=r"^--data-path-addr needs .*: upgrade or remove old$"):
-        await swarm.join(DATA_PATH)
-    assert swarm.hostnames() == {"old"}
-    assert format_of(await swarm.join("")) == 1
-
-
 async def test_a_manager_of_an_earlier_release_is_named(swarm: Swarm, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(join_client, "DATA_PATH_CERTIFICATE_PATH", "/v9/certificate")
     with pytest.raises(FailedPrecondition, match=r"^--data-path-addr needs .* the manager at 127\.0\.0\.1$"):
         await swarm.join(DATA_PATH)
-
-
-async def test_an_earlier_release_cannot_join_a_swarm_with_a_data_path(
-    swarm: Swarm, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    await swarm.add("new", 3, DATA_PATH)
-    monkeypatch.setattr(join_client, "SCHEMA", 2)
-    with pytest.raises(FailedPrecondition, match="node new uses --data-path-addr"):
-        await swarm.join("")
 
 
 async def test_an_address_of_another_node_or_of_no_host_is_refused(swarm: Swarm) -> None:

@@ -15,9 +15,7 @@ from pyswarm.common.causes import UpdateCause, UpdateFacts
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.compatibility.node_formats import with_format
-from pyswarm.common.errors import FailedPrecondition
-from pyswarm.common.types import Domain, HttpsSettings, NodeDescription, NodeState, NodeStatus, UpdateStatus
-from pyswarm.manager.resources.allocator.domains import refuse_host_without_proxy
+from pyswarm.common.types import Domain, HttpsSettings, NodeState, NodeStatus, UpdateStatus
 from pyswarm.manager.tasks.orchestrator.actions import RollBack
 from pyswarm.manager.tasks.orchestrator.rollback import roll_back
 
@@ -369,23 +367,6 @@ async def test_before_all_managers_can_close_a_path_a_removal_says_who_gets_it(
     assert outcome(await world.operator("DELETE", "/services/shop_adm")) == (
         "requests for a.test/admin go to another stack, which serves them without pyswarm.domain.allow"
     )
-
-
-async def test_options_need_release_0_4_on_every_node_even_if_it_is_down(world: StackWorld) -> None:
-    async def report(number: int) -> None:
-        (node,) = world.store.view.nodes.values()
-        changed = replace(node, description=with_format(NodeDescription(hostname="h1"), number))
-        await world.store.update(lambda tx: tx.update(changed))
-
-    await report(3)
-    assert await put(world, service("web", "a.test")) == ""
-    refuse_host_without_proxy(world.store.view, 3)
-    for spec in (with_options("web", "a.test", allow="192.0.2.1"), service("web", "a.test:81")):
-        assert (await put(world, spec)).endswith("on every node: upgrade or remove h1")
-    await report(4)
-    assert await put(world, with_options("wiki", "b.test", allow="192.0.2.1")) == ""
-    with pytest.raises(FailedPrecondition, match="options for their domains"):
-        refuse_host_without_proxy(world.store.view, 3)
 
 
 async def test_grants_are_names_for_limited_users(world: StackWorld, tmp_path: Path) -> None:

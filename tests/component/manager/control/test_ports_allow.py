@@ -12,12 +12,10 @@ from support.stack_world import StackWorld, stack_world
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.labels import IPV4_ONLY_LABEL, IPV6_ONLY_LABEL
-from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.services.port_families import FAMILY_LABELS
 from pyswarm.common.types import NodeState, NodeStatus, ServiceStatus, Task, TaskState, TaskStatus
 from pyswarm.manager.cluster.overlaymap.entries import restricted_ports, service_entry
 from pyswarm.manager.monitoring.status.services import ServiceHealth, service_problem
-from pyswarm.manager.resources.allocator.endpoints import refuse_host_that_opens_ports
 from pyswarm.manager.tasks.scheduler.requirements import requirements_of
 from pyswarm.overlay.etcd.codec import KeyLayout, Mirror
 from pyswarm.overlay.etcd.model import OverlayState
@@ -108,15 +106,6 @@ async def test_what_would_leave_the_port_open_is_refused(
 ) -> None:
     assert error in await put(world, labels, **port)
     assert not world.store.view.services
-
-
-async def test_no_host_of_an_earlier_release_takes_part(world: StackWorld) -> None:
-    await set_format(world, 4)
-    assert "needs a newer release of pyswarm on every node" in await put(world, {LABEL: "10.0.0.1"})
-    await set_format(world, NEWEST_FORMAT)
-    await put(world, {LABEL: "10.0.0.1"})
-    with pytest.raises(FailedPrecondition, match="upgrade it, then join"):
-        refuse_host_that_opens_ports(world.store.view, 4)
 
 
 async def test_a_rollback_keeps_the_label_and_an_update_warns_of_its_loss(world: StackWorld) -> None:

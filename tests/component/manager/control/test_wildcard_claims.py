@@ -10,8 +10,6 @@ from support.stack_world import StackWorld, file_spec, labels, stack_world
 
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import with_format
-from pyswarm.common.errors import FailedPrecondition
-from pyswarm.manager.resources.allocator.domains import refuse_host_without_proxy
 
 ALL = "*.a.test"
 
@@ -47,15 +45,10 @@ async def closed(world: StackWorld) -> list[str]:
     return [each["Name"] + each["Path"] for each in listed if each["State"] == "closed"]
 
 
-async def test_a_wildcard_waits_until_every_host_knows_them(world: StackWorld) -> None:
-    await upgrade(world, features.WILDCARD_DOMAINS - 1)
-    assert "a wildcard domain" in await create(world, "web", ALL)
-    await upgrade(world, features.WILDCARD_DOMAINS)
+async def test_a_wildcard_has_one_service_and_is_no_target_of_a_redirect(world: StackWorld) -> None:
     assert await create(world, "web", "*.A.test.") == ""
     assert "already in use" in await create(world, "other", ALL)
     assert "put a name before the wildcard" in await create(world, "other", "*.b.test", redirect="b.test")
-    with pytest.raises(FailedPrecondition, match="wildcard domains"):
-        refuse_host_without_proxy(world.store.view, features.WILDCARD_DOMAINS - 1)
 
 
 async def test_an_own_certificate_must_be_for_the_wildcard(world: StackWorld) -> None:

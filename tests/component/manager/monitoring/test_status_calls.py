@@ -60,22 +60,21 @@ async def test_a_limited_user_gets_only_their_part_of_the_plan_for_a_host(tmp_pa
         assert "shop" not in answer.text
 
 
-async def test_a_follower_answers_itself_if_the_leader_has_a_release_without_the_call() -> None:
+async def test_a_follower_answers_itself_if_the_leader_refuses_the_call() -> None:
     async with running_cluster(managers=2) as cluster:
         await add(cluster.store, paused("shop"))
         assert not (await status_from(cluster, 1)).stale
 
-        leader, old = cluster.managers[0], grpc.aio.server()
-        port = old.add_secure_port("127.0.0.1:0", leader.identity.server_credentials())
-        await old.start()
+        leader, empty = cluster.managers[0], grpc.aio.server()
+        port = empty.add_secure_port("127.0.0.1:0", leader.identity.server_credentials())
+        await empty.start()
         cluster.raft.leader = Seat(leader.seat.node_id, f"127.0.0.1:{port}")
         try:
             status = await status_from(cluster, 1)
         finally:
-            await old.stop(None)
+            await empty.stop(None)
         assert status.stale
-        assert [*titles(status)] == ["Service shop has a paused update", "The leader gives no status"]
-        assert "older release" in status.problems[1].cause
+        assert [*titles(status)] == ["The leader does not answer in time", "Service shop has a paused update"]
 
 
 async def test_a_follower_does_not_wait_for_a_leader_that_it_cannot_reach() -> None:

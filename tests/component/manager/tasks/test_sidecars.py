@@ -10,8 +10,6 @@ from msgspec.structs import replace
 from support.moving_hosts import Hosts
 from support.swarm import service_spec
 
-from pyswarm.common.compatibility.formats import format_of
-from pyswarm.common.compatibility.node_formats import format_for, with_format
 from pyswarm.common.docker.labels import DOMAIN_LABEL, PROJECT_LABEL, STACK_LABEL
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.types import (
@@ -204,17 +202,6 @@ async def test_a_sidecar_neither_joins_another_stack_nor_outlives_its_owner(host
         assert (task.node_id, task.status.err) == ("", f"its stack has no service {owner}, whose network it uses")
 
 
-async def test_the_owner_leaves_a_node_of_an_earlier_release(hosts: Hosts) -> None:
-    def downgrade(tx: Transaction) -> None:
-        node = tx.view.nodes.find("h1")
-        plain = replace(node.description, engine=replace(node.description.engine, plugins=()))
-        tx.update(replace(node, description=with_format(plain, 3)))
-
-    await hosts.store.update(downgrade)
-    await up(hosts, member("p_vpn"), member("p_app", "p_vpn"))
-    assert pairs(hosts) == ["h2"]
-
-
 def _with(spec: ServiceSpec, **template: Any) -> ServiceSpec:
     return replace(spec, task_template=replace(spec.task_template, **template))
 
@@ -241,8 +228,8 @@ async def test_what_could_never_join_is_refused(hosts: Hosts, spec: ServiceSpec,
         await up(hosts, spec)
 
 
-def test_sidecars_are_stored_in_format_4() -> None:
+def test_a_stored_sidecar_stays_readable() -> None:
     spec = TaskSpec(pyswarm=HostOptions(network_service="shop_vpn"))
     task = Task(id="t", spec=spec, network_container="shop_vpn.1.o")
     assert msgspec.msgpack.decode(bytes.fromhex(GOLDEN.read_text()), type=Task) == task
-    assert (format_of(task), format_for(spec, ()), task.network_task_id) == (4, 4, "o")
+    assert task.network_task_id == "o"

@@ -11,15 +11,9 @@ from pyswarm.cli.composefile.cluster.differences import DIFFERENCES
 from pyswarm.cli.composefile.cluster.ports import smtp_notices
 from pyswarm.cli.composefile.cluster.translate import Translation
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.common.compatibility.formats import decode_spec, encode_spec
-from pyswarm.common.compatibility.node_formats import with_format
-from pyswarm.common.errors import FailedPrecondition, InvalidArgument
+from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.types import (
     Cluster,
-    Node,
-    NodeDescription,
-    NodeState,
-    NodeStatus,
     PortConfig,
     Service,
     ServiceSpec,
@@ -73,19 +67,11 @@ def test_the_leader_refuses_any_other_repetition(addresses: tuple[str, ...]) -> 
         check_ports([replace(port, host_ip=address) for address in addresses], "vip")
 
 
-def test_a_pair_waits_until_every_node_is_upgraded() -> None:
+def test_a_pair_gets_both_ports() -> None:
     spec = spec_with(PAIR)
     spec = replace(spec, task_template=replace(spec.task_template, networks=()))
-    with pytest.raises(FailedPrecondition, match="upgrade it"):
-        decode_spec(encode_spec(spec), ServiceSpec, 6)
     view = LiveView()
     view.clusters.put(Cluster(id="c"))
-    old = with_format(NodeDescription(hostname="h2"), 6)
-    node = Node(id="n", description=old, status=NodeStatus(state=NodeState.READY))
-    view.nodes.put(node)
-    with pytest.raises(FailedPrecondition, match="upgrade or remove h2"):
-        allocate_endpoint(view, Service(id="s", spec=spec))
-    view.nodes.put(replace(node, description=with_format(old, 7)))
     assert len(allocate_endpoint(view, Service(id="s", spec=spec)).endpoint.ports) == 2
 
 

@@ -6,8 +6,6 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types import (
     EPOCH,
     Cluster,
@@ -224,21 +222,18 @@ CLUSTER = Cluster(
 def test_the_encoding_has_not_changed() -> None:
     golden = Path(__file__).parents[3] / "golden" / "state" / "notifications_v5.hex"
     assert entry.decode_object("cluster", msgspec.Raw(bytes.fromhex(golden.read_text()))) == CLUSTER
-    assert format_of(CLUSTER) == features.NOTIFICATIONS
 
 
 def test_the_encoding_of_pending_alerts_has_not_changed() -> None:
     cluster = Cluster(id="c", notifications=Notifications(pending=(PendingAlert("node/n", timestamp(1)),)))
     golden = Path(__file__).parents[3] / "golden" / "state" / "pending_alerts_v7.hex"
     assert entry.decode_object("cluster", msgspec.Raw(bytes.fromhex(golden.read_text()))) == cluster
-    assert format_of(cluster) == features.PENDING_ALERTS
 
 
 def test_the_encoding_of_a_urls_flaw_has_not_changed() -> None:
     cluster = Cluster(id="c", notifications=Notifications(targets=(NotifyTarget(name="ops", flaw="no chat"),)))
     golden = Path(__file__).parents[3] / "golden" / "state" / "url_flaw_v7.hex"
     assert entry.decode_object("cluster", msgspec.Raw(bytes.fromhex(golden.read_text()))) == cluster
-    assert format_of(cluster) == features.URL_FLAWS
 
 
 def test_no_url_is_in_a_reply_or_a_log() -> None:

@@ -6,8 +6,6 @@ import pytest
 from msgspec.structs import replace
 from support.causes import stopped_for
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.types import (
     Cluster,
@@ -165,8 +163,7 @@ def test_two_reboots_have_two_silences_and_ended_ones_are_forgotten() -> None:
     assert STORED.with_reboot_silence(second, timestamp(700)).reboot_silences == (second,)
 
 
-def test_the_silence_of_a_reboot_is_stored_in_format_6() -> None:
+def test_the_encoding_of_the_silence_of_a_reboot_has_not_changed() -> None:
     cluster = Cluster(id="c", notifications=STORED)
     golden = Path(__file__).parents[3] / "golden" / "state" / "reboot_silences_v6.hex"
     assert bytes(entry.encode_object(cluster)).hex() == golden.read_text().strip()
-    assert format_of(cluster) == features.REBOOT_SILENCES

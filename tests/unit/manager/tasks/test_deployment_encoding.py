@@ -6,7 +6,6 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types import NetworkSpec, SecretSpec, ServiceSpec
 from pyswarm.common.types.deployment import (
     Deployment,
@@ -40,4 +39,3 @@ def test_the_encoding_has_not_changed(obj: Stored) -> None:
     kind = entry.kind_of(obj)
     stored = bytes.fromhex((GOLDEN / f"{kind.replace('-', '_')}_v5.hex").read_text())
     assert entry.decode_object(kind, msgspec.Raw(stored)) == obj
-    assert format_of(obj) == 5

@@ -9,8 +9,6 @@ import pytest
 from msgspec.structs import replace
 
 from pyswarm.cli.provision.plan import ProvisionOptions, init_request
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.labels import (
     DRILL_PULL_LABEL,
     IMAGE_CHECK_LABEL,
@@ -125,7 +123,6 @@ class Swarm:
 def test_the_encoding_has_not_changed(name: str, obj: Stored) -> None:
     stored = bytes.fromhex((GOLDEN / f"{name}_v9.hex").read_text())
     assert entry.decode_object(entry.kind_of(obj), msgspec.Raw(stored)) == obj
-    assert format_of(obj) == features.IMAGE_CHECKS
 
 
 def test_only_a_swarm_of_swarm_create_checks_without_being_told() -> None:

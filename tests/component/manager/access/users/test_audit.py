@@ -152,7 +152,6 @@ async def test_the_trail_is_part_of_snapshots_and_has_a_limit() -> None:
         await store.note(notes)
     assert len(store.notes) == MAX_NOTES
     assert store.notes[-30:] == tuple(notes)
-    assert store.format == 1, "managers of the first release can join, and skip the notes"
     other = Store(SystemClock())
     other.restore(store.snapshot()(), index)
     assert other.notes == store.notes

@@ -11,7 +11,6 @@ from support.stack_world import Response, StackWorld, file_spec, labels, stack_w
 from support.virtual_clock import VirtualClock
 from support.volume_hosts import running
 
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.errors import AlreadyExists, PermissionDenied
 from pyswarm.common.security.csr import new_key_and_request
 from pyswarm.common.security.origin import ORIGIN, Origin
@@ -99,7 +98,6 @@ async def test_what_a_removed_operator_left_is_not_adopted(world: StackWorld) ->
     for stack in ("blog", "shop_eu"):
         wanted = service(f"{stack}_db", stack, Mounts=volume(f"{stack}_data", stack))
         assert "belongs to the stack shop:" in (await world.deploy(stack, [wanted])).text
-    assert format_of(world.store.view.cluster) == 3
 
 
 async def test_a_volume_with_an_empty_stack_label_stays_its_stacks(world: StackWorld) -> None:

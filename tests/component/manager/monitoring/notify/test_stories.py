@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from support.notified_admin import OPS, Admin, notified_admin
 from support.synchronous_user import SIZED
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.types import ManagerStatus, Node, NodeDescription, NodeRole, NodeSpec
 from pyswarm.manager.control import notify as control
@@ -257,13 +256,6 @@ def test_the_only_manager_says_that_its_disk_is_full_although_raft_still_names_i
 
     admin.raft.is_leader, admin.disk_trouble = True, ""
     assert admin.titles(200) == ["RESOLVED: Manager m1 cannot store changes"]
-
-
-def test_no_age_is_stored_while_a_manager_runs_an_earlier_release(admin: Admin) -> None:
-    with mock.patch.object(admin.world.store, "can_store", lambda number: number < features.PENDING_ALERTS):
-        admin.user.cut_off(admin.world.host("h1"), 40)
-        assert admin.world.store.view.cluster.notifications.pending == ()
-        assert admin.titles(40) == ["ERROR: Node h1 is down"]
 
 
 def test_a_problem_that_a_restored_swarm_has_on_its_new_hosts_too_is_not_resolved(admin: Admin) -> None:

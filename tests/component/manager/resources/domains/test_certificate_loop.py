@@ -51,7 +51,7 @@ async def add_version(swarm: CertificateSwarm, number: int, name: str) -> Certif
 
 async def test_a_swarm_without_domains_stores_nothing_and_sets_no_timer(swarm: CertificateSwarm) -> None:
     await swarm.create("plain")
-    assert (swarm.store.format, swarm.clock.sleepers) == (1, 0)
+    assert (len(swarm.store.view.domain_certificates), swarm.clock.sleepers) == (0, 0)
 
 
 async def test_every_name_gets_a_certificate_of_the_swarms_ca_at_once(swarm: CertificateSwarm) -> None:

@@ -15,8 +15,6 @@ from support.stack_world import stack_world
 from support.state_objects import add, service
 
 from pyswarm.common.backups.swarm_file import decode_backup, encode_backup
-from pyswarm.common.compatibility.formats import NEWEST_FORMAT
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.nodes.control import InitOptions
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import Domain, Endpoint, NodeAvailability, NodeDescription, timestamp
@@ -96,9 +94,6 @@ async def test_keys_survive_a_new_root_of_the_nodes_a_backup_and_a_restore(tmp_p
 @pytest.mark.long
 async def test_keys_outlast_swarm_updates_and_are_in_no_response(tmp_path: Path) -> None:
     async with stack_world(tmp_path) as world:
-        (node,) = world.store.view.nodes.values()
-        upgraded = replace(node, description=with_format(node.description, NEWEST_FORMAT))
-        await world.store.update(lambda tx: tx.update(upgraded))
         template = {"ContainerSpec": {"Image": "busybox"}}
         spec = {"Name": "shop", "Labels": {"pyswarm.domain": NAME}, "TaskTemplate": template}
         assert (await world.admin("POST", "/services/create", spec)).status == 201

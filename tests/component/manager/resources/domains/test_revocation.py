@@ -29,12 +29,9 @@ from support.pebble import Pebble, pebble
 from support.state_objects import service
 from support.user_api import UserApi, serving_users
 
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import Domain, Endpoint, HttpsSettings, timestamp
 from pyswarm.common.types.domain_certificate import CertifiedKey, HttpsKeys
-from pyswarm.manager.cluster.membership.formats import Formats
-from pyswarm.manager.consensus.raft import Member
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.monitoring.status.domains import certificate_problems
 from pyswarm.manager.resources.domains import revocation
@@ -236,25 +233,6 @@ async def test_only_an_admin_may_revoke(api: UserApi, live: CertificateSwarm) ->
     assert await revoke_as("operator") == 1
     assert live.record(NAME) == before
     assert await revoke_as("admin") == 0
-
-
-async def test_beside_a_manager_of_an_earlier_release_renewals_work_and_revoking_is_refused(
-    api: UserApi, live: CertificateSwarm
-) -> None:
-    class Group:
-        node_id, is_leader, members = "h1", True, (Member("h1", ""), Member("h2", ""))
-
-        async def read_barrier(self) -> None:
-            """Returns at once, as the test has no other leader."""
-
-    formats = Formats(live.store, Group(), SystemClock(), lambda _id: 8, lambda node_id: node_id)
-    live.store.bind(api.cluster.raft.propose, formats.admit, formats.common_format)
-    old = live.record(NAME).issued
-    code, _, err = await api.pyswarm("domain", "revoke", NAME)
-    assert (code, err.endswith("on every manager: upgrade h2\n")) == (1, True), err
-    await api.pyswarm("domain", "renew", NAME)
-    await eventually(lambda: live.record(NAME).issued != old, "the certificate is renewed")
-    assert format_of(live.record(NAME)) <= 8
 
 
 async def test_a_certificate_that_a_host_still_serves_is_not_revoked(

@@ -13,8 +13,6 @@ from support.bind import KEY, READ_ONLY_KEY, SECRET, ZONE, Bind, bind
 from support.managers import eventually
 from support.stack_world import StackWorld, file_spec, labels, stack_world
 
-from pyswarm.common.compatibility.formats import NEWEST_FORMAT
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import NodeState, NodeStatus
 from pyswarm.manager.cluster.membership.rescue import RescueOrder, carry_out
@@ -38,7 +36,7 @@ async def world(tmp_path: Path) -> AsyncIterator[StackWorld]:
         (node,) = running.store.view.nodes.values()
         ready = replace(
             node,
-            description=replace(with_format(node.description, NEWEST_FORMAT), hostname="h1"),
+            description=replace(node.description, hostname="h1"),
             spec=replace(node.spec, labels={"pyswarm.public-addr": H1}),
             status=NodeStatus(state=NodeState.READY),
         )

@@ -9,14 +9,12 @@ from support.bind import ZONE
 from support.state_objects import add
 from support.zone_swarm import ZoneSwarm, host, zone_objects, zone_swarm
 
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types import NodeAvailability, NodeDescription, NodeSpec, NodeState
 from pyswarm.common.types.domain_certificate import AcmeOrder, CertifiedKey, DomainCertificate
 from pyswarm.manager.monitoring.status.zones import zone_problems
 from pyswarm.manager.resources.domains.dns_challenge import uses_dns
 from pyswarm.manager.resources.zones.hosts import ADD_AFTER_S, DROP_AFTER_S
 from pyswarm.manager.resources.zones.loop import CHECK_INTERVAL_S, CONFLICT_INTERVAL_S, KEEP_UNUSED_S
-from pyswarm.manager.resources.zones.stored import for_earlier_managers
 
 SHOP, WWW = f"shop.{ZONE}", f"www.{ZONE}"
 SPEC = host(2).spec
@@ -228,8 +226,7 @@ async def test_a_refused_name_holds_up_neither_a_host_nor_a_certificate(swarm: Z
     assert uses_dns(swarm.store.view, DomainCertificate(id=SHOP, name=SHOP))
     (problem,) = zone_problems(swarm.store.view)
     assert problem.title == f"The DNS records of {WWW} cannot be updated"
-    earlier = for_earlier_managers(swarm.zone)
-    assert (format_of(earlier), earlier.error, problem.detail) == (5, f"{WWW}: quota exceeded", earlier.error)
+    assert problem.detail == f"{WWW}: quota exceeded"
     swarm.refused.clear()
     await swarm.wait(60)
     assert (swarm.hosts(WWW), list(zone_problems(swarm.store.view))) == ([1, 3], [])

@@ -73,13 +73,3 @@ async def test_the_newcomer_gets_a_node_whose_session_does_not_answer(
     monkeypatch.setattr(QueryBroker, "answer", lambda *_args: None)
     await hosts.start("restored")
     await hosts.until_sessions("restored", 1)
-
-
-async def test_an_agent_of_an_earlier_release_is_not_refused(
-    hosts: Hosts, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    await hosts.start("original")
-    await hosts.until_sessions("original", 1)
-    monkeypatch.setattr("pyswarm.agent.agent.NEWEST_FORMAT", 4)
-    await hosts.start("earlier")
-    await hosts.until_sessions("earlier", 1)

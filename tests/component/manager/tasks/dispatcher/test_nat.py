@@ -7,7 +7,6 @@ from support import bare_agent
 from support.bare_agent import BareAgent, node
 from support.managers import TestCluster
 
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.runtime.tcp_probe import TcpProbeResult
 from pyswarm.common.types import NodeDescription, NodeRole
@@ -52,7 +51,6 @@ def test_only_a_source_that_the_host_lacks_is_translated(source: str, local_addr
 async def test_a_worker_is_warned_until_the_swarm_is_encrypted(cluster: TestCluster, agent: BareAgent) -> None:
     message = await behind_nat(agent).open()
     assert f"behind NAT (it advertises {PRIVATE}, and managers see 127.0.0.1)" in message.nat_warning
-    assert format_of(node(cluster, agent)) == 1
     await encrypt(cluster)
     while message.nat_warning:
         message = await agent.message()

@@ -33,12 +33,10 @@ def published(cluster: TestCluster) -> dict[str, str]:
     return {entry.hostname: entry.wireguard_key for entry in overlay.state.nodes.values() if entry.wireguard_key}
 
 
-async def test_a_key_is_stored_only_once_that_keeps_no_manager_out(cluster: TestCluster, agent: BareAgent) -> None:
+async def test_a_key_is_published_as_its_node_reports_it(cluster: TestCluster, agent: BareAgent) -> None:
     await agent.open()
     await agent.heartbeat(having(KEY))
-    assert cluster.store.format < 3
     await encrypt(cluster)
-    await agent.heartbeat()
     assert published(cluster) == {"w1": KEY}
     await agent.heartbeat(having(OTHER_KEY))
     assert published(cluster) == {"w1": OTHER_KEY}

@@ -11,9 +11,6 @@ from support.image_hosts import APP, BASE, OTHER, Hosts, running
 
 from pyswarm.agent.engine import EngineError
 from pyswarm.agent.images import emulators
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.formats import format_of
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.types import Node, Placement, Platform, Service
 from pyswarm.common.types.base import timestamp
 from pyswarm.common.types.service import GlobalService, ServiceMode
@@ -33,7 +30,7 @@ async def report(hosts: Hosts, machines: dict[str, str]) -> None:
         for name, machine in machines.items():
             node = tx.view.nodes.find(hosts[name].identity.node_id)
             described = replace(node.description, platform=Platform(architecture=machine, os="linux"))
-            tx.update(replace(node, description=with_format(described, features.FOREIGN_IMAGES)))
+            tx.update(replace(node, description=described))
 
     await hosts.cluster.store.update(change)
 
@@ -171,16 +168,6 @@ async def test_no_registry_is_asked_in_a_swarm_of_one_architecture(hosts: Hosts)
     assert hosts["m1"].engine.calls == []
 
 
-async def test_nothing_is_stored_until_all_managers_are_upgraded(hosts: Hosts) -> None:
-    hosts["m1"].store.add(APP, BASE, made_for="amd64")
-    with mock.patch.object(hosts.cluster.store, "can_store", lambda number: number < features.FOREIGN_IMAGES):
-        service, _ = await hosts.service()
-        await Rounds(hosts).run()
-        assert "w2" in able(hosts, service)
-    await Rounds(hosts).run()
-    assert "w2" not in able(hosts, service)
-
-
 async def test_the_platforms_of_a_registrys_image_do_not_outlast_that_image(hosts: Hosts) -> None:
     service, _ = await hosts.service("db:16@sha256:" + "a" * 64)
     old = replace(service.spec.task_template, placement=Placement(platforms=(Platform(architecture="amd64"),)))
@@ -191,7 +178,7 @@ async def test_the_platforms_of_a_registrys_image_do_not_outlast_that_image(host
     assert settled.spec.task_template.placement.platforms == ()
 
 
-def test_foreign_images_are_stored_in_format_8() -> None:
+def test_the_encoding_of_foreign_images_has_not_changed() -> None:
     node, golden = Node(id="n", foreign_images={"mark": timestamp(1.0)}), GOLDEN.read_text().strip()
-    assert (bytes(entry.encode_object(node)).hex(), format_of(node)) == (golden, 8)
+    assert bytes(entry.encode_object(node)).hex() == golden
     assert entry.decode_object(entry.kind_of(node), msgspec.Raw(bytes.fromhex(golden))) == node

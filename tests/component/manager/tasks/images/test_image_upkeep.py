@@ -13,15 +13,13 @@ from support.image_hosts import APP, BASE, OTHER, TOP, Hosts, running
 
 from pyswarm.agent.engine.imagestore import DiskSpace
 from pyswarm.agent.images.cleanup import is_low_on_space
-from pyswarm.common.compatibility.formats import format_of
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import ImageArrival, Node, NodeState, Service
 from pyswarm.common.types.deployment import Deployment, DeploymentInfo, DeploymentSpec, DeploymentState
 from pyswarm.common.types.image import COMING, FAILED
 from pyswarm.common.types.node import NodeImage
-from pyswarm.manager.consensus.state import Transaction, entry
+from pyswarm.manager.consensus.state import entry
 from pyswarm.manager.tasks.deployments.snapshot import take_snapshot
 from pyswarm.manager.tasks.images import ImageUpkeep
 from pyswarm.manager.tasks.images.holders import holders
@@ -35,12 +33,7 @@ FULL = DiskSpace(free_bytes=1, total_bytes=2**40)
 
 @asynccontextmanager
 async def swarm(folder: Path, workers: int = 2) -> AsyncIterator[tuple[Hosts, ImageUpkeep]]:
-    def upgrade(tx: Transaction) -> None:
-        for node in list(tx.view.nodes.values()):
-            tx.update(replace(node, description=with_format(node.description, 4)))
-
     async with running(folder, workers) as hosts:
-        await hosts.cluster.store.update(upgrade)
         yield hosts, ImageUpkeep(hosts.cluster.store, hosts.cluster.managers[0].queries)
 
 
@@ -168,9 +161,9 @@ async def test_the_build_cache_stays_on_a_host_where_only_its_user_builds(tmp_pa
         assert store.build_cache == [0, 2, 30, 200]
 
 
-def test_the_images_of_a_node_are_stored_in_format_4() -> None:
+def test_the_encoding_of_the_images_of_a_node_has_not_changed() -> None:
     node, golden = Node(id="n", images=(NodeImage(key="k", source_tags=("t",)),)), GOLDEN.read_text().strip()
-    assert (bytes(entry.encode_object(node)).hex(), format_of(node)) == (golden, 4)
+    assert bytes(entry.encode_object(node)).hex() == golden
     assert entry.decode_object(entry.kind_of(node), msgspec.Raw(bytes.fromhex(golden))) == node
 
 

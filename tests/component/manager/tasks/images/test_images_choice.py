@@ -13,7 +13,7 @@ from support.managers import eventually, running_cluster
 
 from pyswarm.agent.engine import NoSuchImage
 from pyswarm.agent.images.transfer import SwarmImages
-from pyswarm.common.errors import FailedPrecondition, NotLeader, Unavailable
+from pyswarm.common.errors import NotLeader, Unavailable
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import NodeState, NodeStatus
 from pyswarm.manager.nodes.queries import broker
@@ -270,22 +270,6 @@ async def test_a_silent_node_costs_a_search_its_full_patience_only_once(
         hosts.reconnect("m2")
         assert [copy.key for copy in await finding] == [key]
         assert waited_s == [math.inf, SETTLE_S, SETTLE_S], "by name, by key, and by name again"
-
-
-@pytest.mark.parametrize(("owner", "warned"), [("w1", True), ("m1", False)])
-async def test_the_user_is_told_if_a_workers_image_cannot_be_recorded(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, owner: str, warned: bool
-) -> None:
-    async def refuse(_format: int) -> None:
-        raise FailedPrecondition("m2 does not answer")
-
-    async with running(tmp_path, workers=1) as hosts:
-        hosts[owner].store.add(APP, BASE)
-        monkeypatch.setattr(hosts.cluster.store, "require_readers", refuse)
-        service, warnings = await hosts.service()
-        assert service.spec.pyswarm.image_key == ""
-        said = [warning.partition(",")[0] for warning in warnings]
-        assert said == (["only workers have the image app:1"] if warned else [])
 
 
 async def test_a_removed_node_that_still_listens_holds_nobody_up(tmp_path: Path) -> None:

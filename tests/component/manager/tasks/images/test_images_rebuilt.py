@@ -66,19 +66,6 @@ async def test_an_image_that_was_pulled_after_the_service_was_created_is_no_new_
         assert (extras.image_key, extras.image_rebuilt) == (key, False)
 
 
-async def test_the_user_is_told_if_an_earlier_manager_holds_a_new_build_back(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    async with running(tmp_path, workers=0) as hosts:
-        hosts["m1"].store.add(APP, BASE)
-        service, _ = await hosts.service()
-        hosts["m1"].store.rebuild(APP, OTHER)
-        monkeypatch.setattr(hosts.cluster.store, "can_store", lambda number: number < 3)
-        kept, (warning,) = await deploy(hosts, service)
-        assert kept.spec == service.spec
-        assert warning.endswith("'pyswarm service update --force' takes the new one")
-
-
 async def test_a_slow_engine_on_the_users_host_is_waited_for(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -10,8 +10,6 @@ from support.image_hosts import APP, BASE, OTHER, TOP, Hosts, running
 from support.managers import eventually
 
 from pyswarm.agent.engine import NoSuchImage
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.image import name_in_store
 from pyswarm.common.docker.labels import PROJECT_LABEL
 from pyswarm.common.errors import Unavailable
@@ -78,18 +76,16 @@ async def test_a_build_that_no_host_has_is_replaced_by_nothing_but_its_own_push(
         assert await host.run(service) == (key, "the image came from its registry")
 
 
-async def test_a_build_is_marked_after_the_upgrade_without_an_update(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+async def test_a_build_without_its_architecture_is_marked_without_an_update(
+    tmp_path: Path,
 ) -> None:
     async with running(tmp_path, workers=0) as hosts:
         await build(hosts)
         store = hosts.cluster.store
         upkeep = ImageUpkeep(store, hosts.cluster.managers[0].queries)
-        with monkeypatch.context() as patched:
-            patched.setattr(store, "can_store", lambda number: number < features.COMPOSE_BUILDS)
-            old, _ = await hosts.service(labels=PROJECT)
-            await upkeep.mark_builds()
-            assert format_of(store.view.services.find(old.id)) < features.COMPOSE_BUILDS
+        made, _ = await hosts.service(labels=PROJECT)
+        old = replace(made, spec=replace(made.spec, pyswarm=replace(made.spec.pyswarm, build_architecture="")))
+        await store.update(lambda tx: tx.update(old))
         await upkeep.mark_builds()
         new = store.view.services.find(old.id)
         assert new.spec == replace(old.spec, pyswarm=replace(old.spec.pyswarm, build_architecture="amd64"))
@@ -128,10 +124,10 @@ async def test_an_image_that_a_backup_store_has_is_not_lost(tmp_path: Path, is_s
         assert (f"service/{service.id}/image" in problems) is not is_stored
 
 
-def test_the_architecture_of_a_build_is_stored_in_format_5() -> None:
+def test_the_encoding_of_the_architecture_of_a_build_has_not_changed() -> None:
     service = Service(id="s", spec=ServiceSpec(pyswarm=ServiceExtras(build_architecture="arm64")))
     for obj, golden in zip(
         (service, Task(id="t", build_architecture="arm64")), GOLDEN.read_text().split(), strict=True
     ):
-        assert (bytes(entry.encode_object(obj)).hex(), format_of(obj)) == (golden, 5)
+        assert bytes(entry.encode_object(obj)).hex() == golden
         assert entry.decode_object(entry.kind_of(obj), msgspec.Raw(bytes.fromhex(golden))) == obj

@@ -12,8 +12,6 @@ from pyswarm.agent.engine import EngineError
 from pyswarm.agent.engine.errors import IncompleteImage
 from pyswarm.agent.images import saved as saved_images
 from pyswarm.agent.images.saved import kept_free_bytes
-from pyswarm.common.compatibility.formats import NEWEST_FORMAT
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.image_needs import NeededImage
 from pyswarm.common.types import EPOCH, ImageInfo, Platform
 from pyswarm.common.types.image import ImageInventory
@@ -29,16 +27,16 @@ def any_disk_has_room(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(saved_images, "kept_free_bytes", lambda _disk_bytes: 0)
 
 
-def upgrade(tx: Transaction) -> None:
+def report_platforms(tx: Transaction) -> None:
     for node in list(tx.view.nodes.values()):
         description = replace(node.description, platform=Platform(architecture=os.uname().machine, os="linux"))
-        tx.update(replace(node, description=with_format(description, NEWEST_FORMAT)))
+        tx.update(replace(node, description=description))
 
 
 async def test_tasks_on_all_hosts_get_an_image_that_no_engine_has_any_more(tmp_path: Path) -> None:
     async with running(tmp_path, workers=1) as hosts:
         store, builder = hosts.cluster.store, hosts["m1"]
-        await store.update(upgrade)
+        await store.update(report_platforms)
         upkeep = ImageUpkeep(store, hosts.cluster.managers[0].queries)
         key = builder.store.add(APP, BASE, TOP)
         service, _ = await hosts.service(name="job")
@@ -63,7 +61,7 @@ async def test_tasks_on_all_hosts_get_an_image_that_no_engine_has_any_more(tmp_p
 async def test_naming_a_pruned_image_again_takes_no_older_build(tmp_path: Path) -> None:
     async with running(tmp_path, workers=1) as hosts:
         store, builder = hosts.cluster.store, hosts["m1"]
-        await store.update(upgrade)
+        await store.update(report_platforms)
         hosts["w1"].store.rebuild(APP, BASE, OTHER)
         key = builder.store.rebuild(APP, BASE, TOP)
         service, _ = await hosts.service()
@@ -123,7 +121,7 @@ async def test_a_host_offers_neither_an_incomplete_copy_nor_room_after_a_failure
 async def test_a_host_gets_back_its_own_build_of_a_tag_for_two_architectures(tmp_path: Path, loss: str) -> None:
     async with running(tmp_path, workers=1) as hosts:
         store, worker = hosts.cluster.store, hosts["w1"]
-        await store.update(upgrade)
+        await store.update(report_platforms)
         upkeep = ImageUpkeep(store, hosts.cluster.managers[0].queries)
         hosts["m1"].store.add(APP, BASE, made_for="s390x")
         own_key = worker.store.add(APP, OTHER)
@@ -171,7 +169,7 @@ async def test_an_older_build_beside_the_last_copy_is_taken_only_if_it_was_loade
     async with running(tmp_path, workers=1) as hosts:
         builder, worker = hosts["m1"], hosts["w1"]
         copies = ImageCopies(hosts.cluster.store, hosts.cluster.managers[0].queries)
-        await hosts.cluster.store.update(upgrade)
+        await hosts.cluster.store.update(report_platforms)
         worker.store.add(APP, OTHER, created="2025-01-01T00:00:00Z")
         key = builder.store.add(APP, TOP)
         service, _ = await hosts.service()

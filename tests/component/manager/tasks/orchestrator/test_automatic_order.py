@@ -8,8 +8,6 @@ from msgspec.structs import replace
 from support.swarm import SETTLE_S, Swarm, service_spec
 from support.user import User
 
-from pyswarm.common.compatibility.features import DOMAINS
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker import labels as label
 from pyswarm.common.docker.image_volumes import with_volumes
 from pyswarm.common.types import (
@@ -73,7 +71,7 @@ def spec_of(
 
 async def deployed(swarm: Swarm, **spec: Any) -> Service:
     for node in list(swarm.store.view.nodes.values()):
-        described = with_format(replace(node.description, resources=GIB), DOMAINS)
+        described = replace(node.description, resources=GIB)
         await swarm.store.update(methodcaller("update", replace(node, description=described)))
     web = (await User(swarm).actions.create(spec_of("one", **spec))).service
     await swarm.clock.advance(SETTLE_S)

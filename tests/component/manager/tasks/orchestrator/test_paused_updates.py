@@ -2,7 +2,6 @@
 inherits the old task's open ports. In virtual time.
 """
 
-import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -12,9 +11,6 @@ from support.swarm import SETTLE_S, Swarm, service_spec
 from support.user import User
 
 from pyswarm.common.causes import TaskCause
-from pyswarm.common.compatibility.features import INHERITED_PORTS
-from pyswarm.common.compatibility.formats import NEWEST_FORMAT
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.labels import EXPOSE_LABEL, PORTS_ALLOW_LABEL, PROJECT_LABEL
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, PathUse, encode_paths
 from pyswarm.common.services.published_ports import allowed_at_creation
@@ -41,7 +37,6 @@ from pyswarm.common.types.deployment import Deployment, DeploymentNote, Deployme
 from pyswarm.common.types.service import ServiceExtras
 from pyswarm.common.types.task import ContainerTraits
 from pyswarm.manager.monitoring.status.services import examine, service_problem
-from pyswarm.manager.tasks.dispatcher.statuses import StatusReport, StatusWriter
 from pyswarm.manager.tasks.orchestrator.replacement import replace_tasks
 
 START_FIRST, STOP_FIRST = UpdateConfig(order="start-first"), UpdateConfig()
@@ -111,9 +106,6 @@ class Site:
 
 @pytest.fixture
 async def site(swarm: Swarm, user: User) -> Site:
-    for node in list(swarm.store.view.nodes.values()):
-        upgraded = replace(node, description=with_format(node.description, NEWEST_FORMAT))
-        await swarm.store.update(lambda tx, upgraded=upgraded: tx.update(upgraded))
     return Site(swarm, user)
 
 
@@ -471,21 +463,3 @@ async def test_only_a_new_release_inherits_ports(site: Site, change: str) -> Non
     await site.swarm.clock.advance(5)
     (new,) = [task for task in site.user.wanted("web") if task.id != old.id]
     assert (new.must_listen, new.inherited_ports) == (True, (8000, 9100) if change == "compose up" else ())
-
-
-@pytest.mark.parametrize("can_store", [False, True])
-async def test_open_ports_wait_for_the_last_manager(
-    site: Site, monkeypatch: pytest.MonkeyPatch, can_store: bool
-) -> None:
-    await site.create(spec_of("web:1", labels=EXPOSED))
-    (task,) = site.user.wanted("web")
-    monkeypatch.setattr(site.swarm.store, "can_store", lambda needed: can_store or needed < INHERITED_PORTS)
-    writer = StatusWriter(site.swarm.store, site.swarm.clock)
-    status = replace(task.status, has_listened=True, traits=ContainerTraits(open_ports=(8000,)))
-    writing = asyncio.create_task(writer.run())
-    reporting = asyncio.create_task(writer.report({task.id: StatusReport(status)}))
-    await site.swarm.clock.advance(SETTLE_S)
-    await reporting
-    writing.cancel()
-    stored = site.user.wanted("web")[0].status
-    assert (stored.has_listened, stored.open_ports) == (True, (8000,) * can_store)

@@ -11,7 +11,6 @@ from support.plans import mode_of
 from support.swarm import Swarm, service_spec
 from support.user import User
 
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.labels import SCHEDULE_LABEL, SCHEDULE_TIMEZONE_LABEL
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.types import JobStatus, Placement, Service, ServiceSpec, Task, TaskState, timestamp
@@ -192,8 +191,8 @@ async def test_only_a_job_has_a_schedule(job: Job) -> None:
         await job.create("@daily", mode="replicated")
 
 
-def test_the_encoding_stays_and_has_format_4() -> None:
+def test_the_encoding_has_not_changed() -> None:
     golden = (Path(__file__).parents[4] / "golden" / "state" / "scheduled_job_v4.hex").read_text().strip()
     service = Service(id="s", job_status=JobStatus(schedule=ScheduleStatus(timestamp(1e9), is_running=True)))
-    assert (bytes(entry.encode_object(service)).hex(), format_of(service)) == (golden, 4)
+    assert bytes(entry.encode_object(service)).hex() == golden
     assert entry.decode_object(entry.kind_of(service), msgspec.Raw(bytes.fromhex(golden))) == service

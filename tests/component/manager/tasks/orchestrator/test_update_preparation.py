@@ -182,12 +182,3 @@ async def test_a_task_that_hangs_keeps_its_successor_from_its_host_port(swarm: S
     await swarm.clock.advance(200)
     assert set(swarm.agents.containers) == before
     assert [task.status.state for task in swarm.tasks(web) if task.reason == "update"] == [TaskState.READY]
-
-
-async def test_without_format_3_the_old_task_stops_at_once(swarm: Swarm, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A leader of release 0.2 would start a prepared task beside the old one."""
-    await four_tasks(swarm)
-    monkeypatch.setattr(swarm.store, "can_store", lambda number: number < 3)
-    await User(swarm).update("web", replicas=4, image="missing")
-    await swarm.clock.advance(30)
-    assert (len(swarm.agents.containers), swarm.store.format) == (3, 1)

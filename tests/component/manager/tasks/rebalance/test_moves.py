@@ -9,8 +9,6 @@ from msgspec.structs import replace
 from support.swarm import SETTLE_S, Swarm, service_spec
 from support.user import User
 
-from pyswarm.common.compatibility.features import CONTAINER_TRAITS
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.labels import EXPOSE_LABEL, PROJECT_LABEL
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import GlobalService, Mount, NodeAvailability, Service, ServiceMode, Task, UpdateConfig
@@ -27,9 +25,6 @@ async def swarm() -> AsyncIterator[Swarm]:
     """Two nodes, of which the second takes no tasks yet."""
     made = Swarm()
     await made.start(2)
-    for node in list(made.store.view.nodes.values()):
-        upgraded = replace(node, description=with_format(node.description, CONTAINER_TRAITS))
-        await made.store.update(methodcaller("update", upgraded))
     await made.agents.set_availability("node-h2", NodeAvailability.PAUSE)
     yield made
     await made.stop()

@@ -202,12 +202,9 @@ def test_a_full_disk_is_an_error_that_names_its_file_system(usage: NodeUsage) ->
     assert "The file system with /var/lib/containerd has 0" in status.problems[0].cause
 
 
-@pytest.mark.parametrize(("is_outdated", "is_healthy"), [(False, False), (True, True)])
-def test_a_leader_that_gives_no_status_is_an_error_unless_it_is_too_old(
-    is_outdated: bool, is_healthy: bool
-) -> None:
-    status = status_of(no_leader=NoLeader("no answer", None, is_elected=True, is_outdated=is_outdated))
-    assert status.healthy == is_healthy
+def test_a_leader_that_gives_no_status_is_an_error() -> None:
+    status = status_of(no_leader=NoLeader("no answer", None, is_elected=True))
+    assert not status.healthy
 
 
 @pytest.mark.parametrize(("transport", "port"), [("vxlan", 4789), ("wireguard", 4790)])

@@ -4,12 +4,9 @@ from collections.abc import Mapping
 from types import SimpleNamespace
 from typing import Any
 
-from msgspec.structs import replace
 from support.status_world import NOW, node, running, service, status_of, view_of
 from support.virtual_clock import VirtualClock
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.manager.monitoring.status.observer import NodeObserver
 from pyswarm.manager.nodes.queries.broker import Answers
 from pyswarm.manager.tasks.images.saving import SavingNeed
@@ -17,7 +14,7 @@ from pyswarm.proto.queries import KEEPER_FAULT
 
 
 async def test_a_keeper_is_a_warning_until_its_host_says_that_it_runs() -> None:
-    h1 = replace(node("h1"), description=with_format(node("h1").description, features.PRUNE_GUARDS))
+    h1 = node("h1")
     rounds = [{h1.id: "no\nspace"}, {}, {h1.id: ""}]
 
     async def ask_all(query: object, _requests: Mapping[str, None], **_limits: float) -> Answers[str]:

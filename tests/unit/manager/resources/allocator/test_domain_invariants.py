@@ -4,17 +4,11 @@ import pytest
 from msgspec.structs import replace
 
 from pyswarm.common.causes import UpdateCause, UpdateFacts
-from pyswarm.common.compatibility.formats import format_of
-from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import (
     EPOCH,
     Domain,
     Endpoint,
     Network,
-    Node,
-    NodeDescription,
-    NodeState,
-    NodeStatus,
     PortConfig,
     Secret,
     SecretSpec,
@@ -26,7 +20,6 @@ from pyswarm.common.types.domain_certificate import CertifiedKey, DomainCertific
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.consensus.state.invariants import clash_of, problems_of, removal_clash_of
 from pyswarm.manager.consensus.state.view import LiveView
-from pyswarm.manager.resources.allocator.domains import refuse_host_without_proxy
 from pyswarm.manager.resources.allocator.endpoints import allocate_endpoint
 from pyswarm.manager.resources.allocator.ingress import INGRESS
 from pyswarm.manager.tasks.orchestrator.actions import RollBack
@@ -96,21 +89,6 @@ def test_an_automatic_rollback_brings_a_domain_back_unless_it_is_taken(view: Liv
     stays = roll_back(Transaction(view, EPOCH), service, action)
     assert stays.endpoint == service.endpoint
     assert "domain shop.test is already in use by service b" in stays.update_status.message
-
-
-def test_domains_and_nodes_of_an_earlier_release_exclude_each_other(view: LiveView) -> None:
-    refuse_host_without_proxy(view, 2)
-    service = allocate_endpoint(view, labelled("a", "shop.test"))
-    assert format_of(service) == 3
-    view.services.put(service)
-    refuse_host_without_proxy(view, 3)
-    with pytest.raises(FailedPrecondition, match="upgrade it, then join"):
-        refuse_host_without_proxy(view, 2)
-    old = Node(id="n", description=NodeDescription(hostname="h2"), status=NodeStatus(state=NodeState.READY))
-    view.nodes.put(old)
-    assert allocate_endpoint(view, service) == service
-    with pytest.raises(FailedPrecondition, match=r"a domain needs a newer release .* upgrade or remove h2"):
-        allocate_endpoint(view, labelled("b", "blog.test"))
 
 
 def test_the_invariants_of_certificates_are_checked(view: LiveView) -> None:

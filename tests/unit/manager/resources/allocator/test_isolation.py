@@ -6,7 +6,6 @@ import msgspec
 import pytest
 from msgspec import UNSET
 
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import FailedPrecondition
@@ -22,16 +21,14 @@ GOLDEN = Path(__file__).parents[4] / "golden/state/isolated_network_v9.hex"
 NETWORK = Network(id="n", isolation=NetworkIsolation(IsolationMode.ON, (Party("edge_traefik", "edge"),)))
 
 
-def test_the_settings_are_stored_in_format_9() -> None:
+def test_the_encoding_of_the_settings_has_not_changed() -> None:
     golden = GOLDEN.read_text().strip()
-    assert (bytes(entry.encode_object(NETWORK)).hex(), format_of(NETWORK)) == (golden, 9)
+    assert bytes(entry.encode_object(NETWORK)).hex() == golden
     assert entry.decode_object(entry.kind_of(NETWORK), msgspec.Raw(bytes.fromhex(golden))) == NETWORK
 
 
-@pytest.mark.parametrize(
-    "description", [with_format(NodeDescription(), 8), without_filter(with_format(NodeDescription(), 9))]
-)
-def test_a_node_that_cannot_filter_gets_no_standalone_container(description: NodeDescription) -> None:
+def test_a_node_that_cannot_filter_gets_no_standalone_container() -> None:
+    description = without_filter(with_format(NodeDescription(), 9))
     require_capable(Node(id="h2", description=description), Network(id="n"))
     with pytest.raises(FailedPrecondition, match="h2 cannot run the isolated network"):
         require_capable(Node(id="h2", description=description), NETWORK)

@@ -1,4 +1,4 @@
-"""A network's transport and MTU, which nodes run it, and what hosts of release 0.2 can read of it."""
+"""A network's transport and MTU, and which nodes run it."""
 
 import msgspec
 import pytest
@@ -6,7 +6,6 @@ from msgspec.structs import replace
 from support.state_objects import add
 from support.store import local_store
 
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import (
@@ -30,7 +29,7 @@ from pyswarm.gateway.docker_json.specs import cluster_spec
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.allocator.attachments import AttachmentRequest, attachment
 from pyswarm.manager.resources.allocator.subnets import allocate_network
-from pyswarm.manager.resources.allocator.transports import choose_transport, refuse_older_host
+from pyswarm.manager.resources.allocator.transports import choose_transport
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
 from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot
 from pyswarm.manager.tasks.scheduler.why import why_task
@@ -40,8 +39,8 @@ from pyswarm.overlay.etcd.model import EndpointEntry, NetworkEntry, NodeEntry, O
 VXLAN, ROUTED, ENCRYPTED = NetworkTransport.VXLAN, NetworkTransport.ROUTED, NetworkTransport.ENCRYPTED
 
 
-def host(name: str, reads: int = 3, mtu: int = 0, error: str = "") -> Node:
-    description = with_format(NodeDescription(hostname=name, mtu=mtu, wireguard_error=error), reads)
+def host(name: str, mtu: int = 0, error: str = "") -> Node:
+    description = NodeDescription(hostname=name, mtu=mtu, wireguard_error=error)
     return Node(id=name, description=description, status=NodeStatus(state=NodeState.READY))
 
 
@@ -107,24 +106,9 @@ def test_the_setting_alone_keeps_the_policy() -> None:
     assert cluster_spec({"Pyswarm": {"Encrypted": True}}, present) == replace(present, encrypted=True)
 
 
-async def test_an_earlier_release_joins_only_a_swarm_of_plain_vxlan() -> None:
-    refuse_older_host(await view_of(network(VXLAN)), 2)
-    for special in (network(ROUTED), network(ENCRYPTED), Cluster(id="c", spec=ClusterSpec(encrypted=True))):
-        view = await view_of(special)
-        refuse_older_host(view, 3)
-        with pytest.raises(FailedPrecondition, match="upgrade it, then join"):
-            refuse_older_host(view, 2)
-
-
-@pytest.mark.parametrize(
-    ("transport", "node", "reason"),
-    [
-        (ROUTED, host("h2", 2), "upgrade pyswarm"),
-        (ENCRYPTED, host("h2", 2), "upgrade pyswarm"),
-        (ENCRYPTED, host("h2", error="install wireguard-go"), "install wireguard-go"),
-    ],
-)
-async def test_an_unable_node_gets_no_container(transport: NetworkTransport, node: Node, reason: str) -> None:
+async def test_an_unable_node_gets_no_container() -> None:
+    transport, reason = ENCRYPTED, "install wireguard-go"
+    node = host("h2", error=reason)
     with pytest.raises(FailedPrecondition, match=f"h2 cannot run the {transport} network app: {reason}"):
         attachment(await view_of(node, network(transport)), "h2", "t", AttachmentRequest(network="app"), EPOCH)
     task = Task(
@@ -135,7 +119,7 @@ async def test_an_unable_node_gets_no_container(transport: NetworkTransport, nod
     )
     (rejection,) = why_task(task, SchedulerSnapshot(ClusterLoad([node]), networks=[network(transport)])).rejections
     assert reason in rejection.hint
-    able = replace(node, description=with_format(replace(node.description, wireguard_key="k"), 3))
+    able = replace(node, description=replace(node.description, wireguard_key="k"))
     assert not why_task(task, SchedulerSnapshot(ClusterLoad([able]), networks=[network(transport)])).rejections
 
 

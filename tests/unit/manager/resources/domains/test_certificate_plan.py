@@ -9,7 +9,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types import Cluster, HttpsSettings
 from pyswarm.common.types.domain_certificate import (
     AcmeFailure,
@@ -148,5 +147,5 @@ def test_the_stored_encoding_has_not_changed() -> None:
     )
     keys = HttpsKeys(ca_cert=b"c", ca_key=b"k", acme_account_key=b"a", acme_thumbprint="t")
     for obj, golden in zip((record, Cluster(id="c", https_keys=keys)), GOLDEN.read_text().split(), strict=True):
-        assert (bytes(entry.encode_object(obj)).hex(), format_of(obj)) == (golden, 3)
+        assert bytes(entry.encode_object(obj)).hex() == golden
         assert entry.decode_object(entry.kind_of(obj), msgspec.Raw(bytes.fromhex(golden))) == obj

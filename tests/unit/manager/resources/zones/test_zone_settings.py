@@ -6,9 +6,8 @@ import msgspec
 import pytest
 from support.bind import KEY, SECRET
 
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.types import Domain, Secret, SecretSpec, timestamp
+from pyswarm.common.types import Secret, SecretSpec, timestamp
 from pyswarm.common.types.domain_certificate import AcmeOrder, DomainCertificate
 from pyswarm.common.types.zone import Withdrawal, Zone, ZoneSpec
 from pyswarm.manager.consensus.state import entry
@@ -111,23 +110,20 @@ def test_broken_utf_16_is_named() -> None:
         read_credentials("hetzner", "dns", SECRET.encode("utf-16") + b"\n")
 
 
-def test_the_findings_about_names_have_format_6() -> None:
+def test_the_encoding_of_the_findings_about_names_has_not_changed() -> None:
     failures, bypassed = {"new.example.org": "refused"}, {"app.example.org": "*.example.org"}
     zone = msgspec.structs.replace(ZONE, failures=failures, bypassed_wildcards=bypassed)
     golden = Path(__file__).parents[4] / "golden" / "state" / "zone_v6.hex"
     assert entry.decode_object("zone", msgspec.Raw(bytes.fromhex(golden.read_text()))) == zone
-    assert format_of(zone) == 6
 
 
-def test_the_ended_wildcards_have_format_7() -> None:
+def test_the_encoding_of_the_ended_wildcards_has_not_changed() -> None:
     zone = msgspec.structs.replace(ZONE, ended_wildcards={"blog.example.org": "*.example.org"})
     golden = Path(__file__).parents[4] / "golden" / "state" / "zone_v7.hex"
     assert entry.decode_object("zone", msgspec.Raw(bytes.fromhex(golden.read_text()))) == zone
-    assert format_of(zone) == 7
 
 
 def test_the_encoding_has_not_changed() -> None:
     golden = Path(__file__).parents[4] / "golden" / "state" / "zone_v5.hex"
     for obj, encoded in zip((ZONE, ORDERING), golden.read_text().split(), strict=True):
         assert entry.decode_object(entry.kind_of(obj), msgspec.Raw(bytes.fromhex(encoded))) == obj
-    assert [format_of(obj) for obj in (ZONE, ORDERING, Domain("*.a.test"), Domain("a.test"))] == [5, 5, 5, 1]

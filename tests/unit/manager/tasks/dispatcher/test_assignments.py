@@ -4,18 +4,13 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.secrets_configs import FileKey, file_keys
 from pyswarm.common.types import (
     Config,
     ConfigReference,
     ConfigSpec,
     ContainerSpec,
-    Driver,
     Network,
-    NetworkTransport,
-    Node,
-    NodeDescription,
     Secret,
     SecretReference,
     SecretSpec,
@@ -229,31 +224,6 @@ def test_when_a_task_began_to_run_and_ended_is_stored_by_the_managers_clock() ->
     assert told(replace(task, status=sick), TaskState.FAILED, 30, unhealthy=True).ended_at == timestamp(25)
     never = told(replace(task, status=TaskStatus(state=TaskState.STARTING)), TaskState.FAILED, 30)
     assert (never.running_since, never.ended_at) == (None, timestamp(30))
-
-
-def test_an_agent_that_cannot_fill_in_a_template_is_not_sent_it() -> None:
-    """It would give its task the raw template."""
-    view, golang = LiveView(), Driver(name="golang")
-    view.configs.put(Config(id="f0", spec=ConfigSpec(name="f0", data=b"{{.Node.ID}}", templating=golang)))
-    view.configs.put(Config(id="f2", spec=ConfigSpec(name="f2", data=b"x")))
-    spec = spec_with({("config", "f0"), ("config", "f2")})
-    view.tasks.put(Task(id="t0", node_id=NODE, spec=spec, status=TaskStatus(state=TaskState.ASSIGNED)))
-    sent = []
-    for description in (NodeDescription(), with_format(NodeDescription(), 2)):
-        view.nodes.put(Node(id=NODE, description=description))
-        changes = AssignmentSet(NODE).next_changes(view)
-        sent.append([change.id for change in changes if change.kind == "config"])
-    assert sent == [["f2"], ["f0", "f2"]]
-
-
-def test_an_agent_that_cannot_encrypt_gets_no_encrypted_network() -> None:
-    view = LiveView()
-    view.networks.put(Network(id="net", transport=NetworkTransport.ENCRYPTED))
-    attached, running = (TaskNetwork(network_id="net"),), TaskStatus(state=TaskState.RUNNING)
-    view.tasks.put(Task(id="t", node_id=NODE, networks=attached, status=running))
-    for reads, kinds in ((2, ["task"]), (3, ["network", "task"])):
-        view.nodes.put(Node(id=NODE, description=with_format(NodeDescription(), reads)))
-        assert [change.kind for change in AssignmentSet(NODE).next_changes(view)] == kinds
 
 
 def test_the_port_of_an_image_stays_known_when_an_agent_has_restarted() -> None:

@@ -143,8 +143,8 @@ def test_a_node_keeps_its_known_resources_while_its_engine_does_not_answer_yet()
     assert described(node, first, NOW).description == replace(
         WHOLE, hostname="b", engine_error="the engine has not answered yet"
     )
-    own = described(node, with_format(first, 2), NOW).description
-    assert read_by(own) == 2, "what the agent says of itself is new"
+    own = described(node, with_format(first, 10), NOW).description
+    assert read_by(own) == 10, "what the agent says of itself is new"
     smaller = replace(WHOLE, resources=Resources(memory_bytes=1), engine_error="cannot connect")
     assert described(node, smaller, NOW).description == smaller
     assert described(Node(id="new"), first, NOW).description == first

@@ -10,7 +10,6 @@ from support.htpasswd import BCRYPT
 from support.store import local_store
 from support.virtual_clock import VirtualClock
 
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.secret_versions import version_id
 from pyswarm.common.domains.labels import PROXY_LABEL
 from pyswarm.common.types import (
@@ -20,7 +19,6 @@ from pyswarm.common.types import (
     Endpoint,
     HttpsSettings,
     Node,
-    NodeDescription,
     NodeSpec,
     Secret,
     SecretSpec,
@@ -69,7 +67,7 @@ async def stream() -> AsyncIterator[Stream]:
     routing = asyncio.create_task(router.run())
     for each in (
         Cluster(id="swarm"),
-        Node(id="node", description=with_format(NodeDescription(), 3)),
+        Node(id="node"),
         Service(id="shop"),
         DomainCertificate(id=NAME, name=NAME, issued=CertifiedKey(chain=b"chain\n", key=b"key\n")),
     ):
@@ -91,11 +89,6 @@ async def test_a_host_with_the_label_gets_no_key(stream: Stream) -> None:
     assert await stream.after("nodes", "node", spec=NodeSpec(labels={PROXY_LABEL: "false"})) == WITHDRAWN
     assert await stream.after("domain_certificates", NAME, issued=CertifiedKey(chain=b"chain\n", key=b"2")) == {}
     assert (await stream.after("nodes", "node", spec=NodeSpec())).keys() == SERVED.keys()
-
-
-async def test_a_host_of_an_earlier_release_gets_no_key(stream: Stream) -> None:
-    await stream.after("nodes", "node", description=with_format(NodeDescription(), 2))
-    assert await stream.after_adding_domain() == {}
 
 
 async def test_only_what_changed_is_sent(stream: Stream) -> None:

@@ -7,7 +7,6 @@ import pytest
 from msgspec.structs import replace
 from support.status_world import running, service, task, view_of
 
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.labels import EXPOSE_LABEL, HAS_SIDECARS_LABEL, PROJECT_LABEL
 from pyswarm.common.types import Task, TaskState, TaskStatus, UpdateConfig
 from pyswarm.common.types.task import ContainerTraits, PastFailure
@@ -61,16 +60,16 @@ def test_only_a_compose_task_whose_failure_rolls_nothing_back_may_start_slowly()
     assert not may_start_slowly(PLAIN, NEW)
 
 
-def test_the_terms_are_stored_in_format_8() -> None:
+def test_the_encoding_of_the_terms_has_not_changed() -> None:
     past = PastFailure(task_id="p", node_id="n", status=TaskStatus(has_listened=True))
     stored = Task(id="t", must_listen=True, may_start_slowly=True, past_failures=(past,))
     golden = GOLDEN.read_text().strip()
-    assert (bytes(entry.encode_object(stored)).hex(), format_of(stored)) == (golden, 8)
+    assert bytes(entry.encode_object(stored)).hex() == golden
     assert entry.decode_object(entry.kind_of(stored), msgspec.Raw(bytes.fromhex(golden))) == stored
 
 
-def test_the_ports_are_stored_in_format_9() -> None:
+def test_the_encoding_of_the_ports_has_not_changed() -> None:
     stored = Task(id="t", inherited_ports=(80, 9100), status=TaskStatus(traits=ContainerTraits(open_ports=(80,))))
     golden = GOLDEN.with_name("inherited_ports_task_v9.hex").read_text().strip()
-    assert (bytes(entry.encode_object(stored)).hex(), format_of(stored)) == (golden, 9)
+    assert bytes(entry.encode_object(stored)).hex() == golden
     assert entry.decode_object(entry.kind_of(stored), msgspec.Raw(bytes.fromhex(golden))) == stored

@@ -4,7 +4,6 @@ from pathlib import Path
 
 import msgspec
 
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types import Service, Task, timestamp
 from pyswarm.common.types.service import ServiceStop
 from pyswarm.manager.consensus.state import entry
@@ -17,7 +16,7 @@ STORED = (
 )
 
 
-def test_the_encodings_stay_and_have_format_4() -> None:
+def test_the_encoding_has_not_changed() -> None:
     for obj, golden in zip(STORED, GOLDEN.read_text().split(), strict=True):
-        assert (bytes(entry.encode_object(obj)).hex(), format_of(obj)) == (golden, 4)
+        assert bytes(entry.encode_object(obj)).hex() == golden
         assert entry.decode_object(entry.kind_of(obj), msgspec.Raw(bytes.fromhex(golden))) == obj

@@ -1,6 +1,6 @@
 """Each filter: which nodes it rules out, and with which text."""
 
-from typing import Any
+from typing import Annotated, Any
 
 import pytest
 from msgspec.structs import replace
@@ -8,7 +8,6 @@ from support.plans import planned
 
 from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.types import (
-    ConfigReference,
     ContainerSpec,
     Driver,
     EngineDescription,
@@ -25,6 +24,7 @@ from pyswarm.common.types import (
     PluginDescription,
     ResourceRequirements,
     Resources,
+    Since,
     Task,
     TaskSpec,
     TaskState,
@@ -36,7 +36,6 @@ from pyswarm.common.types.node import DiscreteGenericResource, NamedGenericResou
 from pyswarm.manager.resources.volume_records.index import VolumeIndex
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
 from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot
-from pyswarm.manager.tasks.scheduler.requirements import requirements_of
 
 
 def node(name: str, **spec: Any) -> Node:
@@ -100,16 +99,15 @@ def test_a_platform_is_known_by_all_its_names() -> None:
 
 
 def test_a_task_is_placed_only_on_nodes_whose_release_can_read_it() -> None:
-    current = with_format(NodeDescription(), 2).engine
-    nodes = [node("earlier"), node("present", engine=current)]
-    plain = task(networks=(NetworkAttachmentConfig(target="app"),))
-    options = task(networks=(NetworkAttachmentConfig(target="app", driver_opts={"a": "b"}),))
-    assert outcome(nodes, plain) == ["earlier"]
-    assert outcome(nodes, options) == ["present"]
+    class NewAttachment(NetworkAttachmentConfig, frozen=True, kw_only=True):
+        option: Annotated[bool, Since(10)] = False
+
+    nodes = [node(f"reads-{n}", engine=with_format(NodeDescription(), n).engine) for n in (9, 10)]
+    plain = task(networks=(NewAttachment(target="app"),))
+    options = task(networks=(NewAttachment(target="app", option=True),))
+    assert outcome(nodes[:1], plain) == ["reads-9"]
+    assert outcome(nodes[1:], options) == ["reads-10"]
     assert outcome(nodes[:1], options) == ["no suitable node (pyswarm too old on 1 node)"]
-    templated = task(container_spec=ContainerSpec(configs=(ConfigReference(config_id="c"),)))
-    assert requirements_of(templated, templated={("config", "c")}).format == 2
-    assert requirements_of(templated, templated={("secret", "c")}).format == 1
 
 
 def test_a_task_needs_a_node_with_its_volume_and_log_drivers() -> None:
