@@ -1,9 +1,14 @@
-"""``record.py VERSION``: runs a release, and saves its manager's data as ``tests/golden/release_*.tar.gz``.
+"""``record.py VERSION [--managers]``: runs a release, and saves a manager's data as
+``tests/golden/release_VERSION.tar.gz``.
+
+That is the data of a swarm's only manager, which up to release 0.9 records no format and stores no causes. With
+``--managers`` the swarm has three managers, and the archive is ``release_VERSION_managers.tar.gz``.
 
 The archive also has ``contents.json``, which is what that release itself reads from the files.
 All keys and secrets in it belong to a swarm that existed only for this.
 """
 
+import argparse
 import json
 import shutil
 import subprocess
@@ -172,6 +177,15 @@ mkdir -p /srv/photos/disk; mount -o loop disk.img /srv/photos/disk
 pyswarm compose -f addressed.yaml up
 RELEASE=2 pyswarm compose -f addressed.yaml up
 """,
+    9: """
+pyswarm network create -d overlay proxy
+create="pyswarm service create --no-resolve-image --stop-grace-period 1s"
+$create -q --name edge --network proxy --update-monitor 3s --update-failure-action rollback busybox httpd -f
+pyswarm network update proxy --isolate on --shared-add edge
+! pyswarm service update -q --no-resolve-image --args false edge
+$create -d --name unplaced --constraint node.labels.zone==none busybox httpd -f
+$create -d --name broken --restart-condition none busybox no-such-program
+""",
 }
 BACKUP = "pyswarm swarm backup --passphrase-file passphrase data/swarm.backup"
 #: The files that the commands read.
@@ -187,16 +201,18 @@ FILES = {
     "passphrase": stored_data.PASSPHRASE,
 }
 TIMEOUT_S = 300.0
+#: The further managers. They are drained, so that tasks and data are where they are with an only manager.
+MANAGERS = ("h4", "h5")
 
 
-def record(release: Release, work: Path) -> None:
+def record(release: Release, work: Path, *, has_managers: bool) -> None:
     """Writes the release's files into ``work/data``."""
     data = work / "data"
     data.mkdir()
     for name, text in FILES.items():
         (work / name).write_text(text)
-    with Lab("reco") as lab, release.daemons(), ExitStack() as servers:
-        lab.up(2)
+    with Lab("recm" if has_managers else "reco") as lab, release.daemons(), ExitStack() as servers:
+        lab.up(5 if has_managers else 3)
         dns = servers.enter_context(bind(work / "bind", lab.ip("h1"), lab.netns("h1")))
         variables = (
             f"DOCKER_COMPOSE={conda_forge.program('docker-compose')}",
@@ -211,11 +227,14 @@ def record(release: Release, work: Path) -> None:
         run(COMMANDS)
         join = run("pyswarm swarm join-token worker").splitlines()[2].strip()
         run(join, "h2")
+        if has_managers:
+            join_as_manager = run("pyswarm swarm join-token manager").splitlines()[2].strip()
+            for host in MANAGERS:
+                run(f"{join_as_manager} --availability drain", host)
         for number, script in COMMANDS_OF_FORMAT.items():
             if number <= release.format:
                 run(script)
         if release.format >= old_volumes.FIRST_FORMAT:
-            lab.up(3)
             run(join, "h3")
             old_volumes.make_old_volumes(lab, release)
         run(BACKUP)
@@ -228,15 +247,20 @@ def record(release: Release, work: Path) -> None:
     (data / "contents.json").write_text(json.dumps(json.loads(subprocess.check_output(script)), indent=1))
 
 
-def main(version: str) -> None:
-    """Records a release."""
-    release = RELEASES[version]
+def main() -> None:
+    """Records the release that the arguments name."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("version", choices=RELEASES)
+    parser.add_argument("--managers", action="store_true", help="record a swarm with three managers")
+    options = parser.parse_args()
+    release = RELEASES[options.version]
     release.install()
+    name = f"release_{release.version}_managers" if options.managers else f"release_{release.version}"
     with tempfile.TemporaryDirectory() as work:
-        record(release, Path(work))
-        with tarfile.open(ROOT / "tests" / "golden" / f"release_{version}.tar.gz", "w:gz") as archive:
+        record(release, Path(work), has_managers=options.managers)
+        with tarfile.open(ROOT / "tests" / "golden" / f"{name}.tar.gz", "w:gz") as archive:
             archive.add(Path(work, "data"), ".")
 
 
 if __name__ == "__main__":
-    main(sys.argv[1])
+    main()
