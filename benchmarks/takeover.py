@@ -97,7 +97,7 @@ def measure() -> tuple[float, float]:
         sh(deploy)
         docker_s = downtime_s(lab, lambda: sh(f"{remove}\n{deploy}"))
         machines = [takeover_lab.LabMachine(lab, host) for host in HOSTS]
-        return docker_s, downtime_s(lab, lambda: takeover_lab.move_in(machines))
+        return docker_s, downtime_s(lab, lambda: takeover_lab.take_over(machines))
 
 
 def main() -> None:
@@ -110,7 +110,7 @@ def main() -> None:
         [what, quantity(move_s, "s"), quantity(docker_s, "s"), f"{move_s / docker_s:.2f}"],
     ]
     publish_table(
-        "takeover", rows, rounds=REPEAT, samples=[{"docker_s": run[0], "move_in_s": run[1]} for run in runs]
+        "takeover", rows, rounds=REPEAT, samples=[{"docker_s": run[0], "takeover_s": run[1]} for run in runs]
     )
 
 

@@ -93,7 +93,7 @@ _POOLS = ParsedType(
     "--managers", type=ParsedType("uint", parse_uint), help="Number of managers [1; 3 from 3 hosts; 5 from 7]"
 )
 @click.option("--metrics-token", is_flag=True, default=None, help="Metrics need a token (true|false) [true]")
-@click.option("--move-in", is_flag=True, help="Take over the Docker Swarm that runs on these hosts")
+@click.option("--move-in", "takeover", is_flag=True, help="Take over the Docker Swarm that runs on these hosts")
 @click.option("--name", default="", help="Name of the new context [swarm-HOSTNAME]")
 @click.option("--notify", metavar="URL", help='Where problems are sent, as for "notify add" ("-": STDIN)')
 @backup_option(interval_text(CREATED_WITH_S))
@@ -107,7 +107,7 @@ def create(destinations: tuple[str, ...], **given: Any) -> None:
     With --move-in, name all hosts of a running Docker Swarm. Its services, secrets, configs, networks and data
     move into the new swarm, and its nodes keep their roles and addresses. 'pyswarm swarm move-in undo' goes back.
     """
-    _check_move_in_options(given)
+    _check_takeover_options(given)
     options = plan.ProvisionOptions(
         advertise_addr=given["advertise_addr"],
         addr_pools=[pool for pools in given["default_addr_pool"] for pool in pools],
@@ -128,8 +128,8 @@ def create(destinations: tuple[str, ...], **given: Any) -> None:
     notify_url = "" if given["notify"] is None else given_url(_NOTIFY_TARGET, given["notify"])
     release = own_release()
     with closing(Hosts(destinations)) as hosts:
-        if given["move_in"]:
-            _move_in(hosts, options, given, release, notify_url)
+        if given["takeover"]:
+            _take_over(hosts, options, given, release, notify_url)
             return
         first = _check_hosts(hosts, options)
         name = _context_name(given["name"], first, hosts.facts[first])
@@ -155,17 +155,17 @@ def create(destinations: tuple[str, ...], **given: Any) -> None:
         print_projects(first.client, emit)
 
 
-def _check_move_in_options(given: Mapping[str, Any]) -> None:
+def _check_takeover_options(given: Mapping[str, Any]) -> None:
     """Raises UsageError for options that need ``--move-in``, or that a Docker Swarm has decided already."""
     for key in ("dry_run", "yes"):
-        if given[key] and not given["move_in"]:
+        if given[key] and not given["takeover"]:
             raise UsageError(f"--{key.replace('_', '-')} needs --move-in")
     for key in ("advertise_addr", "default_addr_pool", "managers"):
-        if given["move_in"] and given[key] not in (None, "", ()):
+        if given["takeover"] and given[key] not in (None, "", ()):
             raise UsageError(f"--{key.replace('_', '-')} cannot be given with --move-in: Docker Swarm's is kept")
 
 
-def _move_in(
+def _take_over(
     hosts: Hosts, options: plan.ProvisionOptions, given: Mapping[str, Any], release: Release, notify_url: str
 ) -> None:
     """Checks the Docker Swarm of the hosts, and takes it over unless that is a dry run."""

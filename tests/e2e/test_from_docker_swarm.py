@@ -31,7 +31,7 @@ def test_everything_arrives_and_returns_with_its_data(lab: Lab) -> None:
     story, machines = Story(sh, HOSTS), [takeover_lab.LabMachine(lab, host) for host in HOSTS]
     story.set_up()
 
-    takeover_lab.move_in(machines)
+    takeover_lab.take_over(machines)
     story.client = "pyswarm"
     story.check()
     assert "swarm move-in finish" in story.ask("status")

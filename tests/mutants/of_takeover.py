@@ -63,7 +63,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "pause",
         'dict.fromkeys(active, "pause")',
         "{}",
-        f"{STEPS}::test_a_swarm_moves_in_again_after_an_undo",
+        f"{STEPS}::test_a_swarm_is_taken_over_again_after_an_undo",
     ),
     safeguard(
         "takeover-saves-state-after-leaving",
@@ -76,7 +76,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "takeover-of-a-changed-swarm",
         "a swarm that has changed since it was copied is not stopped",
-        "MovingIn._pause",
+        "TakingOver._pause",
         "if changed := differences(journal.inventory, now):",
         "if changed := []:",
         f"{STEPS}::test_a_swarm_that_has_changed_since_it_was_copied_is_not_stopped",
@@ -111,7 +111,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "GoingBack._restore",
         "        journal.each(_wait_for_gossip, managers)\n",
         "",
-        f"{STEPS}::test_a_swarm_moves_in_again_after_an_undo",
+        f"{STEPS}::test_a_swarm_is_taken_over_again_after_an_undo",
     ),
     safeguard(
         "undo-without-pins",
@@ -119,7 +119,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "GoingBack._place_once",
         "added=way_back.pins(service, inventory)",
         "added=[]",
-        f"{STEPS}::test_a_swarm_moves_in_again_after_an_undo",
+        f"{STEPS}::test_a_swarm_is_taken_over_again_after_an_undo",
     ),
     safeguard(
         "undo-without-rounds",
@@ -127,7 +127,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "GoingBack._place_once",
         "way_back.rounds_for(services)",
         "()",
-        f"{STEPS}::test_a_swarm_moves_in_again_after_an_undo",
+        f"{STEPS}::test_a_swarm_is_taken_over_again_after_an_undo",
     ),
     safeguard(
         "undo-to-the-former-host",

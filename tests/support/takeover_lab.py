@@ -10,7 +10,7 @@ from pyswarm.cli.api.host import UnixTransport
 from pyswarm.cli.provision import health
 from pyswarm.cli.provision.checks import why_unhealthy
 from pyswarm.cli.provision.plan import ProvisionOptions, swarm_settings
-from pyswarm.cli.provision.takeover import moving_in
+from pyswarm.cli.provision.takeover import taking_over
 from pyswarm.cli.provision.takeover.going_back import GoingBack
 from pyswarm.cli.provision.takeover.journal import Journal, read_record
 from pyswarm.cli.provision.takeover.machine import Engine, Machine
@@ -55,17 +55,17 @@ class LabMachine(Machine):
         self._lab.start(self.name, "engine")
 
 
-def move_in(machines: Sequence[Machine], unlock_key: str = "") -> None:
+def take_over(machines: Sequence[Machine], unlock_key: str = "") -> None:
     """Does what ``swarm create --move-in`` does on hosts that have pyswarm."""
     record = read_record(machines)
     if record is None or starts_over(record):
-        found = moving_in.check(machines, record, encrypted=True)
+        found = taking_over.check(machines, record, encrypted=True)
         print(*found.plan, sep="\n")
         assert not found.obstacles, found.obstacles
         record = found.record
     journal = Journal(machines, record)
     journal.claim()
-    moving_in.MovingIn(journal, swarm_settings(ProvisionOptions(1)), {}, unlock_key).run(steps_in(record))
+    taking_over.TakingOver(journal, swarm_settings(ProvisionOptions(1)), {}, unlock_key).run(steps_in(record))
 
 
 def undo(machines: Sequence[Machine], unlock_key: str = "", *, force: bool = False) -> list[str]:

@@ -138,7 +138,7 @@ class Site:
         print(said, flush=True)
         return said
 
-    def move_in(self, killed_in: list[Step]) -> None:
+    def take_over(self, killed_in: list[Step]) -> None:
         said = self.run(f"pyswarm swarm create --move-in --yes {self.hosts}", killed_in)
         assert "Traffic between containers is encrypted." in said
         assert "Volumes are backed up every" in said
@@ -184,7 +184,7 @@ def tell(site: Site, options: argparse.Namespace) -> None:
     with step("a dry run names all obstacles"):
         site.check_dry_run()
     with step("swarm create --move-in"):
-        site.move_in(list(WAY_IN[:-1]))
+        site.take_over(list(WAY_IN[:-1]))
         site.check()
         said = site.status()
         assert "swarm move-in finish" in said, said
@@ -196,7 +196,7 @@ def tell(site: Site, options: argparse.Namespace) -> None:
         site.check()
         site.write("back")
     with step("swarm create --move-in, again"):
-        site.move_in([])
+        site.take_over([])
         site.check()
     with step("swarm move-in finish"):
         site.laptop.sh("pyswarm swarm move-in finish --yes")

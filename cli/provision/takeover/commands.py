@@ -23,7 +23,7 @@ from pyswarm.cli.provision.facts import ServerFacts
 from pyswarm.cli.provision.hosts import Hosts
 from pyswarm.cli.provision.members import known_destinations
 from pyswarm.cli.provision.port_plan import PlannedHost
-from pyswarm.cli.provision.takeover import actions, moving_in, plan
+from pyswarm.cli.provision.takeover import actions, plan, taking_over
 from pyswarm.cli.provision.takeover.going_back import GoingBack
 from pyswarm.cli.provision.takeover.journal import Journal, on_each, read_record
 from pyswarm.cli.provision.takeover.machine import DIRECTORY, Engine, Machine
@@ -40,7 +40,7 @@ from pyswarm.cli.shared.errors import CliError, Detached, with_advice
 from pyswarm.cli.shared.output import emit, emit_lines, note, warn
 from pyswarm.common.command_lines import command_line, in_quotes, option, quoted_command
 from pyswarm.common.docker.labels import UNDO_UNTIL_LABEL
-from pyswarm.common.docker.swarm_mode import MOVE_IN_ADVICE
+from pyswarm.common.docker.swarm_mode import TAKEOVER_ADVICE
 from pyswarm.common.ids import new_id
 from pyswarm.common.text import abridged, escaped
 
@@ -77,7 +77,7 @@ class SshMachine(Machine):
         joining.complete(self.host, self._facts, manager, role)
 
     def run_doctor(self) -> None:
-        health.Doctor(expected=[MOVE_IN_ADVICE]).examine(self.host)
+        health.Doctor(expected=[TAKEOVER_ADVICE]).examine(self.host)
 
 
 def _machines(hosts: Hosts) -> list[SshMachine]:
@@ -107,7 +107,7 @@ def _unlock_key(record: Record) -> str:
         return ""
     if not (key := read_unlock_key()):
         raise CliError("Docker Swarm has autolock: enter its unlock key, or pass it on standard input")
-    if not hmac.compare_digest(moving_in.key_digest(key), record.unlock_digest):
+    if not hmac.compare_digest(taking_over.key_digest(key), record.unlock_digest):
         raise CliError("nothing was changed, because that is not Docker Swarm's unlock key")
     return key
 
@@ -167,7 +167,7 @@ class Takeover:
         self._check_hosts(record)
         if not self._machines:
             hosts.stop_if_failed("nothing was changed")
-        found = moving_in.check(self._machines, record, encrypted=self._encrypted)
+        found = taking_over.check(self._machines, record, encrypted=self._encrypted)
         obstacles, self._auths, self._are_ports_tried = list(found.obstacles), found.auths, found.has_python
         if found.has_python:
             try:
@@ -184,7 +184,7 @@ class Takeover:
     def _check_again(self, record: Record) -> None:
         """Prints the plan for a Docker Swarm that an earlier command has paused, and refuses obstacles."""
         advice = _advice(Journal(self._machines, record))
-        found = moving_in.check(self._machines, record, encrypted=self._encrypted)
+        found = taking_over.check(self._machines, record, encrypted=self._encrypted)
         emit_lines(map(escaped, found.plan))
         _refuse(found.obstacles, advice)
 
@@ -223,12 +223,12 @@ class Takeover:
             self._try_ports(journal.inventory)
         journal.claim()
         steps = steps_in(journal.record)
-        mover = moving_in.MovingIn(journal, self._settings, self._auths, self._key)
+        runner = taking_over.TakingOver(journal, self._settings, self._auths, self._key)
         with self._offering_way_back():
             actions.unlock(journal, self._key)
-            mover.run([step for step in steps if step not in (Step.CONFIRM, Step.MOVED)])
+            runner.run([step for step in steps if step not in (Step.CONFIRM, Step.MOVED)])
             on_started()
-            mover.run([step for step in steps if step in (Step.CONFIRM, Step.MOVED)])
+            runner.run([step for step in steps if step in (Step.CONFIRM, Step.MOVED)])
 
     @contextmanager
     def _offering_way_back(self) -> Iterator[None]:
@@ -244,7 +244,7 @@ class Takeover:
             if may_ask:
                 note(f"error: {exc}")
             if not (may_ask and click.confirm("Go back to Docker Swarm now?", default=True)):
-                advice = _advice(journal, can_go_on=not isinstance(exc, moving_in.MustGoBack))
+                advice = _advice(journal, can_go_on=not isinstance(exc, taking_over.MustGoBack))
                 raise CliError(with_advice(exc, advice)) from exc
             _go_back(journal, self._key, is_confirmed=True, force=False)
             raise CliError("the takeover has failed, and was undone") from exc

@@ -25,10 +25,10 @@ from pyswarm.cli.provision.takeover.inventory import (
 )
 from pyswarm.cli.provision.takeover.journal import Journal, on_each
 from pyswarm.cli.provision.takeover.machine import Machine
-from pyswarm.cli.provision.takeover.moving_in import pause_docker_swarm
 from pyswarm.cli.provision.takeover.record import Member, MovedService, ReplicaState, Returning, Step, steps_back
 from pyswarm.cli.provision.takeover.secrets import remove_reader
 from pyswarm.cli.provision.takeover.survey import contents_of, survey_new_swarm, without_empty_volumes
+from pyswarm.cli.provision.takeover.taking_over import pause_docker_swarm
 from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon
 from pyswarm.cli.shared.output import note, warn
 from pyswarm.common.text import abridged

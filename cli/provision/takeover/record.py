@@ -26,7 +26,10 @@ _DATA_PATH_PORTS = (4889, 4789)
 
 
 class Step(Enum):
-    """A step of the takeover or of its undo, by what a command prints when the step begins."""
+    """A step of the takeover or of its undo, by what a command prints when the step begins.
+
+    The hosts' records store these texts, so no text may change.
+    """
 
     FORM = "forming the new swarm"
     COPY = "copying networks, secrets, configs and services"

@@ -33,12 +33,12 @@ def obstacles_of(survey: Survey) -> str:
     return "\n".join(obstacles(survey, make_inventory(survey, encrypted=True), NOW))
 
 
-def moved_in() -> Record:
+def taken_over() -> Record:
     return Record(inventory=make_inventory(surveyed(), encrypted=True)).at(Step.MOVED)
 
 
 def test_a_sound_swarm_has_no_obstacle_and_its_plan_shows_the_data() -> None:
-    inventory = moved_in().inventory
+    inventory = taken_over().inventory
     assert not obstacles_of(surveyed())
     assert list(plan.rows(inventory))[1:3] == [
         ["db.1", "h3", "data"],
@@ -166,7 +166,7 @@ def volume(host: str, **about: Any) -> Any:
 
 def way_back_with(**parts: Any) -> tuple[list[str], str]:
     """Returns the pins of the service ``db``, and the obstacles."""
-    inventory, swarm = moved_in().inventory, way_back.NewSwarm(**parts)
+    inventory, swarm = taken_over().inventory, way_back.NewSwarm(**parts)
     services = way_back.returning_services(inventory, swarm, {})
     return way_back.pins(services[0], inventory), "\n".join(way_back.swarm_obstacles(inventory, swarm, services))
 
@@ -190,7 +190,7 @@ def test_an_undo_is_refused(parts: dict[str, Any], text: str) -> None:
 
 
 def test_an_undo_needs_valid_certificates_and_the_saved_state() -> None:
-    record = moved_in()
+    record = taken_over()
     found = "\n".join(way_back.host_obstacles(record, surveyed().by_node, record.inventory.expires_at))
     assert "certificates have expired" in found
     assert "host h1 no longer has its copy" in found
@@ -200,7 +200,7 @@ def test_only_a_risky_change_of_a_service_with_data_needs_force() -> None:
     def summary(*services: Any) -> way_back.Summary:
         return way_back.summary(way_back.NewSwarm(services=services))
 
-    record = replace(moved_in(), baseline=summary(service("db", "data"), service("shards"), service("web")))
+    record = replace(taken_over(), baseline=summary(service("db", "data"), service("shards"), service("web")))
     now = summary(
         service("db", "data", Image="db:2"), service("shards", Env=["A=1"]), service("web", Image="web:2")
     )
@@ -212,7 +212,7 @@ def test_only_a_risky_change_of_a_service_with_data_needs_force() -> None:
 
 
 def test_the_record_has_no_join_token() -> None:
-    assert "SWMTKN" not in json.dumps(moved_in().inventory.swarm)
+    assert "SWMTKN" not in json.dumps(taken_over().inventory.swarm)
 
 
 @pytest.mark.slow
@@ -236,5 +236,5 @@ print(read_record([host] * 4).step.name)
 
 @pytest.mark.slow
 def test_a_new_process_reads_the_records_of_several_hosts_at_once() -> None:
-    argv = [sys.executable, "-c", _READ_IN_THREADS, msgspec.json.encode(moved_in()).decode()]
+    argv = [sys.executable, "-c", _READ_IN_THREADS, msgspec.json.encode(taken_over()).decode()]
     assert subprocess.run(argv, capture_output=True, text=True, check=True).stdout == "MOVED\n"

@@ -3,8 +3,10 @@
 The model fails as soon as a replica starts without its data, or runs in both swarms.
 """
 
+import json
 import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from datetime import UTC, datetime, timedelta
 from itertools import count
 from pathlib import Path
 from subprocess import run
@@ -12,17 +14,20 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from support.takeover_lab import move_in, undo
+from support.takeover_lab import take_over, undo
 from support.takeover_model import HOMES, HOSTS, Died, Site
 
-from pyswarm.cli.provision.takeover import actions, commands, going_back, journal, moving_in
+from pyswarm.cli.provision.takeover import actions, commands, going_back, journal, taking_over
 from pyswarm.cli.provision.takeover.journal import Journal, read_record
 from pyswarm.cli.provision.takeover.machine import Machine
-from pyswarm.cli.provision.takeover.record import Record, Step
+from pyswarm.cli.provision.takeover.record import WAY_IN, Record, Step
 from pyswarm.cli.shared.errors import CliError
 
 pytestmark = pytest.mark.slow
 Command = Callable[[Sequence[Machine]], object]
+#: A line for each step: its name, and the record that release 0.9 has written in that step on the model's hosts.
+GOLDEN = Path(__file__).parents[3] / "golden" / "takeover_0.9.txt"
+RECORDS_OF_0_9 = dict(line.split(" ", 1) for line in GOLDEN.read_text().splitlines())
 
 
 @pytest.fixture(autouse=True)
@@ -50,14 +55,23 @@ def interrupted(command: Command, *before: Command) -> Iterator[Site]:
 
 
 def stopped_in(step: Step) -> Site:
-    return next(site for site in interrupted(move_in) if record_of(site) and record_of(site).step is step)
+    sites = interrupted(take_over) if step in WAY_IN else interrupted(undo, take_over)
+    return next(site for site in sites if record_of(site) and record_of(site).step is step)
+
+
+def left_by_0_9_in(step: Step) -> Site:
+    """Returns a site that was interrupted in the step, and whose hosts have the record of release 0.9."""
+    site, record = stopped_in(step), json.loads(RECORDS_OF_0_9[step.name])
+    record["inventory"]["expires_at"] = (datetime.now(UTC) + timedelta(days=90)).isoformat()
+    site.records = dict.fromkeys(HOSTS, json.dumps(record).encode())
+    return site
 
 
 def record_of(site: Site) -> Record:
     return read_record(site.machines)  # type: ignore[return-value]
 
 
-def check_moved_in(site: Site) -> None:
+def check_taken_over(site: Site) -> None:
     assert (site.pyswarm.running(), site.docker.hosts) == (HOMES, set())
     assert record_of(site).step is Step.MOVED
 
@@ -72,43 +86,62 @@ def check_back(site: Site) -> None:
 
 
 def test_an_interrupted_takeover_is_completed() -> None:
-    for site in interrupted(move_in):
-        move_in(site.machines)
-        check_moved_in(site)
+    for site in interrupted(take_over):
+        take_over(site.machines)
+        check_taken_over(site)
 
 
 def test_an_interrupted_takeover_is_undone() -> None:
-    for site in interrupted(move_in):
+    for site in interrupted(take_over):
         if site.records:
             undo(site.machines)
         check_back(site)
 
 
 def test_an_interrupted_undo_is_completed() -> None:
-    for site in interrupted(undo, move_in):
+    for site in interrupted(undo, take_over):
         undo(site.machines)
         check_back(site)
+
+
+def test_the_steps_are_stored_as_release_0_9_stores_them() -> None:
+    stored = {name: json.loads(record)["step"] for name, record in RECORDS_OF_0_9.items()}
+    assert stored.items() <= {step.name: step.value for step in Step}.items()
+
+
+@pytest.mark.parametrize("step", WAY_IN, ids=lambda step: step.name)
+def test_a_takeover_that_release_0_9_has_begun_is_completed(step: Step) -> None:
+    site = left_by_0_9_in(step)
+    take_over(site.machines)
+    check_taken_over(site)
+
+
+@pytest.mark.parametrize("name", RECORDS_OF_0_9)
+def test_a_takeover_or_an_undo_that_release_0_9_has_begun_is_undone(name: str) -> None:
+    site = left_by_0_9_in(Step[name])
+    undo(site.machines)
+    check_back(site)
 
 
 def test_docker_swarm_serves_until_its_tasks_are_stopped() -> None:
     assert stopped_in(Step.STOP).docker.running() == HOMES
 
 
-def test_a_swarm_moves_in_again_after_an_undo() -> None:
+def test_a_swarm_is_taken_over_again_after_an_undo() -> None:
     site = Site()
-    for command in (move_in, undo, move_in):
+    for command in (take_over, undo, take_over):
         command(site.machines)
-    check_moved_in(site)
+    check_taken_over(site)
 
 
 def test_a_swarm_that_has_changed_since_it_was_copied_is_not_stopped() -> None:
     site = stopped_in(Step.PAUSE)
     site.docker.services["db"]["Spec"]["Labels"] = {"new": "label"}
     with pytest.raises(CliError, match=r"has changed since it was copied \(service db\)"):
-        move_in(site.machines)
+        take_over(site.machines)
     assert (site.docker.running(), site.docker.nodes) == (HOMES, Site().docker.nodes)
-    move_in(site.machines)
-    check_moved_in(site)
+    take_over(site.machines)
+    check_taken_over(site)
     assert site.pyswarm.services["db"]["Spec"]["Labels"] == {"new": "label"}
 
 
@@ -116,7 +149,7 @@ def test_no_service_starts_while_an_engine_is_in_docker_swarm() -> None:
     site = stopped_in(Step.START)
     site.docker.hosts.add("h2")
     with pytest.raises(CliError, match="h2: its engine is in Docker Swarm again"):
-        move_in(site.machines)
+        take_over(site.machines)
     assert not site.pyswarm.tasks
 
 
@@ -129,28 +162,28 @@ def test_a_takeover_needs_all_its_hosts() -> None:
 def test_a_client_with_an_outdated_record_stops() -> None:
     site = stopped_in(Step.SAVE)
     slow = Journal(site.machines, record_of(site))
-    move_in(site.machines)
+    take_over(site.machines)
     with pytest.raises(CliError, match="another command has just worked"):
         slow.claim()
 
 
 @pytest.mark.parametrize("step", ["_stop", "_leave"])
 def test_a_client_that_wakes_after_an_undo_changes_nothing(step: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    site, real = Site(), getattr(moving_in.MovingIn, step)
+    site, real = Site(), getattr(taking_over.TakingOver, step)
 
-    def late(mover: moving_in.MovingIn) -> None:
+    def late(runner: taking_over.TakingOver) -> None:
         undo(site.another_client())
-        real(mover)
+        real(runner)
 
-    monkeypatch.setattr(moving_in.MovingIn, step, late)
+    monkeypatch.setattr(taking_over.TakingOver, step, late)
     with pytest.raises(CliError, match="another command has continued"):
-        move_in(site.machines)
+        take_over(site.machines)
     check_back(site)
 
 
 def test_a_superseded_client_changes_neither_swarm() -> None:
     site = Site()
-    move_in(site.machines)
+    take_over(site.machines)
     slow = Journal(site.machines, record_of(site))
     slow.claim()
     Journal(site.another_client(), record_of(site)).claim()
@@ -164,7 +197,7 @@ def test_a_superseded_client_changes_neither_swarm() -> None:
 def crashing(times: int) -> Site:
     """Returns a site that has moved in, on which ``shards.1`` will exit while only another's host is active."""
     site = Site()
-    move_in(site.machines)
+    take_over(site.machines)
     site.strays, schedule = [], site.schedule
 
     def with_crash() -> None:
@@ -199,7 +232,7 @@ def test_a_service_that_keeps_straying_is_stopped_until_the_next_undo() -> None:
 
 def test_an_undo_finds_a_manager_after_the_first_was_demoted() -> None:
     site = Site()
-    move_in(site.machines)
+    take_over(site.machines)
     site.pyswarm.manager = "h2"
     undo(site.machines)
     check_back(site)
@@ -207,8 +240,8 @@ def test_an_undo_finds_a_manager_after_the_first_was_demoted() -> None:
 
 def test_without_a_manager_only_an_unconfirmed_takeover_is_undone_and_by_force() -> None:
     moved = Site()
-    move_in(moved.machines)
-    site = next(each for each in interrupted(move_in) if each.records and record_of(each).step is Step.CONFIRM)
+    take_over(moved.machines)
+    site = next(each for each in interrupted(take_over) if each.records and record_of(each).step is Step.CONFIRM)
     site.pyswarm.manager = moved.pyswarm.manager = ""
     with pytest.raises(CliError, match="bring its managers back"):
         undo(moved.machines, force=True)
@@ -220,7 +253,7 @@ def test_without_a_manager_only_an_unconfirmed_takeover_is_undone_and_by_force()
 
 def test_finish_needs_all_hosts_and_names_those_that_have_left(capsys: pytest.CaptureFixture[str]) -> None:
     site = Site()
-    move_in(site.machines)
+    take_over(site.machines)
     with pytest.raises(CliError, match="name h3 too"):
         commands.delete_way_back(site.machines[:2], is_confirmed=True)
     assert len(site.saved) == len(HOSTS)

@@ -134,7 +134,7 @@ def pause_docker_swarm(journal: Journal) -> tuple[Inventory, list[str]]:
     return now, [*node_obstacles(survey), *work_in_progress(survey)]
 
 
-class MovingIn:
+class TakingOver:
     """Takes the steps of a takeover. ``settings`` are those that ``swarm create`` gives a new swarm."""
 
     def __init__(self, journal: Journal, settings: SwarmSpec, auths: Mapping[str, str], unlock_key: str) -> None:
