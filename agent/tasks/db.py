@@ -23,15 +23,14 @@ from pyswarm.common.runtime.failures import describe
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.threads import ThreadPool
 from pyswarm.common.system import strict_path
-from pyswarm.common.types import Network, NetworkTransport, RegistryAuth, Task, TaskStatus
+from pyswarm.common.types import Network, RegistryAuth, Task, TaskStatus
 
 log = get_logger("agent")
 
 SCHEMA_VERSION = 1
 _RETRY_S = 1.0
 _FULL_BELOW_BYTES = 1024 * 1024
-#: The prefix of a stored encrypted network. Release 0.2 would set the network up without encryption; with this
-#: prefix, it takes the file for damaged instead.
+#: Releases 0.3 to 0.9 have stored each encrypted network with this prefix.
 _ENCRYPTED = b"encrypted:"
 _SCHEMA = """
 CREATE TABLE IF NOT EXISTS tasks (
@@ -246,10 +245,8 @@ def _apply(connection: sqlite3.Connection, change: Change) -> None:
         case DropTask(task_id):
             connection.execute("DELETE FROM tasks WHERE id = ?", (task_id,))
         case PutNetwork(network):
-            prefix = _ENCRYPTED if network.transport is NetworkTransport.ENCRYPTED else b""
             connection.execute(
-                "INSERT OR REPLACE INTO networks VALUES (?, ?)",
-                (network.id, prefix + msgspec.msgpack.encode(network)),
+                "INSERT OR REPLACE INTO networks VALUES (?, ?)", (network.id, msgspec.msgpack.encode(network))
             )
         case DropNetwork(network_id):
             connection.execute("DELETE FROM networks WHERE id = ?", (network_id,))

@@ -342,7 +342,7 @@ class ServiceChanges:
             if is_rollback and not spec.mode.is_job:
                 leave(tx, service, spec.task_template)
                 changed = replace(changed, update_status=rolling_back(tx.now))
-            changed = with_managed_mounts(changed, service, is_upgraded=True)
+            changed = with_managed_mounts(changed, service)
             if not is_rollback:
                 check_mounts(callers_view(tx.view), changed, service)
                 check_service(callers_view(tx.view), changed, service, tx.now)
@@ -449,7 +449,7 @@ def add_service(tx: Transaction, spec: ServiceSpec, new: NewService) -> Service:
         job_status=first_status(spec, new.now) if spec.mode.is_job else None,
         pull_auth=new.auth,
     )
-    service = with_managed_mounts(service, None, is_upgraded=True)
+    service = with_managed_mounts(service, None)
     check_mounts(visible, service, None)
     check_service(visible, service, None, tx.now)
     service = with_paths(tx, with_endpoint(tx.view, service))

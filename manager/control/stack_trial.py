@@ -127,7 +127,7 @@ class TrialDeployment:
             require_free_names(tx.view, stored, present.spec)
             require_no_sidecar_gains_network(tx.view, stored, present.spec)
             ensure_ingress(tx, spec, new_id())
-            service = with_managed_mounts(replace(present, spec=stored), present, is_upgraded=True)
+            service = with_managed_mounts(replace(present, spec=stored), present)
             check_mounts(callers_view(tx.view), service, present)
             check_service(callers_view(tx.view), service, present, tx.now)
             service = with_endpoint(tx.view, service)

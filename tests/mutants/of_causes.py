@@ -6,14 +6,6 @@ _CAUSES = "unit/common/test_causes.py"
 
 MUTANTS = (
     safeguard(
-        "causes-lock-managers-out",
-        "a swarm's only manager stores no causes, so that an older manager can still join",
-        "Transaction._storable",
-        "is_raised and ",
-        "",
-        f"{_CAUSES}::test_causes_are_stored_only_once_the_format_is_raised",
-    ),
-    safeguard(
         "cause-outlives-its-error",
         "a status loses the causes of an error that is replaced",
         "TaskStatus.with_error",

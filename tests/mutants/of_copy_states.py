@@ -10,7 +10,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "name-taken-for-a-mark",
         "a user's volume is not taken for unsent data because of its name",
         "_listed_mark",
-        "(is_old_node or not has_marks(view))",
+        "not has_marks(view)",
         "True",
         f"{_MARKS}::test_a_users_volume_is_ordinary_whatever_its_name",
     ),

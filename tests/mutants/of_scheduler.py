@@ -117,7 +117,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "needs_data",
         "    return follows_data(task, find)\n",
         "    return False\n",
-        f"{IDENTITY}::test_among_managers_of_the_last_release_the_agent_is_left_to_refuse",
+        f"{IDENTITY}::test_a_volume_that_was_deleted_after_down_is_reported_and_awaited",
     ),
     safeguard(
         "claims-on-two-nodes",

@@ -71,12 +71,4 @@ MUTANTS: tuple[Mutant, ...] = (
         "False",
         "unit/overlay/test_encrypted_names.py::test_only_outside_names_are_forwarded",
     ),
-    safeguard(
-        "old-agent-reads-encrypted-network",
-        "a downgraded worker finds no encrypted network in its task database",
-        "_apply",
-        "prefix + msgspec",
-        "msgspec",
-        "unit/agent/tasks/test_taskdb.py::test_earlier_releases_cannot_read_an_encrypted_network",
-    ),
 )

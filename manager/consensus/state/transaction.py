@@ -7,8 +7,8 @@ from datetime import datetime
 
 import msgspec
 
-from pyswarm.common.compatibility import features, previous_release
-from pyswarm.common.compatibility.formats import format_of, without_causes
+from pyswarm.common.compatibility import previous_release
+from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound, UpdateOutOfSequence
 from pyswarm.common.types import Node, Service, Task, Version
 from pyswarm.manager.consensus.state.entry import ObjectChange, Stored, TransactionRecord, encode_object, kind_of
@@ -97,7 +97,7 @@ class Transaction:
         if table.staged.get(obj.id, obj) is None:
             raise FailedPrecondition(f"{table.kind} {obj.id} cannot be deleted and created at once")
         self._check_name(obj)
-        stamped = _stamp(self._storable(obj), Version(), created_at=self._now, updated_at=self._now)
+        stamped = _stamp(obj, Version(), created_at=self._now, updated_at=self._now)
         table.stage(obj.id, stamped)
 
     def update(self, obj: Stored) -> None:
@@ -114,7 +114,6 @@ class Transaction:
             raise NotFound(f"{table.kind} {obj.id} not found")
         if current.version != obj.version:
             raise UpdateOutOfSequence()
-        obj = self._storable(obj)
         if current == obj:
             return
         if isinstance(obj, Task) and isinstance(current, Task):
@@ -179,14 +178,6 @@ class Transaction:
             raise ChangeTooLarge(
                 f"this change is too large: at most {MAX_RECORD_BYTES} bytes are allowed", self.subject
             )
-
-    def _storable(self, obj: Stored) -> Stored:
-        """Returns the object without the causes of its texts, unless the managers have raised the format to the
-        one that has causes. A swarm's only manager does not raise it, so that an older manager can still join.
-        """
-        cluster = self._view.cluster
-        is_raised = cluster is None or cluster.manager_format >= features.CAUSES
-        return obj if is_raised and self.can_store(features.CAUSES) else without_causes(obj)
 
     def _live_version(self, kind: str, object_id: str) -> int | None:
         live = self._view.tables[kind].live.get(object_id)

@@ -108,7 +108,7 @@ def claim_found(
     labels = volume.spec.labels if volume.claims else {**mounted.labels, **volume.spec.labels}
     claim = VolumeClaim(service_name=task.service_name, slot=task.slot)
     claimed = replace(volume, spec=replace(volume.spec, labels=labels), claims=(*volume.claims, claim))
-    return put_volume(tx, claimed if volume.claims else as_found(tx, claimed, engine_labels))
+    return put_volume(tx, claimed if volume.claims else as_found(claimed, engine_labels))
 
 
 class _Candidate(NamedTuple):

@@ -12,7 +12,6 @@ node, unless the service is global or has ``--volume-placement free``.
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.docker.labels import ONE_OFF_LABEL
 from pyswarm.common.types import Service, Task, Volume, VolumeClaim
 from pyswarm.common.types.backup import Backup
@@ -144,8 +143,8 @@ def keep(tx: Transaction, task: Task, node_id: str) -> None:
         volume = stored if is_path(spec.name) else without_former_cache(stored, spec)
         if spec.name in managed:
             volume = with_mount_settings(volume, managed[spec.name])
-        volume = _with_uid(tx, task, spec.name, volume, is_managed=spec.name in managed)
-        volume = as_used_by(tx, volume, task, is_first_use=spec.name not in used_names)
+        volume = _with_uid(tx.view, task, spec.name, volume)
+        volume = as_used_by(tx.view, volume, task, is_first_use=spec.name not in used_names)
         if spec.name not in used_names:
             volume = with_predecessors(tx, volume, replace(task, node_id=node_id))
         if spec.name in replaceable and Dataset(volume).is_missing_on_host:
@@ -153,7 +152,7 @@ def keep(tx: Transaction, task: Task, node_id: str) -> None:
         volume = replace(volume, last_used_on="")
         if volume != stored:
             tx.update(volume)
-        task_volume = _for_task(tx, volume)
+        task_volume = _for_task(tx.view, volume)
         if Dataset(volume).was_made:
             agent_must_know = spec.name not in replaceable
         else:
@@ -167,19 +166,16 @@ def keep(tx: Transaction, task: Task, node_id: str) -> None:
         tx.update(replace(task, volumes=tuple(for_agent)))
 
 
-def _with_uid(tx: Transaction, task: Task, name: str, volume: Volume, *, is_managed: bool) -> Volume:
+def _with_uid(view: View, task: Task, name: str, volume: Volume) -> Volume:
     """Returns a volume's record with a ``uid``, the identity that a volume keeps when it changes nodes, if it had
     none. If the volume takes the place of a removed volume of the same name, its ``uid`` is derived from that
-    volume's, and otherwise it is new. Unless the volume has options that pyswarm acts on (``is_managed``), it gets
-    a new ``uid`` only once all managers can store it.
+    volume's, and otherwise it is new.
     """
     if volume.uid:
         return volume
-    if (removed := predecessor_for(tx.view, task, name)) is not None:
+    if (removed := predecessor_for(view, task, name)) is not None:
         return as_successor(volume, removed.uid)
-    if is_managed or tx.can_store(features.KEPT_VOLUMES):
-        return replace(volume, uid=volume_id(task.id, name))
-    return volume
+    return replace(volume, uid=volume_id(task.id, name))
 
 
 def may_be_made(view: View, task: Task, volume: Volume) -> bool:
@@ -189,20 +185,20 @@ def may_be_made(view: View, task: Task, volume: Volume) -> bool:
     return "device" in volume.spec.options or not Dataset(volume).copies(view)
 
 
-def _for_task(tx: Transaction, volume: Volume) -> TaskVolume:
+def _for_task(view: View, volume: Volume) -> TaskVolume:
     """Returns what a task's agent is told about the volume, such as its size and whether it should have data
     already. If the volume is yet to be created in place of a removed volume, that includes its ``uid`` and its
     epoch.
     """
     was_made = Dataset(volume).was_made
     task_volume = for_task(volume.spec.name, volume.settings, has_data=was_made)
-    if was_made or not (volume.replication.epoch and tx.can_store(features.OUTDATED_COPIES)):
+    if was_made or not volume.replication.epoch:
         return replace(
             task_volume,
             is_labelled=volume.is_labelled,
             mount_point=volume.mount_point,
             inner_disks=volume.inner_disks,
-            recorded_at=recorded_before_restore(tx.view, volume) if tx.can_store(features.MOVED_PATHS) else None,
+            recorded_at=recorded_before_restore(view, volume),
         )
     return replace(task_volume, uid=volume.uid, epoch=volume.replication.epoch)
 
@@ -328,9 +324,9 @@ def release_volume(
         # The new volume must not get the backups of the old one, whose retention would then delete them.
         uid = volume_id(volume.uid, name) if volume.uid else ""
         emptied = replace(volume, uid=uid, has_data=False, is_missing=False, replication=Replication())
-        if may_have_successor(tx, volume):
+        if may_have_successor(tx.view, volume):
             emptied = as_successor(emptied, volume.uid)
-        if has_lasting_identity(tx, volume):
+        if has_lasting_identity(volume):
             # The record that stays keeps the outdated copies.
             remember_removed(tx, replace(volume, outdated=()), is_moved_out=is_moved_out)
             emptied = _after_removal(tx, emptied, volume.uid)
@@ -364,10 +360,10 @@ def with_history(tx: Transaction, restored: Volume, backup: Backup | None) -> Vo
     """Returns a restored volume's record with the ``uid`` of the removed volume that the backup was taken from, so
     that the earlier backups count for it.
 
-    The record is unchanged if there is no ``backup``, if the backup is restored under another name, if a volume
-    with that ``uid`` still exists, or if not all managers can store the change yet.
+    The record is unchanged if there is no ``backup``, if the backup is restored under another name, or if a
+    volume with that ``uid`` still exists.
     """
-    if backup is None or backup.spec.name != restored.spec.name or not tx.can_store(features.REPLACED_VOLUMES):
+    if backup is None or backup.spec.name != restored.spec.name:
         return restored
     uid = backup.repository.volume_id
     if any(volume.uid == uid for volume in tx.view.volumes.values()):

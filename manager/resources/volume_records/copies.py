@@ -7,8 +7,6 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from pyswarm.common.command_lines import command_line, in_quotes, quoted_command
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.types import Volume
 from pyswarm.common.volumes.names import on_host
 from pyswarm.common.volumes.trash_refs import trash_ref
@@ -170,7 +168,7 @@ def _needs_copy(lost: Volume) -> bool:
 def node_failover_command(view: View, volume: Volume) -> str:
     """Returns the ``node failover`` command line for the volume's lost node. Empty if the node is not gone, or if
     that command is known not to recover this volume, for example because a volume that has to be on one node with
-    it has no copy, or because a manager runs too old a release.
+    it has no copy.
     """
     if not _can_fail_over_with_node(view, volume):
         return ""
@@ -187,8 +185,6 @@ def _can_fail_over_with_node(view: View, volume: Volume) -> bool:
     volumes of its group are on the same node.
     """
     if not is_gone(view, volume.node_id) or set_aside_of(view, volume) or list(left_behind(view, volume)):
-        return False
-    if any(read_by(node.description) < features.OUTDATED_COPIES for node in view.nodes.managers()):
         return False
     return all(_copies_of_lost(view, group_of(view, volume).volumes))
 

@@ -130,7 +130,7 @@ def _record(tx: Transaction, task: Task, service: Service | None, path: str, nam
     claim = replace(claim_of(task), service_id=service.id if service is not None else "")
     uid = volume.uid or volume_id(task.id, name)
     volume = replace(volume, spec=spec, claims=volume.claims or (claim,), uid=uid, has_data=True)
-    volume = with_predecessors(tx, as_used_by(tx, volume, task, is_first_use=True), task)
+    volume = with_predecessors(tx, as_used_by(tx.view, volume, task, is_first_use=True), task)
     if stored is None:
         tx.create(volume)
     else:

@@ -28,7 +28,7 @@ def with_first_target(view: View, record: Volume, info: PathInfo) -> Volume:
     restore.
 
     If the target is not accepted, for example because a task may have planted the link, the path itself is
-    recorded as its target. Call this only once all managers know the field.
+    recorded as its target.
     """
     if record.real_path or not info.real_path or Dataset(record).is_partial:
         return record

@@ -2,7 +2,7 @@
 acts on. Pure.
 
 ``size`` is also an option of the engine's own driver, which enforces it on XFS. A mount whose only option is
-``size`` keeps that meaning if a service had the mount before all managers were upgraded. So each service records
+``size`` keeps that meaning if a service got the mount under release 0.2 or earlier. So each service records
 its managed mounts.
 """
 
@@ -19,19 +19,19 @@ from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.mounts import holds_data, named_volumes
 
 
-def with_managed_mounts(service: Service, present: Service | None, *, is_upgraded: bool) -> Service:
+def with_managed_mounts(service: Service, present: Service | None) -> Service:
     """Returns the service with ``managed_volumes`` set to the sources of the mounts whose volume options, such as
     ``size`` or ``standby``, pyswarm acts on.
 
-    ``present`` is the stored service, or None for a new service. A mount whose only option is ``size`` is left to
-    the Docker Engine unless all managers are upgraded (``is_upgraded``), and stays with the engine afterwards.
+    ``present`` is the stored service, or None for a new service. A mount whose only option is ``size`` stays with
+    the Docker Engine if the stored service has left it to the engine.
     """
     known = present.managed_volumes if present is not None else ()
     for_engine = {mount.source for mount in _with_settings(present)} if present is not None else set()
     new = (
         mount.source
         for mount in _with_settings(service, previous=False)
-        if local_options(mount).keys() != {"size"} or (is_upgraded and mount.source not in for_engine)
+        if local_options(mount).keys() != {"size"} or mount.source not in for_engine
     )
     kept = (mount.source for mount in _with_settings(service) if mount.source in known)
     return replace(service, managed_volumes=tuple(sorted({*kept, *new})))

@@ -1,7 +1,5 @@
 """Writes the marks of set-aside copies into their records: those that hosts report, those of earlier releases, and
 the fact that unsent data has returned. Pure.
-
-Call these functions only if the managers can store ``features.DATA_IDENTITY``.
 """
 
 from msgspec.structs import replace

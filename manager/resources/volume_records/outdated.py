@@ -8,8 +8,6 @@ from collections.abc import Callable, Iterable, Iterator
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.types import Volume, VolumeSpec
 from pyswarm.common.types.copies import SetAside
 from pyswarm.common.types.operation import Operation
@@ -28,30 +26,22 @@ MAX_REMEMBERED = 8
 
 def with_own_copy(tx: Transaction, lost: Volume, failover: Operation | None = None) -> tuple[OutdatedCopy, ...]:
     """Returns the outdated copies that the volume ``lost`` has once it continues on another node: those known
-    already, and the data on its present node. Only the newest few are kept, and none is added until all managers
-    can store them.
+    already, and the data on its present node. Only the newest few are kept.
 
     Give ``failover`` if that operation continues the volume from an older copy, so that the present node has
     unsent writes.
     """
-    if not tx.can_store(features.OUTDATED_COPIES):
-        return lost.outdated
     seen_at = last_seen_at(tx.view, lost) if is_gone(tx.view, lost.node_id) else tx.now
     own = OutdatedCopy(node_id=lost.node_id, epoch=lost.replication.epoch, seen_at=seen_at)
-    if failover is not None and tx.can_store(features.UNSENT_DATA):
-        own = replace(own, is_unsent=is_path(lost.spec.name))
-    if failover is not None and tx.can_store(features.DATA_IDENTITY):
-        own = replace(own, set_aside=_unsent_mark(tx, lost, own, failover))
-    if own.is_unsent and tx.can_store(features.PATH_DISKS):
+    if failover is not None:
+        own = replace(own, is_unsent=is_path(lost.spec.name), set_aside=_unsent_mark(tx, lost, own, failover))
+    if own.is_unsent:
         own = replace(own, mount_point=lost.mount_point, inner_disks=lost.inner_disks)
     return (*(copy for copy in lost.outdated if copy.node_id != lost.node_id), own)[-MAX_REMEMBERED:]
 
 
 def _unsent_mark(tx: Transaction, lost: Volume, own: OutdatedCopy, failover: Operation) -> SetAside:
     mark = SetAside(at=tx.now, seen_at=own.seen_at, uid=lost.uid, name=lost.spec.name)
-    node = tx.view.nodes.get(own.node_id)
-    if node is not None and read_by(node.description) < features.DATA_IDENTITY:
-        return mark  # Such a host keeps no marks, so its paths and volumes would seem to be of two failovers.
     # A user may need several commands for one loss of a host. The data that they leave there is of one moment.
     for _volume, other in outdated_copies(tx.view):
         if other.set_aside is not None and (other.node_id, other.seen_at) == (own.node_id, own.seen_at):
@@ -75,7 +65,7 @@ def with_passed_over_copies(tx: Transaction, lost: Volume, recovery: Operation) 
     """
     copies = with_own_copy(tx, lost, recovery)
     newer = tx.view.nodes.get(lost.replication.newer_node_id)
-    if newer is None or not tx.can_store(features.OUTDATED_COPIES):
+    if newer is None:
         return copies
     later = OutdatedCopy(node_id=newer.id, epoch=successor_epoch(lost) - 1, seen_at=newer.created_at)
     return (*(copy for copy in copies if copy.node_id != newer.id), later)[-MAX_REMEMBERED:]
@@ -123,11 +113,11 @@ def outdated_paths(view: View) -> set[tuple[str, str]]:
 def can_set_aside(view: View, volume: Volume, copy: OutdatedCopy) -> bool:
     """Returns whether an outdated copy can be renamed on its node now, which frees that name.
 
-    The node must be up and support this, and the swarm must have no other use for that name there. For a host path
+    The node must be up, and the swarm must have no other use for that name there. For a host path
     the answer is False, because a path stays as it is until its place is needed.
     """
     node = None if is_path(volume.spec.name) else view.nodes.get(copy.node_id)
-    if node is None or node.status.is_away or read_by(node.description) < features.OUTDATED_COPIES:
+    if node is None or node.status.is_away:
         return False
     return volume_id(node.id, volume.spec.name) not in view.volumes and volume.replication.newer_node_id != node.id
 

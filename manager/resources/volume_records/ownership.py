@@ -10,22 +10,20 @@ A volume's provenance says for which stack the volume was made, and whether a fi
    volume whose name begins with the stack's gets it there.
 3. A volume is external from the first task that declares it so, in any stack.
 4. For a record of an earlier release, the present services and the kept deployments stand in for those tasks.
-5. While a manager runs release 0.6, only ``EXTERNAL_VOLUME_LABEL`` can be stored. Any other volume then counts as
-   made for the stack in its label, because ``compose down -v`` deletes the evidence before it lists the volumes.
 
 A named volume has the label of one stack, but several stacks may write to a path:
 
-6. A path's record lists its stacks in ``STACKS_LABEL``. That label is copied to the path's backups, to operations
+5. A path's record lists its stacks in ``STACKS_LABEL``. That label is copied to the path's backups, to operations
    on it such as moves, and to the data that a restore has replaced.
-7. A stack stays listed for as long as the record exists, because its files outlast its services.
-8. A path includes the stacks of the recorded paths inside it, because its backups contain their files.
-9. A removed service that has used the path, and whose name fits none of the stacks, counts as a stack that no user
+6. A stack stays listed for as long as the record exists, because its files outlast its services.
+7. A path includes the stacks of the recorded paths inside it, because its backups contain their files.
+8. A removed service that has used the path, and whose name fits none of the stacks, counts as a stack that no user
    has. Release 0.5 did not store the stacks of paths, so nothing says whose data that is.
 
 A claim has only the name of its service, and ``shop_old_db`` fits the projects ``shop`` and ``shop_old``:
 
-10. The service's stack label decides between them. If the service does not exist, the record's labels decide.
-11. Without such evidence, the claim counts for both, because a task must not start without its data.
+9. The service's stack label decides between them. If the service does not exist, the record's labels decide.
+10. Without such evidence, the claim counts for both, because a task must not start without its data.
 """
 
 import json
@@ -34,7 +32,6 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 import msgspec
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.docker.labels import STACK_LABEL, STACKS_LABEL
 from pyswarm.common.docker.ownership import EXTERNAL_VOLUME_LABEL, is_volume_of_compose
 from pyswarm.common.docker.recorded_paths import is_within
@@ -62,13 +59,7 @@ class DataOwners:
 
     def provenance(self, view: View) -> Provenance:
         """Returns the volume's stored provenance, or else what the evidence shows."""
-        volume = self._record
-        if volume.provenance is not None:
-            return volume.provenance
-        found = _from_evidence(view, volume)
-        if view.cluster is not None and view.cluster.manager_format < features.DATA_IDENTITY:
-            return replace(found, made_for=volume.spec.labels.get(STACK_LABEL, ""))
-        return found
+        return self._record.provenance or _from_evidence(view, self._record)
 
     def was_made_for(self, stack: str) -> bool:
         """Returns whether the stored provenance says that the volume was made for the stack."""
@@ -206,7 +197,7 @@ def with_stacks(view: View, records: Mapping[str, Volume]) -> list[Volume]:
     return labelled
 
 
-def as_used_by(tx: Transaction, volume: Volume, task: Task, *, is_first_use: bool) -> Volume:
+def as_used_by(view: View, volume: Volume, task: Task, *, is_first_use: bool) -> Volume:
     """Returns the volume's record with what the task's mounts declare about the volume."""
     declared = _declared(volume, [task])
     if volume.provenance is not None:
@@ -214,12 +205,13 @@ def as_used_by(tx: Transaction, volume: Volume, task: Task, *, is_first_use: boo
     elif is_first_use:
         known = _from_record(volume)
     else:
-        known = _from_evidence(tx.view, volume)
+        known = _from_evidence(view, volume)
     made_for = known.made_for or (declared.made_for if is_first_use else "")
-    return _with(tx, volume, Provenance(made_for=made_for, is_external=known.is_external or declared.is_external))
+    is_external = known.is_external or declared.is_external
+    return replace(volume, provenance=Provenance(made_for=made_for, is_external=is_external))
 
 
-def as_found(tx: Transaction, volume: Volume, engine_labels: Mapping[str, str]) -> Volume:
+def as_found(volume: Volume, engine_labels: Mapping[str, str]) -> Volume:
     """Returns the record of a volume that its host had before a stack's service came to use it. The volume was
     made for that stack only if its labels on the engine say so.
     """
@@ -227,16 +219,12 @@ def as_found(tx: Transaction, volume: Volume, engine_labels: Mapping[str, str]) 
     is_own = engine_labels.get(STACK_LABEL) == stack or is_volume_of_compose(
         volume.spec.name, engine_labels, stack
     )
-    return _with(tx, volume, replace(known, made_for=stack if is_own else ""))
+    return replace(volume, provenance=replace(known, made_for=stack if is_own else ""))
 
 
-def unmigrated(view: View, *, can_store: bool) -> list[Volume]:
-    """Returns the records that ``migrate`` would change. ``can_store`` says that all managers know provenances."""
-    lacking = [volume for volume in view.volumes.values() if volume.provenance is None]
-    if can_store:
-        return lacking
-    unlabelled = [volume for volume in lacking if EXTERNAL_VOLUME_LABEL not in volume.spec.labels]
-    return [volume for volume in unlabelled if _from_evidence(view, volume).is_external]
+def unmigrated(view: View) -> list[Volume]:
+    """Returns the records that ``migrate`` would change."""
+    return [volume for volume in view.volumes.values() if volume.provenance is None]
 
 
 def migrate(tx: Transaction, volume: Volume) -> bool:
@@ -244,17 +232,8 @@ def migrate(tx: Transaction, volume: Volume) -> bool:
     stored = tx.view.volumes.get(volume.id)
     if stored is None or stored.provenance is not None:
         return False
-    tx.update(_with(tx, stored, _from_evidence(tx.view, stored)))
+    tx.update(replace(stored, provenance=_from_evidence(tx.view, stored)))
     return True
-
-
-def _with(tx: Transaction, volume: Volume, provenance: Provenance) -> Volume:
-    """Returns the record with as much of the provenance as all managers can store."""
-    if tx.can_store(features.DATA_IDENTITY):
-        return replace(volume, provenance=provenance)
-    if not provenance.is_external or STACK_LABEL not in volume.spec.labels:
-        return volume
-    return replace(volume, spec=replace(volume.spec, labels={**volume.spec.labels, EXTERNAL_VOLUME_LABEL: "true"}))
 
 
 def _from_record(volume: Volume) -> Provenance:

@@ -13,7 +13,6 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.docker.host_paths import why_left_out
 from pyswarm.common.docker.labels import PROJECT_LABEL
 from pyswarm.common.docker.path_labels import INCLUDE, path_label
@@ -82,9 +81,8 @@ def with_paths(tx: Transaction, service: Service) -> Service:
     volumes, so that its tasks stay with them. They include written paths that are yet to get a record.
 
     A path stays listed for as long as its record names the service as a user, so that a rollback finds it. But
-    ``paths`` is empty until all managers can store it, and for a service that is in no Compose project, is global,
-    has ``--volume-placement free``, or has more replicas than one host may run. A service from Docker Swarm keeps
-    the paths that it has brought.
+    ``paths`` is empty for a service that is in no Compose project, is global, has ``--volume-placement free``, or
+    has more replicas than one host may run. A service from Docker Swarm keeps the paths that it has brought.
     """
     if service.move_in is MoveIn.STARTED and PROJECT_LABEL not in service.spec.labels:
         claimed = (v.spec.name for v in tx.view.volumes.values() if _is_claimed(v, service.spec.name))
@@ -92,7 +90,7 @@ def with_paths(tx: Transaction, service: Service) -> Service:
         used = {innermost(brought, source) for source in _sources(service.spec)}
         return replace(service, paths=tuple(sorted(used - {""})))
     is_named = PATHS_LABEL in service.spec.labels or bool(service.paths)
-    if not (is_named and follows_by_name(service) and tx.can_store(features.HOST_PATHS)):
+    if not (is_named and follows_by_name(service)):
         return replace(service, paths=())
     records = [volume for volume in tx.view.volumes.values() if is_path(volume.spec.name)]
     own = [v.spec.name for v in records if _is_claimed(v, service.spec.name)]

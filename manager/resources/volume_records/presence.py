@@ -11,14 +11,14 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility import previous_release
 from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.labels import VOLUME_LABEL
 from pyswarm.common.docker.recorded_paths import FILE_LABEL
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.text import escaped, one_line
-from pyswarm.common.types import Cluster, Node, Task, TaskState, Volume, VolumeInfo, VolumeQuery
+from pyswarm.common.types import Node, Task, TaskState, Volume, VolumeInfo, VolumeQuery
 from pyswarm.common.types.copies import CopyState, TrashEntry
 from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.hosts import PathInfo, PathState
@@ -88,35 +88,22 @@ class PresenceWatcher(StoreLoop):
             self._due.add(new.node_id)
         if isinstance(new, Node) and isinstance(old, Node) and old.status.state is not new.status.state:
             self._due.add(new.id)
-        if (
-            isinstance(new, Node)
-            and isinstance(old, Node)
-            and read_by(old.description) != read_by(new.description)
-        ):
-            # After the upgrade of the last manager, provenances and the links of all paths can be recorded.
-            self._round_at_s = 0.0
-        if isinstance(new, Cluster) and isinstance(old, Cluster) and old.manager_format != new.manager_format:
-            # That round stores nothing if a manager has not connected yet. From now on, a volume's label no longer
-            # stands in for its provenance, so the migration must not wait for the next round.
-            self._round_at_s = 0.0
 
     async def tick(self) -> None:
         now_s, cluster = self.clock.monotonic(), self.store.view.cluster
-        # The migration alone is no reason to leave the format that an earlier release can read.
-        if cluster is not None and not cluster.has_marked_copies and self.store.format >= features.DATA_IDENTITY:
+        if cluster is not None and not cluster.has_marked_copies:
             # An error fails the whole loop, as the end of the migration says that no record lacks its mark.
             await self.store.update_each(to_migrate(self.store.view), migrate, reason="marks of copies")
             await self.store.update(end_migration, reason="marks of copies")
         if now_s >= self._round_at_s:
             self._due |= {node.id for node in self.store.view.nodes.values()}
             self._round_at_s = now_s + INTERVAL_S
-            can_store = self.store.can_store(features.DATA_IDENTITY)
-            if lacking := ownership.unmigrated(self.store.view, can_store=can_store):
+            if lacking := ownership.unmigrated(self.store.view):
                 await self.retries.update_each(_as_failed, lacking, ownership.migrate, reason="volume provenance")
         if now_s >= self._retry_at_s:
             self._due, self._retried = self._due | self._retried, set()
         due, self._due = self._due, set()
-        if due and self.store.can_store(features.KEPT_VOLUMES):
+        if due:
             await self._mark_moved_paths(due)
             await self._check(due)
         next_s = min(self._round_at_s, self._retry_at_s) if self._retried else self._round_at_s
@@ -126,8 +113,7 @@ class PresenceWatcher(StoreLoop):
         """Has these nodes mark their outdated copies of paths. Schedules a retry for those that did not answer."""
         view, requests = self.store.view, {}
         for node_id, marks in marks_by_node(view).items():
-            is_reachable = node_id in node_ids and not is_gone(view, node_id)
-            if is_reachable and read_by(view.nodes.find(node_id).description) >= features.MOVED_PATHS:
+            if node_id in node_ids and not is_gone(view, node_id):
                 requests[node_id] = marks
         if requests:
             answers = await self._queries.ask_all(MARK_MOVED_PATHS, requests, at_most_s=_TIMEOUT_S)
@@ -144,24 +130,15 @@ class PresenceWatcher(StoreLoop):
         requests = {node_id: VolumeQuery() for node_id in sorted(asked) if not is_gone(view, node_id)}
         answers = await self._queries.ask_all(LIST_VOLUMES, requests, at_most_s=_TIMEOUT_S)
         listed = {node_id: _present(found) for node_id, found in answers.replies.items()}
-        can_mark = self.store.can_store(features.MISSING_VOLUMES)
-        can_record_links = self.store.can_store(features.PATHS_IN_PLACE)
-        can_record_disks = self.store.can_store(features.PATH_DISKS)
-        can_record_moves = self.store.can_store(features.MOVED_PATHS)
-        can_copy_marks = self.store.can_store(features.DATA_IDENTITY)
         infos, failed_for_paths = await self._inspect([volume for volume in volumes if is_path(volume.spec.name)])
-        trash = await self._trash_of(missing) if can_copy_marks else {}
+        trash = await self._trash_of(missing)
 
         def changed(view: View, volume: Volume) -> Volume:
             if is_path(volume.spec.name):
-                report = infos.get(volume.id)
-                volume = _updated_path(view, volume, report, can_record_links=can_record_links)
-                if can_record_moves and report is not None:
-                    volume = with_moved_away(view, volume, report.moved_away)
-                return with_inner_disks(volume, report) if can_record_disks and report is not None else volume
-            if can_copy_marks and (info := listed.get(volume.node_id, {}).get(volume.spec.name)) is not None:
+                return _updated_path(view, volume, infos[volume.id]) if volume.id in infos else volume
+            if (info := listed.get(volume.node_id, {}).get(volume.spec.name)) is not None:
                 volume = with_reported_mark(view, volume, info)
-            return _with_trash_entry(_updated_volume(view, volume, listed, can_mark=can_mark), trash)
+            return _with_trash_entry(_updated_volume(view, volume, listed), trash)
 
         def store(tx: Transaction, volume: Volume) -> bool:
             # The answer may be older than a change of the record.
@@ -205,31 +182,26 @@ def _as_failed(volume: Volume) -> FailedObject:
     return FailedObject("volume", volume.id)
 
 
-def _updated_path(view: View, record: Volume, info: PathInfo | None, *, can_record_links: bool) -> Volume:
-    """Returns a host path's record, updated from ``info``, its node's report about the path, if there is a report.
-    ``can_record_links`` says that all managers can store where the path's symbolic links lead.
+def _updated_path(view: View, record: Volume, info: PathInfo) -> Volume:
+    """Returns a host path's record, updated from ``info``, its node's report about the path.
 
-    While an operation such as a backup or a move works on the path, a report counts only if it is the first about
-    the path.
+    While an operation such as a backup or a move works on the path, a report of the path's state and links counts
+    only if it is the first about the path.
     """
-    if info is None or (record.mount_point and _is_busy(view, record)):
-        return record
-    record = as_inspected(record, info)
-    return with_first_target(view, record, info) if can_record_links else record
+    if not (record.mount_point and _is_busy(view, record)):
+        record = with_first_target(view, as_inspected(record, info), info)
+    return with_inner_disks(with_moved_away(view, record, info.moved_away), info)
 
 
-def _updated_volume(
-    view: View, volume: Volume, listed: Mapping[str, Mapping[str, VolumeInfo]], *, can_mark: bool
-) -> Volume:
+def _updated_volume(view: View, volume: Volume, listed: Mapping[str, Mapping[str, VolumeInfo]]) -> Volume:
     """Returns a named volume's record, updated for whether its node has the volume and, if not, which nodes have
-    one of its name. ``listed`` has the volumes that nodes have just reported, by node id and by name. ``can_mark``
-    says that all managers know the field ``is_missing``.
+    one of its name. ``listed`` has the volumes that nodes have just reported, by node id and by name.
     """
     if volume.node_id in listed:
         info = listed[volume.node_id].get(volume.spec.name)
         is_there = info is not None and not is_substitute(volume, info)
-        volume = as_seen(view, volume, is_there=is_there, can_mark=can_mark)
-        if can_mark and info is not None and is_there and Dataset(volume).was_made:
+        volume = as_seen(view, volume, is_there=is_there)
+        if info is not None and is_there and Dataset(volume).was_made:
             volume = replace(volume, is_labelled=info.usage is None and VOLUME_LABEL in info.labels)
     return replace(volume, found_on=_found_on(view, volume, listed))
 
@@ -264,11 +236,11 @@ async def ask_about_paths(
     """Asks these nodes about the state of the host paths, such as whether each exists. Returns the answers by the
     ``volume_id`` of node and path.
 
-    Nodes whose agents do not report, that run too old a release or that do not answer are left out.
+    Nodes whose agents do not report or that do not answer are left out.
     """
     requests = {}
     for node in view.nodes.values():
-        can_answer = read_by(node.description) >= features.HOST_PATHS and not node.status.is_away
+        can_answer = read_by(node.description) >= previous_release.FORMAT and not node.status.is_away
         if paths and can_answer and node.id in node_ids:
             requests[node.id] = list(paths)
     if not requests:
@@ -308,7 +280,7 @@ def is_in_place(volume: Volume, info: PathInfo) -> bool:
 
 def with_inner_disks(volume: Volume, info: PathInfo) -> Volume:
     """Returns a host path's record with the disks that its node reports inside the path. The record is unchanged
-    while a recorded disk is absent, so no disk is forgotten. Call this only once all managers know the field.
+    while a recorded disk is absent, so no disk is forgotten.
     """
     if info.inner_disks is None or not is_in_place(volume, info):
         return volume
@@ -399,10 +371,8 @@ def _found_on(view: View, volume: Volume, listed: Mapping[str, Collection[str]])
     return tuple(sorted(found, key=lambda node_id: (node_id != volume.node_id, node_id))[:_MAX_FOUND])
 
 
-def as_seen(view: View, volume: Volume, *, is_there: bool, can_mark: bool) -> Volume:
-    """Returns a named volume's record, updated for whether its node has listed the volume (``is_there``).
-    ``can_mark`` says that all managers know the field ``is_missing``.
-    """
+def as_seen(view: View, volume: Volume, *, is_there: bool) -> Volume:
+    """Returns a named volume's record, updated for whether its node has listed the volume (``is_there``)."""
     if volume.restore.is_incomplete:
         return volume
     if not volume.uid:
@@ -416,4 +386,4 @@ def as_seen(view: View, volume: Volume, *, is_there: bool, can_mark: bool) -> Vo
     if "device" in volume.spec.options or (is_plain and is_per_node(volume, view.services.get)):
         return replace(volume, has_data=False, is_labelled=False)  # its next task makes it again
     # Whatever a user continues with may lack the label.
-    return replace(volume, is_missing=can_mark, is_labelled=False)
+    return replace(volume, is_missing=True, is_labelled=False)

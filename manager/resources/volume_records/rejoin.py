@@ -90,7 +90,7 @@ class RejoinWatcher(StoreLoop):
             if error.retryable:
                 self._retry()
             else:
-                self._proofs[node_id] = []  # an earlier release does not know the query
+                self._proofs[node_id] = []  # Asking again would not help.
 
     async def _use_proof(self, node: Node, proof: NodeProof) -> bool:
         """Transfers to ``node`` the volumes of the former node that its host was, as the signed ``proof`` shows.

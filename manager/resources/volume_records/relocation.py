@@ -4,7 +4,6 @@ joined again as a new node. Pure.
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.types import Volume, VolumeClaim
 from pyswarm.common.types.volume import Replacement, VolumeSettings
 from pyswarm.manager.consensus.state import Transaction
@@ -42,10 +41,8 @@ def move_record(tx: Transaction, volume: Volume, moved: Volume) -> Volume:
     """Deletes the volume record ``volume`` and stores ``moved``, its counterpart on another node, which overwrites
     any record of that name there. Returns the stored record.
     """
-    if tx.can_store(features.MOVED_OUT_VOLUMES):
-        moved = replace(moved, last_used_on=volume.last_used_on or volume.node_id)
     tx.delete(volume)
-    return put_volume(tx, moved)
+    return put_volume(tx, replace(moved, last_used_on=volume.last_used_on or volume.node_id))
 
 
 def move_claims(tx: Transaction, volume: Volume, node_id: str, *, is_same_data: bool) -> None:
@@ -58,7 +55,7 @@ def move_claims(tx: Transaction, volume: Volume, node_id: str, *, is_same_data: 
     """
     # A host that joins again has the same links. Those of adopted data are recorded when its node reports them.
     moved = replace(relocated(volume, node_id), real_path=volume.real_path if is_same_data else "")
-    if is_same_data and tx.can_store(features.MOVED_PATHS):
+    if is_same_data:
         moved = replace(moved, first_recorded_at=recorded_before_restore(tx.view, volume))
     if is_gone(tx.view, volume.node_id):
         _give_up_tasks(tx, volume, moved.claims)
@@ -76,10 +73,9 @@ def move_claims(tx: Transaction, volume: Volume, node_id: str, *, is_same_data: 
 
 def with_other_data(tx: Transaction, volume: Volume) -> Volume:
     """Returns the volume's record with the note that its data was replaced now. Its earlier backups stay, but no
-    recovery chooses them any more. The record is unchanged until all managers can store that note.
+    recovery chooses them any more.
     """
-    can_mark = tx.can_store(features.REPLACED_VOLUMES)
-    return replace(volume, replacement=Replacement(at=tx.now)) if can_mark else volume
+    return replace(volume, replacement=Replacement(at=tx.now))
 
 
 def _with_files_of(tx: Transaction, moved: Volume, found: Volume) -> Volume:

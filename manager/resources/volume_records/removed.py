@@ -10,7 +10,6 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.docker.labels import IMAGE_VOLUME_LABEL, STACK_LABEL
 from pyswarm.common.types import Volume, VolumeClaim
 from pyswarm.common.types.copies import TrashEntry
@@ -42,8 +41,8 @@ def remember_removed(
     cluster = tx.view.cluster
     if is_given_up and is_path(removed.spec.name):
         removed, is_given_up = replace(removed, outdated=with_own_copy(tx, removed)), False
-    keeps_record = has_lasting_identity(tx, removed)
-    if cluster is None or not (keeps_record or removed.outdated or may_have_successor(tx, removed)):
+    keeps_record = has_lasting_identity(removed)
+    if cluster is None or not (keeps_record or removed.outdated or may_have_successor(tx.view, removed)):
         return
     kept = RemovedVolume(
         uid=removed.uid,
@@ -63,9 +62,9 @@ def remember_removed(
     tx.update(replace(cluster, removed_volumes=(*volumes, kept)))
 
 
-def has_lasting_identity(tx: Transaction, volume: Volume) -> bool:
+def has_lasting_identity(volume: Volume) -> bool:
     """Returns whether the volume's record is remembered after its removal."""
-    return Dataset(volume).was_made and bool(volume.uid) and tx.can_store(features.DATA_IDENTITY)
+    return Dataset(volume).was_made and bool(volume.uid)
 
 
 def _trimmed(view: View, volume: Volume) -> Volume:
@@ -171,10 +170,10 @@ def undelete_record(tx: Transaction, uid: str, node_id: str, labels: Mapping[str
     return tx.view.volumes.find(volume.id)
 
 
-def may_have_successor(tx: Transaction, removed: Volume) -> bool:
+def may_have_successor(view: View, removed: Volume) -> bool:
     """Returns whether the service replicas that have used a removed volume would get a new volume of the same name
-    in its place. It is False until all managers can store that relation.
+    in its place.
     """
-    is_followed = bool(removed.claims) and not is_per_node(removed, tx.view.services.get)
+    is_followed = bool(removed.claims) and not is_per_node(removed, view.services.get)
     is_named = bool(removed.uid) and removed.spec.image_mount is None
-    return is_followed and is_named and tx.can_store(features.OUTDATED_COPIES)
+    return is_followed and is_named

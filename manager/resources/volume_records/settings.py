@@ -2,8 +2,6 @@
 Pure.
 """
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import require_format
 from pyswarm.common.docker.volume_drivers import local_options
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import excerpt
@@ -63,16 +61,13 @@ def _check_backups(view: View, name: str, settings: VolumeSettings, present: Vol
 
 def check_mounts(view: View, service: Service, present: Service | None) -> None:
     """Raises InvalidArgument if a mount that is new in the service has volume settings that cannot take effect.
-    Raises FailedPrecondition if such a mount has the setting ``cache`` while a node runs too old a release for
-    that. ``present`` is the stored service, or None for a new service.
+    ``present`` is the stored service, or None for a new service.
     """
     known = present.spec.task_template.container_spec.mounts if present is not None else ()
     for mount in service.spec.task_template.container_spec.mounts:
         options = own_options(local_options(mount))
         if mount in known or not options:
             continue
-        if "cache" in options:
-            require_format(view.nodes.values(), features.CACHE_VOLUMES, "the volume setting cache")
         if mount.source in service.managed_volumes and can_be_managed(mount):
             check_settings(view, mount.source, with_options(VolumeSettings(), options), VolumeSettings())
         elif unknown := sorted(options.keys() - {"size"}):

@@ -4,14 +4,11 @@
    claim, and otherwise current. A current copy may be missing, or on a lost host.
 2. Without a record, the host's own mark decides, and then what other volumes' records say about that name there.
 3. A stored mark is never cleared because a host reports none.
-4. A name stands in for a mark only until the records have been migrated, and in the listing of a node of
-   release 0.6.
+4. A name stands in for a mark only until the records have been migrated.
 """
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.types import Volume, VolumeInfo
 from pyswarm.common.types.copies import CopyState, SetAside
 from pyswarm.common.volumes.legacy_names import mark_in_name
@@ -83,9 +80,7 @@ def is_copy_of(mark: SetAside, volume: Volume) -> bool:
 
 def _listed_mark(view: View, node_id: str, listed: VolumeInfo) -> SetAside | None:
     mark = listed.set_aside
-    node = view.nodes.get(node_id)
-    is_old_node = node is not None and read_by(node.description) < features.DATA_IDENTITY
-    if mark is None and (is_old_node or not has_marks(view)):
+    if mark is None and not has_marks(view):
         mark = mark_in_name(listed.name)
     record = view.volumes.get(volume_id(node_id, listed.name))
     if record is None:

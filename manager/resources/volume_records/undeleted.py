@@ -9,7 +9,6 @@
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.docker.image_volumes import named_mount
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.ids import new_id
@@ -122,11 +121,10 @@ def record_as_missing(tx: Transaction, entry: TrashEntry) -> bool:
     volume = present or undelete_record(tx, entry.uid, entry.node_id, entry.labels)
     if volume is None:
         former = former_record(tx.view, entry)
-        tx.create(replace(former, set_aside=entry.set_aside if tx.can_store(features.DATA_IDENTITY) else None))
+        tx.create(replace(former, set_aside=entry.set_aside))
         volume = tx.view.volumes.find(former.id)
-    entry_id = entry.id if tx.can_store(features.DATA_IDENTITY) else ""
     claims = tuple(_of_present_service(tx.view, claim) for claim in volume.claims)
-    tx.update(replace(volume, claims=claims, has_data=True, is_missing=True, trash_entry_id=entry_id))
+    tx.update(replace(volume, claims=claims, has_data=True, is_missing=True, trash_entry_id=entry.id))
     return present is None
 
 

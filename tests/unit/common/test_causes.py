@@ -1,4 +1,4 @@
-"""A cause travels with its text, ends with it, and is stored only where every manager may read it."""
+"""A cause travels with its text, and ends with it."""
 
 import errno
 from pathlib import Path
@@ -21,7 +21,7 @@ from pyswarm.common.causes import (
     UpdateCause,
     UpdateFacts,
 )
-from pyswarm.common.compatibility.formats import format_of, without_causes
+from pyswarm.common.compatibility.formats import without_causes
 from pyswarm.common.errors import FailedPrecondition, Unavailable, causes_of, decode_causes
 from pyswarm.common.types import (
     EPOCH,
@@ -69,23 +69,15 @@ def test_a_cause_is_replaced_with_its_own_text() -> None:
     assert NODE.status.turned(NodeState.READY, "", EPOCH).cause is None
 
 
-@pytest.mark.parametrize(("manager_format", "are_stored"), [(0, False), (8, False), (9, True)])
-async def test_causes_are_stored_only_once_the_format_is_raised(manager_format: int, are_stored: bool) -> None:
+async def test_causes_are_stored_whatever_format_the_swarm_has_recorded() -> None:
     store, _ = local_store(VirtualClock())
-    await add(store, Cluster(id="c", manager_format=manager_format))
-    await add(store, NODE, OPERATION, Task(id="t", node_id="n"))
-    await store.update(lambda tx: tx.update(replace(TASK, node_id="n", version=tx.view.tasks.find("t").version)))
-    view = store.view
-    stored = (view.tasks.find("t"), view.nodes.find("n"), view.operations.find("o"))
-    assert [format_of(obj) == 9 for obj in stored] == [are_stored] * 3
-    assert (store.log_format == 9) is are_stored
-    assert view.tasks.find("t").status.message == "frozen"
+    await add(store, Cluster(id="c"), NODE)
+    assert store.view.nodes.find("n").status == NODE.status
 
 
 def test_the_encoding_has_not_changed() -> None:
     for obj, line in zip(OBJECTS, GOLDEN.read_text().split(), strict=True):
         assert entry.decode_object(entry.kind_of(obj), msgspec.Raw(bytes.fromhex(line))) == obj
-        assert format_of(without_causes(obj)) < format_of(obj) == 9
 
 
 def test_a_repeated_report_is_not_stored_for_its_causes_alone() -> None:

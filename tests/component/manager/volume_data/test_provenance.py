@@ -11,13 +11,11 @@ from msgspec.structs import replace
 from support.simulated.host import Directory
 from support.simulated.world import PROJECT, World, simulated_swarm
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.ownership import COMPOSE_PROJECT_LABEL
 from pyswarm.common.types import Volume
 from pyswarm.common.types.copies import Provenance
 from pyswarm.common.types.volume import ForeignUse
-from pyswarm.manager.consensus.state import Store
 from pyswarm.manager.resources.volume_records import release_volume
 from pyswarm.manager.resources.volume_records.outdated import removed_volumes
 
@@ -99,35 +97,6 @@ def test_a_kept_deployment_shows_that_a_volume_of_an_earlier_release_is_the_proj
     world.run(world.store.update(lambda tx: tx.update(replace(record(world), provenance=None))))
     world.wait(70)
     assert record(world).provenance == OWN
-
-
-@pytest.mark.parametrize("is_external", [False, True])
-def test_down_tells_the_projects_volumes_apart_while_a_manager_runs_an_earlier_release(
-    world: World, is_external: bool
-) -> None:
-    with mock.patch.object(Store, "can_store", lambda _store, number: number < features.DATA_IDENTITY):
-        deploy(world, {})
-        if is_external:
-            deploy(world, EXTERNAL)
-        run(world, f"compose -p {PROJECT} down")
-        assert record(world).provenance is None
-        run(world, f"compose -p {PROJECT} down -v")
-    assert exists(world) is is_external
-
-
-def test_down_removes_a_volume_of_an_earlier_release_right_after_the_last_managers_upgrade(world: World) -> None:
-    def record_format(number: int) -> None:
-        cluster = replace(world.store.view.cluster, manager_format=number)
-        world.run(world.store.update(lambda tx: tx.update(cluster)))
-
-    with mock.patch.object(Store, "can_store", lambda _store, number: number < features.DATA_IDENTITY):
-        record_format(features.DATA_IDENTITY - 1)
-        deploy(world, {})
-        assert record(world).provenance is None
-    record_format(features.DATA_IDENTITY)
-    world.wait(1)
-    run(world, f"compose -p {PROJECT} down -v")
-    assert not exists(world)
 
 
 def test_a_restore_gives_a_removed_volume_its_provenance_back(world: World) -> None:

@@ -28,7 +28,7 @@ from pyswarm.agent.tasks.db import (
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import SystemClock
-from pyswarm.common.types import Network, NetworkTransport, RegistryAuth, TaskState, TaskStatus
+from pyswarm.common.types import NetworkTransport, RegistryAuth, TaskState, TaskStatus
 
 
 def record(state: TaskState = TaskState.ASSIGNED) -> TaskRecord:
@@ -188,17 +188,15 @@ async def test_a_write_to_a_full_disk_waits_until_there_is_space(tmp_path: Path)
     await journal.close()
 
 
-def test_earlier_releases_cannot_read_an_encrypted_network(tmp_path: Path) -> None:
+def test_the_prefix_of_an_encrypted_network_of_release_0_9_is_skipped(tmp_path: Path) -> None:
     network = msgspec.structs.replace(a_network(), transport=NetworkTransport.ENCRYPTED)
     with closing(TaskDB(tmp_path / "tasks.db")) as db:
         db.open()
-        db.write([PutNetwork(network)])
+    with closing(sqlite3.connect(tmp_path / "tasks.db")) as connection, connection:
+        stored = b"encrypted:" + msgspec.msgpack.encode(network)
+        connection.execute("INSERT INTO networks VALUES (?, ?)", (network.id, stored))
     with closing(TaskDB(tmp_path / "tasks.db")) as db:
         assert db.open().networks == (network,)
-    with closing(sqlite3.connect(tmp_path / "tasks.db")) as connection:
-        (stored,) = connection.execute("SELECT network FROM networks").fetchone()
-    with pytest.raises(msgspec.DecodeError):
-        msgspec.msgpack.decode(stored, type=Network)
 
 
 @pytest.mark.usefixtures("failures")

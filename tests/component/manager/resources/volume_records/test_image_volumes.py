@@ -9,7 +9,6 @@ import pytest
 from msgspec.structs import replace
 from support.swarm import Swarm, service_spec
 
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.image_volumes import added_volumes, new_name
 from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL, PROJECT_LABEL, STACK_LABEL
 from pyswarm.common.types import Service, ServiceSpec, Task, TaskState, Volume, VolumeSpec
@@ -78,8 +77,6 @@ async def test_only_the_slot_that_has_written_waits_for_its_node(swarm: Swarm) -
     first, second = swarm.running(service)
     name = await report(swarm, first)
     assert [task.id for task in swarm.running(service)] == [first.id, second.id], "nothing restarts"
-    # Apart from the slow start that a Compose task gets, the report leaves no newer field in the task.
-    assert format_of(replace(swarm.store.view.tasks.find(first.id), may_start_slowly=False)) < 4
     for task in (first, second):
         await swarm.agents.lose(task.node_id)
     await swarm.clock.advance(SETTLE_S)
@@ -171,7 +168,7 @@ async def test_a_volume_that_is_restored_under_its_name_returns_to_its_slot(swar
 def test_the_stored_encoding_has_not_changed() -> None:
     mount = ImageMount(service_name="p_db", slot=1, target="/data")
     volume, golden = Volume(id="v", spec=VolumeSpec(name="n", image_mount=mount)), GOLDEN.read_text().strip()
-    assert (bytes(entry.encode_object(volume)).hex(), format_of(volume)) == (golden, 4)
+    assert bytes(entry.encode_object(volume)).hex() == golden
     assert entry.decode_object(entry.kind_of(volume), msgspec.Raw(bytes.fromhex(golden))) == volume
 
 

@@ -13,7 +13,6 @@ from support.control_calls import CONTEXT
 from support.rejoining_hosts import OLD, SETTLE_S, Hosts
 from support.swarm import service_spec
 
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.labels import PROJECT_LABEL, VOLUME_LABEL
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import (
@@ -274,23 +273,12 @@ async def test_a_new_service_does_not_guess_between_two_volumes(swarm: Swarm) ->
     assert swarm.hosts_of() == ["h2"]
 
 
-async def test_among_managers_of_the_last_release_the_agent_is_left_to_refuse(
-    swarm: Swarm, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(swarm.store, "can_store", lambda number: number < 4)
-    await used(swarm)
-    await swarm.delete_on_host()
-    await swarm.up()
-    (task,) = swarm.running(swarm.store.view.services.find("db"))
-    assert ([each.has_data for each in task.volumes], swarm.store.format) == ([True], 3)
-
-
 def test_the_encoding_of_a_missing_volume_has_not_changed() -> None:
     volume = entry.decode_object("volume", msgspec.Raw(bytes.fromhex(GOLDEN.read_text())))
-    assert (volume, format_of(volume)) == (Volume(id="v", is_missing=True), 4)
+    assert volume == Volume(id="v", is_missing=True)
 
 
 def test_the_encoding_of_a_found_volume_has_not_changed() -> None:
     golden = GOLDEN.with_name("found_volume_v4.hex").read_text()
     volume = entry.decode_object("volume", msgspec.Raw(bytes.fromhex(golden)))
-    assert (volume, format_of(volume)) == (Volume(id="v", is_missing=True, found_on=("n",)), 4)
+    assert volume == Volume(id="v", is_missing=True, found_on=("n",))

@@ -44,10 +44,7 @@ async def hosts() -> AsyncIterator[Hosts]:
     await hosts.stop()
 
 
-async def test_a_host_that_proves_to_be_the_old_node_gets_its_slot_back(
-    hosts: Hosts, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(hosts.store, "can_store", lambda number: number <= 3)
+async def test_a_host_that_proves_to_be_the_old_node_gets_its_slot_back(hosts: Hosts) -> None:
     await hosts.database("data")
     proof = hosts.proof()
     await hosts.lose()
@@ -55,7 +52,6 @@ async def test_a_host_that_proves_to_be_the_old_node_gets_its_slot_back(
     assert await hosts.places() == {}
     await hosts.join("again", proof)
     assert await hosts.places() == {1: "again"}
-    assert hosts.store.format <= 3, "a manager of the last release can still join"
     assert await hosts.nodes.remove(OLD, force=False) == []
 
 
@@ -335,17 +331,6 @@ async def test_a_service_that_is_created_again_finds_the_data_of_a_removed_node(
     await hosts.store.update(lambda tx: tx.create(again))
     await hosts.clock.advance(SETTLE_S)
     assert [task.node_id for task in hosts.running(again)] == ["node-later"] * rejoins
-
-
-async def test_among_managers_of_the_last_release_a_removal_gives_the_data_up(
-    hosts: Hosts, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(hosts.store, "can_store", lambda number: number < 3)
-    await hosts.database("data")
-    await hosts.lose()
-    (warning,) = await hosts.nodes.remove(OLD, force=True)
-    assert "start on other nodes without their data" in warning
-    assert (await hosts.places(), hosts.store.format) == ({1: "h2"}, 1)
 
 
 def test_a_host_keeps_its_proofs_but_no_key_and_shows_them_to_their_swarm_only(tmp_path: Path) -> None:

@@ -7,8 +7,6 @@ from msgspec.structs import replace
 from support.sized_volumes import sized_spec
 from support.swarm import Swarm
 
-from pyswarm.common.compatibility.formats import format_of
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.types import Service, ServiceSpec, Task, Volume
 from pyswarm.common.types.node import VolumeSpace
@@ -36,16 +34,14 @@ def room(free_gib: int, **sizes: int) -> VolumeSpace:
     return VolumeSpace(free_bytes=free_gib * GIB, file_systems=("btrfs",), sizes=sizes)
 
 
-async def report(swarm: Swarm, *spaces: VolumeSpace | None) -> list[str]:
-    """Gives each node its space; one without any runs an earlier release. Returns the nodes' ids."""
+async def report(swarm: Swarm, *spaces: VolumeSpace) -> list[str]:
+    """Gives each node its space, and returns the nodes' ids."""
     ids = sorted(node.id for node in swarm.store.view.nodes.values())
 
     def build(tx: Transaction) -> None:
         for node_id, space in zip(ids, spaces, strict=True):
             node = tx.view.nodes.find(node_id)
-            plain = replace(node.description, engine=replace(node.description.engine, plugins=()))
-            described = replace(with_format(plain, 2 if space is None else 3), volume_space=space)
-            tx.update(replace(node, description=described))
+            tx.update(replace(node, description=replace(node.description, volume_space=space)))
 
     await swarm.store.update(build)
     await swarm.clock.advance(SETTLE_S)
@@ -76,18 +72,16 @@ def hints(swarm: Swarm, task: Task) -> list[str]:
     return sorted(rejection.hint for rejection in why_task(task, snapshot).rejections)
 
 
-async def test_volumes_go_to_upgraded_nodes_with_space(swarm: Swarm) -> None:
-    ids = await report(swarm, None, room(25), room(5))
+async def test_volumes_go_to_nodes_with_space(swarm: Swarm) -> None:
+    ids = await report(swarm, room(0), room(25), room(5))
     await deploy(swarm, sized_spec("db", 3, "data-{{.Task.Slot}}", size="10G"))
 
     assert sorted(task.node_id for task in tasks(swarm)) == ["", ids[1], ids[1]]
     (waiting,) = (task for task in tasks(swarm) if not task.node_id)
-    assert waiting.status.err == (
-        "no suitable node (insufficient disk space for volumes on 2 nodes; pyswarm too old on 1 node)"
-    )
+    assert waiting.status.err == ("no suitable node (insufficient disk space for volumes on 3 nodes)")
     assert hints(swarm, waiting)[0].startswith("its volumes need 10GiB, and the most free is 5GiB on ")
 
-    await report(swarm, None, room(25), room(10))
+    await report(swarm, room(0), room(25), room(10))
     assert swarm.store.view.tasks.find(waiting.id).volumes == (
         TaskVolume(name=f"data-{waiting.slot}", size_bytes=10 * GIB),
     )
@@ -146,13 +140,9 @@ async def test_impossible_settings_are_refused(swarm: Swarm, options: dict[str, 
     assert not swarm.store.view.services.values()
 
 
-async def test_a_size_from_before_the_upgrade_stays_the_engines(
-    swarm: Swarm, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    await report(swarm, None, None, None)
-    with monkeypatch.context() as patch:
-        patch.setattr(swarm.store, "can_store", lambda number: number < 3)
-        assert format_of(await deploy(swarm, sized_spec("db", size="10M"))) < 3
+async def test_a_size_that_release_0_2_has_stored_stays_the_engines(swarm: Swarm) -> None:
+    await report(swarm, room(0), room(0), room(0))
+    await swarm.store.update(lambda tx: tx.create(Service(id="db", spec=sized_spec("db", size="10M"))))
 
     scaled = await deploy(swarm, sized_spec("db", 2, size="20M"))
     assert scaled.managed_volumes == ()

@@ -1,6 +1,5 @@
 """On a simulated swarm: copies that are set aside are known by their marks, and not by their names."""
 
-import shlex
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -9,7 +8,6 @@ from msgspec.structs import replace
 from support.failed_over_database import DATA, MIXED, UNSENT, VOLUMES, Database, running_database
 from support.simulated.host import Directory
 
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.types import Volume
 from pyswarm.common.types.copies import SetAsideReason
 from pyswarm.manager.consensus.state import Transaction
@@ -26,17 +24,6 @@ def db(tmp_path: Path) -> Iterator[Database]:
 def record(db: Database, name_start: str) -> Volume:
     (found,) = (v for v in db.world.store.view.volumes.values() if v.spec.name.startswith(name_start))
     return found
-
-
-def set_format(db: Database, number: int) -> None:
-    def change(tx: Transaction) -> None:
-        for node in list(tx.view.nodes.values()):
-            if node.manager_status is None:
-                engine = replace(node.description.engine, plugins=())
-                tx.update(replace(node, description=with_format(replace(node.description, engine=engine), number)))
-
-    db.world.run(db.world.store.update(change))
-    db.world.wait(5)
 
 
 def forget_marks(db: Database) -> None:
@@ -154,27 +141,15 @@ def test_no_task_waits_for_replaced_data_that_has_vanished(db: Database) -> None
     assert db.status()["Problems"] == []
 
 
-def test_the_copies_on_hosts_of_release_0_6_are_told_apart_and_return(db: Database) -> None:
-    set_format(db, 6)
-    db.up(MIXED)
-    for number in (4, 5, 6):
-        lost = db.fail_over((1, number))
-    commands = [
-        problem["Commands"][0] for problem in db.unsent_problems() if f"on {lost.name}" in problem["Title"]
-    ]
-    (command,) = (command for command in commands if "restore-unsent" in command)
-    assert f"{lost.name}/app_data-unsent-2" in shlex.split(command)
-    db.run(f"{command} --force")
-    assert db.started_on[-1] == {(1, 6)}
-
-
 def test_the_records_of_release_0_6_are_migrated_once(db: Database) -> None:
-    set_format(db, 6)
     db.up(MIXED)
     lost = db.fail_over()
     db.run(f"{db.suggested()} --force")
     db.world.run(db.world.lose(lost))
     forget_marks(db)
+    for host in db.world.hosts:
+        for directory in host.volumes.values():
+            directory.set_aside = None
     db.world.wait(70)
     cluster = db.world.store.view.cluster
     assert cluster is not None
@@ -188,23 +163,10 @@ def test_the_records_of_release_0_6_are_migrated_once(db: Database) -> None:
 
     # The upgraded hosts list these copies without marks.
     db.world.bring_back(lost)
-    set_format(db, 7)
     db.run("compose backup")
     assert "replaced-" not in db.run("compose restore --force").partition("Bring it back")[0]
     assert db.unsent_problems() == []
     assert record(db, "app_data-unsent").set_aside == marks["app_data-unsent"]
-
-
-def test_names_are_read_while_a_manager_runs_release_0_6(db: Database, monkeypatch: pytest.MonkeyPatch) -> None:
-    set_format(db, 6)
-    monkeypatch.setattr(db.world.store, "_common_format", lambda: 6)
-    db.up(MIXED)
-    lost = db.fail_over()
-    db.run(f"{db.suggested()} --force")
-    assert db.started_on[-1] == {UNSENT}
-    assert db.unsent_problems() == []
-    assert lost.volumes["app_data-unsent"].set_aside is None
-    assert db.world.store.format <= 6
 
 
 def test_a_mark_that_a_host_reports_gets_into_the_record(db: Database) -> None:

@@ -29,7 +29,7 @@ def check(spec: ServiceSpec, *volumes: tuple[str, int], before: ServiceSpec | No
 
     def stored(given: ServiceSpec) -> Service:
         service = Service(id="s", spec=replace(given, labels={STACK_LABEL: "shop"}))
-        return with_managed_mounts(service, None, is_upgraded=True)
+        return with_managed_mounts(service, None)
 
     tx.create(stored(spec))
     check_object(ANN, stored(before) if before is not None else None, stored(spec), tx.view)
