@@ -378,10 +378,9 @@ class Agent:
             log.warning("published ports stay open on this host until it leaves the swarm", reason=str(exc))
 
     def _session_message(self, message: dispatcher_pb2.SessionMessage) -> None:
-        if message.HasField("volumes"):
-            self._volumes.trash.set_retention(message.volumes.trash_s)
-            self._recorded_volumes.set(message.volumes.recorded)
-            self._claimed_volumes.set(message.volumes.claimed)
+        self._volumes.trash.set_retention(message.volumes.trash_s)
+        self._recorded_volumes.set(message.volumes.recorded)
+        self._claimed_volumes.set(message.volumes.claimed)
         self._on_session(message)
 
     async def _serve_leader(self, identity: TLSIdentity, addr: str) -> None:

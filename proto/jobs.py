@@ -11,6 +11,7 @@ from typing import Generic, TypeVar
 
 from pyswarm.common.types.backup import (
     BackupOrder,
+    BackupResult,
     BackupSetOrder,
     BackupSetResult,
     CheckOrder,
@@ -52,17 +53,16 @@ class JobKind(Generic[Request, Result]):
 #: A job that does nothing but end the operation's previous job on that node.
 NOTHING = JobKind("", _EMPTY, _EMPTY)
 
-#: The result is an encoded ``BackupResult`` if the order has ``reports_pause``, and else a ``Snapshot``.
-CREATE_BACKUP = JobKind("backup.create", BackupOrder, bytes)
+CREATE_BACKUP = JobKind("backup.create", BackupOrder, BackupResult)
 CREATE_BACKUP_SET = JobKind("backup.create-set", BackupSetOrder, BackupSetResult)
 #: The first half of ``CREATE_BACKUP_SET``: the node captures the volumes, and keeps the copies for a later order
 #: with ``is_captured``.
 CAPTURE_VOLUMES = JobKind("backup.capture", BackupSetOrder, BackupSetResult)
 SURVEY_VOLUMES = JobKind("backup.survey", list[str], dict[str, Survey])
+#: Only a leader of release 0.9 orders this job, while a new manager has not reported yet.
 VERIFY_BACKUP = JobKind("backup.verify", ReadOrder, _EMPTY)
 #: The result describes the damage, if there is any.
 CHECK_BACKUPS = JobKind("backup.check", CheckOrder, bytes)
-#: Needs ``features.COMPARED_BACKUPS``.
 COMPARE_BACKUP = JobKind("backup.compare", CompareOrder, CompareResult)
 DOWNLOAD_BACKUP = JobKind("backup.download", ReadOrder, _EMPTY)
 RESTORE_BACKUP = JobKind("backup.restore", RestoreOrder, _EMPTY)
@@ -72,7 +72,7 @@ PRUNE_BACKUPS = JobKind("backup.prune", PruneOrder, _EMPTY)
 #: Deletes snapshots without pruning, for a repository that is damaged.
 DROP_BACKUPS = JobKind("backup.drop", PruneOrder, _EMPTY)
 
-#: While it runs, the ``result`` of its status is the report so far. Needs ``features.DRILLS``.
+#: While it runs, the ``result`` of its status is the report so far.
 RUN_DRILL = JobKind("drill.run", DrillOrder, DrillReport)
 
 PREPARE_REPLACEMENT = JobKind("replacement.prepare", Swap, _EMPTY)
@@ -109,7 +109,7 @@ PROMOTE_REPLICA = JobKind("replica.promote", ReplicaOrder, Epoch)
 UNDO_PROMOTION = JobKind("replica.undo-promotion", ReplicaOrder, _EMPTY)
 DROP_REPLICA = JobKind("replica.drop", ReplicaOrder, _EMPTY)
 FORGET_REPLICA = JobKind("replica.forget", ReplicaOrder, _EMPTY)
-#: Makes an outdated copy an ordinary volume under its present name. Needs ``features.MOVED_OUT_VOLUMES``.
+#: Makes an outdated copy an ordinary volume under its present name.
 DISOWN_REPLICA = JobKind("replica.disown", ReplicaOrder, _EMPTY)
 #: The result of these three is the name under which the data is kept, if there was any.
 RELEASE_REPLICA = JobKind("replica.release", ReplicaOrder, str)

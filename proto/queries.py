@@ -94,7 +94,7 @@ PURGE_TRASH = Query("trash.purge", list[str], _EMPTY)
 INSPECT_BINDS = Query("bind.inspect", list[str], list[PathState])
 #: Takes paths that have, or may get, the record of a volume.
 INSPECT_PATHS = Query("path.inspect", list[str], list[PathInfo])
-#: Takes the marks for the node's outdated copies, by path. Needs ``features.MOVED_PATHS``.
+#: Takes the marks for the node's outdated copies, by path.
 MARK_MOVED_PATHS = Query("path.mark-moved", dict[str, MovedAway], _EMPTY)
 #: Takes the names of volumes and recorded paths, and answers by those names.
 FOREIGN_USE = Query("volume.foreign-use", list[str], dict[str, ForeignUse])
@@ -113,7 +113,7 @@ IMAGE_VOLUMES: Query[ImageQuery, list[str] | None] = Query(
 )
 #: The reply has the CPU architectures for which the image's registry has it.
 IMAGE_ARCHITECTURES = Query("image.architectures", WantedImage, list[str])
-#: Has the node's engine ask the image's registry for the digest of its tag. Needs ``features.IMAGE_CHECKS``.
+#: Has the node's engine ask the image's registry for the digest of its tag.
 LOOK_UP_TAG = Query("image.digest", WantedImage, TagLookup)
 GIVE_IMAGE = Query("image.give", ImageOrder, _EMPTY)
 PUSH_IMAGE = Query("image.push", ImageQuery, ImageArrival)
@@ -128,7 +128,7 @@ REMOVE_IMAGES = Query("image.remove", list[str], _EMPTY)
 
 CHECK_NETWORKS = Query("network.check", NetworkCheckQuery, NodeReport)
 NETWORK_PATHS = Query("network.paths", _EMPTY, ProbedPaths)
-#: These two need ``features.ISOLATED_NETWORKS``. The second takes the IDs of networks.
+#: The second of these two takes the IDs of networks.
 ISOLATE_NETWORK = Query("network.isolate", IsolationOrder, _EMPTY)
 LIST_REFUSALS = Query("network.refusals", list[str], list[HostRefusals])
 

@@ -13,8 +13,7 @@ The rules:
   named by a registry's digest. A user's prune on this host then also spares the images that pyswarm added and that
   no newer image has replaced. Everything else may go, so that an isolated host can free its disk. A prune that the
   leader asks for fails instead.
-- No image counts as needed if the managers run pyswarm 0.2, which cannot be asked, or this node was removed from
-  the swarm.
+- No image counts as needed if this node was removed from the swarm.
 
 ``cleanup.py`` has the rules for automatic removal.
 """
@@ -136,12 +135,12 @@ class ImageRemoval:
 
         With ``last_copy``, ``images`` must be a single image, which has to stay only if it is the last known copy
         that the swarm could pass on to other nodes. Raises Unavailable if no manager gives an answer. The result
-        is empty instead if a manager is too old for the question, or says that this node was removed.
+        is empty instead if a manager says that this node was removed.
         """
         held = [pb.HeldImage(id=image.id, key=image.key, names=(*image.names, *image.digests)) for image in images]
         request = pb.NeededImagesRequest(images=held, last_copy=last_copy)
         failure: PyswarmError = Unavailable("no manager is known")
-        is_unprotected = False
+        is_removed = False
         for addr in self._managers():
             async with self._identity().channel(addr) as channel:
                 stub: Any = images_pb2_grpc.ImagesStub(channel)
@@ -150,11 +149,9 @@ class ImageRemoval:
                     return dict((await stub.Needed(request, timeout=timeout_s)).services)
                 except grpc.aio.AioRpcError as exc:
                     failure = error_from_rpc(exc, addr)
-                    # Managers of release 0.2 cannot tell, and a node that was removed has no services.
-                    if exc.code() is grpc.StatusCode.UNIMPLEMENTED or isinstance(failure, NodeRemoved):
-                        is_unprotected = True
-        if is_unprotected:
-            return {}
+                    is_removed |= isinstance(failure, NodeRemoved)
+        if is_removed:
+            return {}  # a node that was removed has no services
         raise Unavailable(f"cannot find out which images services need: {failure}; try again later")
 
 

@@ -398,9 +398,9 @@ class _ImageDownload:
                 try:
                     image: pb.ImageDescription = await self._stub.Describe(self._wanted)
                 except grpc.aio.AioRpcError as exc:
-                    failure = _manager_error(exc, addr)
+                    failure = error_from_rpc(exc, addr)
                     failures.append(failure)
-                    # Another manager may have room for the image, or a newer release.
+                    # Another manager may have room for the image.
                     if not failure.retryable and not isinstance(failure, FailedPrecondition):
                         raise failure from exc
                     continue
@@ -448,17 +448,6 @@ def require_architecture(configuration: bytes, machine: str) -> None:
     made_for, host_architecture = json.loads(configuration).get("architecture"), architecture(machine)
     if made_for and not can_run(machine, str(made_for)):
         raise OtherArchitecture(f"the image is made for {made_for}, and this host has {host_architecture}")
-
-
-def _manager_error(exc: grpc.aio.AioRpcError, addr: str) -> PyswarmError:
-    """Converts a manager's gRPC error into a PyswarmError. UNIMPLEMENTED means that the manager's release is too
-    old to relay images.
-    """
-    if exc.code() is grpc.StatusCode.UNIMPLEMENTED:
-        return FailedPrecondition(
-            f"the manager at {addr} has an older release of pyswarm, which passes on no images"
-        )
-    return error_from_rpc(exc, addr)
 
 
 def manager_order(managers: Sequence[str], leader: str, name: str) -> list[str]:

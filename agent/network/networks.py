@@ -14,6 +14,7 @@ from pyswarm.agent.network.isolation import NetworkMembers
 from pyswarm.agent.network.overlay_clients import ClientInfo, OverlayClients
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import PyswarmError
+from pyswarm.common.network.interfaces import needs_egress
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.backoff import Backoff
 from pyswarm.common.runtime.clock import Clock
@@ -119,13 +120,9 @@ class JoinedNetworks:
         return macs
 
     def needs_egress(self, task: Task) -> bool:
-        """Returns whether the task publishes ports or is on an overlay network that is not internal. A container
-        with overlay networks then needs the egress network (``docker_gwbridge``, the bridge to the outside).
-        """
-        if task.ports:
-            return True
-        networks = [self._known.get(wanted.network_id) for wanted in task.networks]
-        return any(network is not None and not network.spec.internal for network in networks)
+        """Returns whether the task's container needs the egress network, if it has overlay networks."""
+        known = filter(None, (self._known.get(wanted.network_id) for wanted in task.networks))
+        return needs_egress((network.spec.internal for network in known), has_ports=bool(task.ports))
 
     def is_internal(self, network_id: str) -> bool:
         """Returns whether a network is known and internal, which means that it has no connection to the outside of

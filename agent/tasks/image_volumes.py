@@ -29,8 +29,7 @@ from pyswarm.common.types import Task
 SCAN_INTERVAL_S = 1.0
 #: The share of the time that looking at a volume with many files may take.
 _MAX_LOAD = 0.01
-#: The interval at which volumes with data are reported again. Managers record none until all managers are
-#: upgraded.
+#: The interval at which volumes with data are reported again while the managers have not recorded them.
 REPORT_AGAIN_S = 30.0
 
 

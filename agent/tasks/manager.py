@@ -251,10 +251,6 @@ class TaskManager(TaskDriver):
         super().assign(task)
         if self._observer.needs_image_port or has_other_port:
             self.request_inspection()
-        if self._observer.traits is not None and task.status.traits is None and self.state is TaskState.RUNNING:
-            # Managers store a container's traits only once all managers are upgraded, so the traits are reported
-            # again.
-            self.report_again()
 
     def request_inspection(self) -> None:
         """Makes the loop in ``run`` inspect the task's container, which may have changed."""

@@ -16,6 +16,13 @@ FIRST_NAMING_ENGINE = 28
 EGRESS_KEY = ""
 
 
+def needs_egress(are_internal: Iterable[bool], *, has_ports: bool) -> bool:
+    """Returns whether a container with overlay networks needs the egress network (``docker_gwbridge``, the bridge
+    to the outside). ``are_internal`` says for each of its networks whether that is internal.
+    """
+    return has_ports or not all(are_internal)
+
+
 def interface_names(options: Mapping[str, Mapping[str, str]], *, egress: bool) -> dict[str, str]:
     """Returns the interface on each network. ``options`` has the attachments' driver options by network name.
 

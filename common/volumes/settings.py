@@ -14,7 +14,7 @@ from pyswarm.common.backups.retention import DEFAULT_KEEP, parse_keep
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import excerpt
 from pyswarm.common.types.volume import VolumeSettings
-from pyswarm.common.values.durations import parse_duration
+from pyswarm.common.values.durations import in_go_units, parse_duration
 from pyswarm.common.values.sizes import human_bytes, parse_size
 
 MAX_PAUSE_S = 3600
@@ -67,13 +67,9 @@ def _file_system(text: str) -> str:
 
 
 def _seconds(text: str) -> float:
-    """Parses a duration as Docker writes it, or a number of days such as ``7d``, into seconds. Returns -1 for any
-    other text.
-    """
-    if days := re.fullmatch(r"([0-9]{1,4})d", text):
-        return int(days[1]) * _DAY_S
+    """Parses a duration, such as ``90m`` or ``7d``, into seconds. Returns -1 for any other text."""
     try:
-        return parse_duration(text) / 10**9
+        return parse_duration(in_go_units(text)) / 10**9
     except ValueError:
         return -1
 

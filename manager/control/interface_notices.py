@@ -6,8 +6,9 @@ from pyswarm.common.network.interfaces import (
     INTERFACE_OPTION,
     interface_names,
     mentions_eth0,
+    needs_egress,
 )
-from pyswarm.common.types import Network, Service
+from pyswarm.common.types import Service
 from pyswarm.manager.consensus.state import View
 
 
@@ -27,7 +28,9 @@ def interface_warnings(view: View, service: Service, before: Service | None) -> 
             f"service {service.spec.name} names an interface, which only Docker Engine {FIRST_NAMING_ENGINE} and "
             "later apply; upgrade the engines on the service's hosts"
         ]
-    names = interface_names(options, egress=_has_egress(service, [network for network, _ in attached]))
+    has_ports = bool(service.spec.endpoint_spec and service.spec.endpoint_spec.ports)
+    egress = needs_egress((network.spec.internal for network, _ in attached), has_ports=has_ports)
+    names = interface_names(options, egress=egress)
     if not options or names.pop(EGRESS_KEY, "") != "eth0" or not _mentions_eth0(service):
         return []
     on_networks = ", and ".join(f"network {network} is on {name}" for network, name in names.items())
@@ -35,11 +38,6 @@ def interface_warnings(view: View, service: Service, before: Service | None) -> 
         f"service {service.spec.name} names eth0, which carries only the traffic to and from the outside; "
         + on_networks
     ]
-
-
-def _has_egress(service: Service, networks: list[Network]) -> bool:
-    endpoint = service.spec.endpoint_spec
-    return bool(endpoint and endpoint.ports) or any(not network.spec.internal for network in networks)
 
 
 def _has_older_engine(view: View) -> bool:

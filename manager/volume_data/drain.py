@@ -15,7 +15,6 @@ from msgspec.structs import replace
 
 from pyswarm.common.causes import Stage
 from pyswarm.common.command_lines import option, quoted_command
-from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import Node, NodeAvailability, Volume
 from pyswarm.common.types.operation import Operation, OperationSpec, OperationState
@@ -62,8 +61,7 @@ def begin(tx: Transaction, node: Node) -> Operation:
         group = group_of(tx.view, volume)
         require_movable(tx.view, group)
         best_target(tx.view, group)
-    if tx.can_store(features.BACKUP_COPIES):
-        _next_batch(tx.view, node.id)
+    _next_batch(tx.view, node.id)
     spec = OperationSpec(kind=steps.DRAIN, name=tx.view.nodes.display_name(node.id), volumes=(node.id,))
     return steps.begin(tx, spec, Drain(node_id=node.id), MOVING)
 
@@ -114,11 +112,7 @@ def _take_backups(tx: Transaction, op: Operation, drain: Drain) -> Operation:
     """
     if _blocking_operation(tx.view, drain.node_id) is not None:
         return steps.advanced(op, COPYING, drain)
-    if not tx.can_store(features.BACKUP_COPIES):
-        if backups := redundancy.only_on(tx.view, drain.node_id):
-            warning = f"{op.spec.name} keeps {records.summary(backups)}, as not all managers are upgraded"
-            op = replace(op, warnings=(*op.warnings, warning))
-    elif (batch := _next_batch(tx.view, drain.node_id)) is not None:
+    if (batch := _next_batch(tx.view, drain.node_id)) is not None:
         return steps.advanced(op, COPYING, replace(drain, move_id=copy.begin(tx, batch, parent=op.id).id))
     op = replace(
         op, warnings=(*op.warnings, *move_port_hosts(tx, drain.node_id), *_data_left(tx.view, drain.node_id))

@@ -71,7 +71,7 @@ class MoveOutLoop(StoreLoop):
         view = self.store.view
         requests: dict[str, list[str]] = {}
         for node_id, volume in unmounted:
-            if not is_gone(view, node_id) and moved_out.reports_foreign_use(view.nodes.find(node_id)):
+            if not is_gone(view, node_id):
                 requests.setdefault(node_id, []).append(volume.spec.name)
         replies = (await self._queries.ask_all(FOREIGN_USE, requests, at_most_s=_TIMEOUT_S)).replies
         for data in unmounted:

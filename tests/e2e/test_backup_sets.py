@@ -7,7 +7,7 @@ import pytest
 from support import postgres
 from support.cluster import Cluster
 from support.env import require_binary, wait_until
-from support.volume_commands import details, pyswarm
+from support.volume_commands import details, pyswarm, wait_for_operations
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(1800)]
 
@@ -75,9 +75,7 @@ def test_every_set_of_postgresql_starts_and_a_failover_brings_it_back(cluster: C
 
     # A newer backup of one volume makes no database with any backup of the other.
     pyswarm(cluster, "swarm", "update", "--volume-backup-every", "1h")
-    wait_until(
-        lambda: all(op["State"] != "running" for op in cluster.get("/pyswarm/operations")), 120, "no backup"
-    )
+    wait_for_operations(cluster, 120)
     pyswarm(cluster, "volume", "backup", "db_data")
     cluster.lab.off(task.node)
     cluster.lab.kill("h1", "manager")  # the next one knows the sets only from what is stored

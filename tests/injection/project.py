@@ -19,9 +19,7 @@ from support.env import wait_until
 from support.lab import LabFailure
 from support.outside import Outside
 from support.visitors import Clients, Visit
-from support.volume_commands import pyswarm
-
-from pyswarm.common.types.operation import OperationState
+from support.volume_commands import pyswarm, wait_for_operations
 
 PORT, PASSING_PORT, NEW_PORT = 8080, 8081, 8082
 WEB, LEDGER, NETWORK = "books_web", "books_ledger", "books_default"
@@ -107,12 +105,8 @@ class Books:
 
     def back_up_all(self) -> None:
         """Backs up each volume, after the backups that were begun during the faults have ended."""
-
-        def is_idle() -> bool:
-            return all(OperationState(each["State"]).ended for each in self._cluster.get("/pyswarm/operations"))
-
-        # A backup goes on after its command was interrupted, and a second backup is refused meanwhile.
-        wait_until(is_idle, _STEP_TIMEOUT_S, "the earlier operations have ended", interval_s=0.5)
+        # A backup goes on after its command was interrupted.
+        wait_for_operations(self._cluster, _STEP_TIMEOUT_S)
         for volume in VOLUMES:
             began_s = time.monotonic()
             self._backups[pyswarm(self._cluster, "volume", "backup", volume).split()[-1]] = (volume, began_s)

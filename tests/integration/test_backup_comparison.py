@@ -30,6 +30,7 @@ from pyswarm.common.backupstores.s3 import S3Store
 from pyswarm.common.types.backup import (
     Backup,
     BackupOrder,
+    BackupResult,
     CompareOrder,
     CompareResult,
     ReadOrder,
@@ -80,7 +81,7 @@ class ComparingNode:
         # The second makes up for the comparison's margin, so that the test need not wait.
         started_at = datetime.now(UTC) + timedelta(seconds=1)
         made = await self.host.do(actions.CREATE_BACKUP, BackupOrder(volume=self.volume, grant=self.host.grant))
-        self.backup = Backup(id="b", snapshot=msgspec.convert(made, Snapshot), started_at=started_at)
+        self.backup = Backup(id="b", snapshot=msgspec.convert(made, BackupResult).snapshot, started_at=started_at)
 
     async def compare(self, part: int = 0, parts: int = 1, leader_ahead_s: int = 0) -> CompareResult:
         order = CompareOrder(

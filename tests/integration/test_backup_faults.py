@@ -26,10 +26,10 @@ from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types.backup import (
     Backup,
     BackupOrder,
+    BackupResult,
     BackupSetOrder,
     BackupSetResult,
     ReadOrder,
-    Snapshot,
 )
 from pyswarm.common.types.backup_store import Repository, RepositoryAccess, RepositoryGrant
 from pyswarm.common.types.operation import JobOrder, NodeJobStatus
@@ -86,7 +86,9 @@ async def test_a_failed_backup_says_why_and_leaves_the_last_one_intact(
 ) -> None:
     live, repository = host.volumes.store.paths("data").live, host.repository
     (live / "table").write_bytes(os.urandom(100_000))
-    good = Backup(id="b", snapshot=msgspec.msgpack.decode((await host.back_up()).result, type=Snapshot))
+    good = Backup(
+        id="b", snapshot=msgspec.msgpack.decode((await host.back_up()).result, type=BackupResult).snapshot
+    )
 
     (live / "table").write_bytes(os.urandom(2_000_000))
     host.free_bytes = 1_000_000

@@ -111,7 +111,6 @@ class Node:
         order = BackupOrder(
             volume=str(self.data),
             grant=grant,
-            reports_pause=True,
             max_size_bytes=max_size_bytes,
             is_large_data=is_large_data,
         )

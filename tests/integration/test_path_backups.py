@@ -12,7 +12,7 @@ from support.volume_files import described, fill, set_default_acl
 
 from pyswarm.common.docker.recorded_paths import FILE_LABEL
 from pyswarm.common.types import VolumeInfo
-from pyswarm.common.types.backup import Backup, BackupOrder, ReadOrder, RestoreOrder, Snapshot
+from pyswarm.common.types.backup import Backup, BackupOrder, BackupResult, ReadOrder, RestoreOrder
 from pyswarm.proto import jobs as actions
 
 pytestmark = pytest.mark.long
@@ -28,7 +28,9 @@ async def host(tmp_path: Path) -> AsyncIterator[PathHost]:
 
 async def copy(host: PathHost, name: str, target: Path, **labels: str) -> None:
     made = await host.do(actions.CREATE_BACKUP, BackupOrder(volume=name, grant=host.grant))
-    read = ReadOrder(backup=Backup(id="b", snapshot=msgspec.convert(made, Snapshot)), grant=host.grant)
+    read = ReadOrder(
+        backup=Backup(id="b", snapshot=msgspec.convert(made, BackupResult).snapshot), grant=host.grant
+    )
     for _ in range(2):
         await host.do(actions.RESTORE_BACKUP, RestoreOrder(volume=str(target), labels=labels, backup=read))
 

@@ -120,7 +120,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "_restored",
         "with_passed_over_copies(tx, lost, op)",
         "lost.outdated",
-        f"{_NODE}::test_a_node_that_returns_later_sets_restored_volumes_aside_once_its_release_can",
+        f"{_NODE}::test_a_node_that_returns_later_sets_restored_volumes_aside",
     ),
     safeguard(
         "deposed-leader-fences",

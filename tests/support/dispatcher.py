@@ -53,8 +53,8 @@ class FakeDispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         self.leader_addr = ""
         self.managers: list[str] = []
         self.period_ms = 100
-        #: What a session's message says about volumes; None as from a leader of release 0.6.
-        self.volumes: pb.VolumeOrders | None = None
+        #: What a session's message says about volumes.
+        self.volumes = pb.VolumeOrders()
         self.objects: dict[str, Item] = {}
         #: How many objects go into one message of a complete set.
         self.part_size = 1000

@@ -4,7 +4,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
 from pyswarm.common.types import Node, Resources, Service, Task, Volume, VolumeClaim, VolumeSpec
 from pyswarm.common.types.backup import Backup, Snapshot
@@ -21,8 +20,7 @@ GIB = 1 << 30
 
 
 def node(name: str, *, gib: int = 4, **fields: Any) -> Node:
-    found = status_world.node(name, resources=Resources(memory_bytes=gib * GIB), **fields)
-    return replace(found, description=with_format(found.description, 4))
+    return status_world.node(name, resources=Resources(memory_bytes=gib * GIB), **fields)
 
 
 def service(name: str, *sources: str, gib: int = 0, stack: str = "shop", **fields: Any) -> Service:

@@ -3,6 +3,7 @@
 import time
 from typing import Any
 
+from pyswarm.common.types.operation import OperationState
 from support.cluster import Cluster
 from support.env import wait_until
 
@@ -24,6 +25,15 @@ def refused(cluster: Cluster, *argv: str) -> str:
     done = cluster.lab.sh(cluster.ask, "pyswarm", *argv, check=False)
     assert done.returncode == 1, done
     return done.stderr
+
+
+def wait_for_operations(cluster: Cluster, timeout_s: float) -> None:
+    """Waits until all operations on volumes have ended, because a backup is refused while another runs."""
+
+    def is_idle() -> bool:
+        return all(OperationState(op["State"]).ended for op in cluster.get("/pyswarm/operations"))
+
+    wait_until(is_idle, timeout_s, "the operations have ended", interval_s=0.5)
 
 
 def start(cluster: Cluster, name: str, options: str = "", *flags: str) -> str:

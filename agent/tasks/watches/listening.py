@@ -54,7 +54,7 @@ class Listening:
 
     async def _keep_reporting(self, pid: int) -> None:
         """Tells the managers whenever the task's open ports differ from the stored ones, until the call is
-        cancelled. So a report is repeated if the managers store it only once all of them are upgraded.
+        cancelled.
         """
         while True:
             is_settled = self._are_all_open and self._is_recorded

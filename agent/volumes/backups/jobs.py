@@ -9,7 +9,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
-import msgspec
 from msgspec.structs import replace
 
 from pyswarm.agent.engine.pauses import PauseTooShort
@@ -28,7 +27,6 @@ from pyswarm.agent.volumes.jobs import Job, Jobs
 from pyswarm.agent.volumes.local.deletion_plan import Why
 from pyswarm.agent.volumes.local.directories import flush, used_bytes
 from pyswarm.agent.volumes.local.host import HostVolumes
-from pyswarm.agent.volumes.local.migration import replaced_by
 from pyswarm.agent.volumes.stores import Repositories
 from pyswarm.common.backupstores.requests import Send
 from pyswarm.common.causes import ErrorCause
@@ -115,7 +113,7 @@ class BackupJobs:
         async with self._sources.scratch() as scratch, self._repositories.open(grant, wrap) as repository:
             return await repository.guard(work(VolumeRepository(program, repository.env, scratch)))
 
-    async def _create(self, job: Job[BackupOrder]) -> bytes:
+    async def _create(self, job: Job[BackupOrder]) -> BackupResult:
         order = job.request
         errors: Errors = {}
         alone = BackupSetOrder(
@@ -128,11 +126,10 @@ class BackupJobs:
         )
         made, _ = await self._back_up(job, alone, errors)
         if (error := errors.get(order.volume)) is not None:
-            if not (order.reports_pause and isinstance(error, PauseTooShort)):
+            if not isinstance(error, PauseTooShort):
                 raise error
             made[order.volume] = BackupResult(error=str(error), noted_causes=causes_of(error))
-        result = made[order.volume]
-        return msgspec.msgpack.encode(result if order.reports_pause else result.snapshot)
+        return made[order.volume]
 
     async def _create_set(self, job: Job[BackupSetOrder]) -> BackupSetResult:
         errors: Errors = {}
@@ -317,7 +314,7 @@ class BackupJobs:
         await self._remove_restored(order.volume, job.operation_id)
         labels = {**order.labels, RESTORE_LABEL: job.operation_id}
         directory = await self._volumes.create(
-            order.volume, order.settings, labels, is_incoming=bool(replaced_by(order))
+            order.volume, order.settings, labels, is_incoming=bool(order.replaces)
         )
         if order.settings.size_bytes:
             await fill(directory)
@@ -331,7 +328,7 @@ class BackupJobs:
         directory, from which it is then moved to the path. If the data is to replace the path's present data
         (``volume restore --replace``), it stays in the staging directory, and a later step exchanges the two.
         """
-        paths, path = self._volumes.paths, replaced_by(order) or order.volume
+        paths, path = self._volumes.paths, order.replaces or order.volume
         replaces = path != order.volume
         if not paths.is_filled_by(path, operation_id):
             await paths.begin(path, order.labels, replaces=replaces)

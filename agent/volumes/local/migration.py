@@ -14,7 +14,6 @@ from pyswarm.agent.volumes.local.store import VolumeStore
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.docker.labels import MOVE_LABEL, RESTORE_LABEL, VOLUME_LABEL
 from pyswarm.common.types import VolumeInfo, timestamp
-from pyswarm.common.types.backup import RestoreOrder
 from pyswarm.common.types.base import EPOCH
 from pyswarm.common.types.copies import SetAside, SetAsideReason
 from pyswarm.common.types.move import STAGING_PREFIX
@@ -67,10 +66,3 @@ def _stored_uid(name: str, store: VolumeStore) -> str:
     with suppress(OSError, *UNREADABLE_DATA):
         return msgspec.json.decode(store.paths(name).replica_record.read_bytes(), type=_Identity).uid
     return ""
-
-
-def replaced_by(order: RestoreOrder) -> str:
-    """Returns ``order.replaces``. A leader of an earlier release says that only by the name of the new data."""
-    if order.replaces or not order.volume.endswith(STAGING_SUFFIX):
-        return order.replaces
-    return order.volume.removesuffix(STAGING_SUFFIX)

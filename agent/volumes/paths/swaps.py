@@ -111,8 +111,7 @@ class PathSwaps:
             raise FailedPrecondition(f"{swap.location} is no longer a mount point: mount its disk, and try again")
         if seen.is_mount_point and seen.info.state is PathState.DATA and not swap.exchanges_entries:
             raise FailedPrecondition(
-                f"{swap.location} is a mount point, which the leader has not planned for: "
-                "upgrade all managers, and try again"
+                f"{swap.location} is a mount point, which the leader has not planned for: try again"
             )
         used = {swap.name, swap.location}
         if not swap.is_staged:

@@ -165,7 +165,7 @@ class Repositories:
 
     async def _relay_to_disk(self, node_id: str, leader: str, ask: _AskManager) -> bytes:
         """Sends a request for a node's disk to that node's own manager, which saves a hop, or else to the leader.
-        A manager that does not lead refuses if it is of release 0.6 or behind, or if its disk is full.
+        A manager that does not lead refuses if it is behind, or if its disk is full.
         """
         addr = self._manager_on(node_id)
         if addr not in ("", leader) and self._clock.monotonic() >= self._detour_until_s.get(node_id, 0.0):

@@ -13,7 +13,7 @@ backup for which the node finds that more than the threshold was replaced or ren
 
 Nobody has asked for the scheduled backups of a volume without a schedule of its own, so these rules hold too:
 
-5. Large data is left out unless the swarm has large backups turned on, and the hosts concerned are upgraded.
+5. Large data is left out unless the swarm has large backups turned on.
 6. A large backup begins only if it leaves a fifth of the store's disk free (``scheduling/stops.py`` ends it).
 7. Large data goes to the disks of hosts, unless the user has chosen S3 for the swarm or for the volume.
 8. A large database is left out. That is data in which more than the threshold is being written to.
@@ -29,8 +29,6 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.nodes.reboots import is_retiring
 from pyswarm.common.types import Node, NodeAvailability, NodeRole, Volume
 from pyswarm.common.types.backup import Backup, Survey
@@ -147,16 +145,6 @@ def may_use_s3(view: View, volume: Volume) -> bool:
     return bool(settings.backup_to or settings.backup_every_s) or setting(view) is LargeBackups.S3
 
 
-def is_supported(view: View) -> bool:
-    """Returns whether all managers know large backups, so that the swarm can store what they need."""
-    if setting(view) is not LargeBackups.OFF:
-        return True
-    # A swarm's only manager does not record its format.
-    if len(managers := list(view.nodes.managers())) == 1:
-        return is_upgraded(managers[0])
-    return view.cluster is not None and view.cluster.manager_format >= features.LARGE_BACKUPS
-
-
 def destination(view: View, volume: Volume, size_bytes: int) -> Destination:
     """Chooses where the next scheduled backup of a volume with large data goes.
 
@@ -182,7 +170,7 @@ def destination(view: View, volume: Volume, size_bytes: int) -> Destination:
     def rank(choice: Destination) -> tuple[int | bytes, ...]:
         node, is_whole = view.nodes.find(choice.repository.node_id), is_large(view, choice.new_bytes)
         return (
-            is_whole and not can_store(node),
+            is_whole and not knows_disk(node),
             choice.missing_bytes,
             is_whole,
             node.id != begun_on or is_retiring(node),
@@ -214,17 +202,12 @@ def needs_large_backup(view: View, volume: Volume, size_bytes: int) -> bool:
     return not is_same_place or last.spec.hostname != hostname_of(view, volume)
 
 
-def is_upgraded(node: Node) -> bool:
-    """Returns whether the node's release can make a large backup."""
-    return read_by(node.description) >= features.LARGE_BACKUPS
-
-
-def can_store(node: Node) -> bool:
-    """Returns whether the node may take a large backup. After an upgrade, the size of its disk is unknown until
-    the swarm stores the new format.
+def knows_disk(node: Node) -> bool:
+    """Returns whether the size of the node's disk is known, of which a large backup has to leave a share free. A
+    record that an earlier release has stored may lack the size until the node reports again.
     """
     space = node.description.volume_space
-    return is_upgraded(node) and (space is None or space.disk_bytes > 0)
+    return space is None or space.disk_bytes > 0
 
 
 def growth_bytes(view: View, repository: Repository, size_bytes: int) -> int:
@@ -288,16 +271,11 @@ def _coming_bytes(view: View, node_id: str, uid: str) -> int:
 
 def obstacle(view: View, volume: Volume, measured: PendingLargeData) -> LargeObstacle | None:
     """Returns why the default schedule cannot back up a volume with large data now, or None if it can."""
-    if not is_supported(view) or not is_upgraded(view.nodes.find(volume.node_id)):
-        return LargeObstacle(Cause.NOT_UPGRADED)
     if is_large(view, measured.busy_bytes):
         return LargeObstacle(Cause.DATABASE)
     if setting(view) is LargeBackups.OFF:
         return LargeObstacle(Cause.OFF)
     choice = destination(view, volume, measured.size_bytes)
-    holder = view.nodes.get(choice.repository.node_id)
-    if holder is not None and is_large(view, choice.new_bytes) and not can_store(holder):
-        return LargeObstacle(Cause.NOT_UPGRADED)
     if choice.missing_bytes:
         cause = Cause.NO_ROOM if is_large(view, choice.new_bytes) else Cause.NO_ROOM_FOR_CHANGES
         return LargeObstacle(cause, choice.repository.node_id, choice.missing_bytes)
@@ -319,7 +297,6 @@ def reason(view: View, found: LargeObstacle) -> str:
     limit = threshold_text(view)
     missing = f"{human_size(found.missing_bytes)} more must be free on {view.nodes.display_name(found.node_id)}"
     return {
-        Cause.NOT_UPGRADED: f"it is larger than {limit}, and a host's release makes no large backups",
         Cause.OFF: f"it is larger than {limit}, and large backups are turned off",
         Cause.DATABASE: f"more than {limit} of its files are being written to, as in a large database",
         Cause.NO_ROOM: f"{missing} for its backup, as a large backup leaves a fifth of the disk free",
@@ -366,7 +343,7 @@ def after_survey(view: View, volume: Volume, survey: Survey, *, is_default: bool
     """Returns the volume with ``pending_large`` set if it needs a large backup, or has large data that the default
     schedule cannot back up. Otherwise that field is cleared.
     """
-    if not is_large(view, survey.size_bytes) or not is_supported(view):
+    if not is_large(view, survey.size_bytes):
         return replace(volume, pending_large=None)
     measured = measurement(volume, survey)
     is_pending = measured.has_many_changes or needs_large_backup(view, volume, survey.size_bytes)

@@ -16,10 +16,10 @@ _MIN_DURATION_S = 0.001
 
 
 def measured(view: View, size_bytes: int, duration_s: float) -> int:
-    """Returns the bytes per second of a transfer, or 0 if it was too small to tell, or cannot be stored yet."""
+    """Returns the bytes per second of a transfer, or 0 if it was too small to tell."""
     if size_bytes < _MIN_SHARE * large.threshold_bytes(view) or duration_s < _MIN_DURATION_S:
         return 0
-    return min(int(size_bytes / duration_s), 2**63 - 1) if large.is_supported(view) else 0
+    return min(int(size_bytes / duration_s), 2**63 - 1)
 
 
 def after_backup(view: View, uid: str, result: BackupResult, size_bytes: int) -> int:

@@ -5,8 +5,6 @@ import math
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.errors import NotFound
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Node, NodeAvailability, NodeRole, NodeState
@@ -115,11 +113,8 @@ def other_hosts(view: View, volume_node_id: str) -> Iterator[Node]:
 
 
 def keeps_backups(node: Node) -> bool:
-    """Returns whether the node's state and release let it take backups onto its disk now. Its free space is not
+    """Returns whether the node's state lets it take backups onto its disk now. Its free space is not
     considered.
     """
     # After an election nodes are disconnected for a moment, which is no reason to begin a full copy elsewhere.
-    return (
-        node.status.state in (NodeState.READY, NodeState.DISCONNECTED)
-        and read_by(node.description) >= features.VOLUME_JOBS
-    )
+    return node.status.state in (NodeState.READY, NodeState.DISCONNECTED)

@@ -11,7 +11,6 @@ Among the active nodes, these criteria count, in this order:
 
 from collections.abc import Sequence
 
-from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.labels import HOST_LABEL
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Task, Volume
@@ -23,15 +22,10 @@ from pyswarm.manager.volume_data.drills.copies import ServiceCopy
 
 
 def choose_host(
-    view: View,
-    copies: Sequence[ServiceCopy],
-    volumes: Sequence[Volume],
-    size_bytes: int,
-    usage: Usage,
-    feature: int,
+    view: View, copies: Sequence[ServiceCopy], volumes: Sequence[Volume], size_bytes: int, usage: Usage
 ) -> Node:
     """Returns the best node for these copies and for the backups of ``volumes``, which need ``size_bytes``. Raises
-    FailedPrecondition if no node can run a drill that needs the format ``feature``.
+    FailedPrecondition if no node is ready and active.
     """
     live_ids = {volume.node_id for volume in volumes}
     memory_bytes = sum(copy.service.memory_bytes for copy in copies)
@@ -53,10 +47,7 @@ def choose_host(
     active = [node for node in ready if node.spec.availability is NodeAvailability.ACTIVE]
     if not active:
         raise FailedPrecondition("no node is ready and active: 'pyswarm node ls' shows the nodes")
-    upgraded = [node for node in active if read_by(node.description) >= feature]
-    if not upgraded:
-        raise FailedPrecondition("all active nodes run an earlier release of pyswarm: upgrade one of them")
-    return min(upgraded, key=rank)
+    return min(active, key=rank)
 
 
 def fits(task: Task, node: Node) -> bool:

@@ -4,7 +4,6 @@ from collections.abc import Callable, Sequence
 from datetime import datetime
 from functools import partial
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition, LimitReached, NotFound
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
@@ -52,8 +51,6 @@ class DrillLoop(StoreLoop):
 
     async def _begin_if_due(self) -> None:
         """Starts the drill that is due. If that raises, the next project takes the turn."""
-        if not self.store.can_store(features.DRILLS):
-            return
         while project := self._due_project(self.store.view, timestamp(self.clock.now())):
             with self.retries.isolate(FailedObject("project", project)):
                 try:

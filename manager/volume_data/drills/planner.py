@@ -16,7 +16,6 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from pyswarm.common.command_lines import option, quoted_command
-from pyswarm.common.compatibility import features
 from pyswarm.common.docker.recorded_paths import FILE_LABEL
 from pyswarm.common.errors import FailedPrecondition, NotFound
 from pyswarm.common.text import abridged, excerpt
@@ -65,7 +64,7 @@ def plan_drill(
         raise FailedPrecondition(f"no backup can be drilled: {_obstacles_in_words(view, available)}")
     moment = _moment_of(available.backups.values())
     past = {service.spec.name: service for service in services_at(view, project, moment)}
-    return plan_copies(view, past, available, usage, moment, features.DRILLS)
+    return plan_copies(view, past, available, usage, moment)
 
 
 def require_services(view: View, project: str) -> None:
@@ -75,15 +74,10 @@ def require_services(view: View, project: str) -> None:
 
 
 def plan_copies(
-    view: View,
-    past: Mapping[str, PastService],
-    available: ProjectBackups,
-    usage: Usage,
-    moment: datetime,
-    feature: int,
+    view: View, past: Mapping[str, PastService], available: ProjectBackups, usage: Usage, moment: datetime
 ) -> PlannedDrill:
     """Returns the plan that starts the services ``past``, which are as of ``moment``, from the ``available``
-    backups. Raises FailedPrecondition if no node with the format ``feature`` can run it.
+    backups. Raises FailedPrecondition if no node can run it.
     """
     project, volumes = (
         available.project,
@@ -91,7 +85,7 @@ def plan_copies(
     )
     copies, omissions = _copies(view, past, available, usage)
     size_bytes = sum(large.data_bytes(available.backups[volume.id]) for volume in volumes)
-    node = hosts.choose_host(view, list(copies.values()), volumes, size_bytes, usage, feature)
+    node = hosts.choose_host(view, list(copies.values()), volumes, size_bytes, usage)
     for name, copy in list(copies.items()):
         if not hosts.fits(copy.service.task, node):
             omissions[name] = Omission(f"{node.display_name} does not meet its constraints or its platform")

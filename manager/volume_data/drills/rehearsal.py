@@ -18,7 +18,6 @@ import msgspec
 from msgspec.structs import replace
 
 from pyswarm.common.command_lines import option, quoted_command
-from pyswarm.common.compatibility import features
 from pyswarm.common.docker.host_paths import may_hold_data
 from pyswarm.common.docker.image import repository_of
 from pyswarm.common.docker.image_volumes import UNCHECKED, added_volumes, moved_volumes
@@ -108,7 +107,7 @@ def plan_rehearsal(
     available = ProjectBackups(project, [], {}, {})
     if data.volumes_of(view, project):
         available = project_backups(view, project, request, withheld)
-    drill = plan_copies(view, past, available, usage, TODAY, features.REHEARSALS)
+    drill = plan_copies(view, past, available, usage, TODAY)
     required = _required(past, tested.keys()) | _unrestored_peers(view, past, tested.keys(), available)
     if missing := [f"{left.name}, as {left.reason}" for left in drill.shown.left_out if left.name in required]:
         raise FailedPrecondition(

@@ -18,7 +18,6 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.services.drill_labels import check_command, drill_interval_s, is_skipped
@@ -111,9 +110,6 @@ def expected_level(view: View, drills: ProjectDrills) -> DrillLevel:
 
 def record(tx: Transaction, project: str, result: DrillResult) -> None:
     """Stores the result as that of the project's last drill."""
-    if not tx.can_store(features.DRILL_COUNTS):
-        plan = replace(result.plan, volume_count=0, untested=(), blocked=())
-        result = replace(result, plan=plan, report=replace(result.report, unrestored=()))
     stored = tx.view.drills.get(project)
     drills, level = replace(stored or ProjectDrills(id=project), last=result), result.report.level
     if result.report.cause is DrillCause.RESTORE:

@@ -36,7 +36,6 @@ def begin(tx: Transaction, volume: Volume) -> Operation:
     """Starts the conversion of an ordinary Docker volume into a volume with a file system of its own, of a fixed
     size. At its end, the stored volume has the settings of ``volume``.
     """
-    steps.require_upgraded(tx.view.nodes.find(volume.node_id))
     name = f"{hostname_of(tx.view, volume)}/{volume.spec.name}"
     spec = OperationSpec(kind=CONVERSION, name=name, labels=volume.spec.labels, volumes=(volume.id,))
     data = ConversionData(node_id=volume.node_id, name=volume.spec.name, settings=volume.settings)

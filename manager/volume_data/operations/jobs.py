@@ -5,15 +5,14 @@ results.
 import asyncio
 from collections.abc import Callable, Sequence
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition, NotLeader, PyswarmError, Unavailable, error_from_code
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.text import one_line
 from pyswarm.common.types.operation import JobOrder, NodeJobStatus, StreamEnd
 from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.nodes.queries import QueryBroker
-from pyswarm.manager.volume_data.operations.numbering import NUMBERS_PER_ERA, counted_number, number_of_release_0_5
-from pyswarm.manager.volume_data.operations.steps import Order, require_upgraded
+from pyswarm.manager.volume_data.operations.numbering import NUMBERS_PER_ERA, counted_number
+from pyswarm.manager.volume_data.operations.steps import Order
 from pyswarm.proto.queries import RUN_JOB
 
 #: How long a node may be unreachable by default, as during a reboot, before its job is given up.
@@ -51,12 +50,8 @@ class JobRunner:
         from an older one. It is above this manager's earlier numbers, and usually above those of earlier leaders
         (``numbering.py``). ``skip_ahead`` is for the exceptions.
         """
-        if self._skipped_eras or self._store.can_store(features.COUNTED_ORDERS):
-            counted = counted_number(self._queries.term, self._store.view.index)
-            lowest = counted + self._skipped_eras * NUMBERS_PER_ERA
-        else:
-            lowest = number_of_release_0_5(self._clock.now())
-        self._sequence = max(self._sequence + 1, lowest)
+        counted = counted_number(self._queries.term, self._store.view.index)
+        self._sequence = max(self._sequence + 1, counted + self._skipped_eras * NUMBERS_PER_ERA)
         return self._sequence
 
     def skip_ahead(self, refused_sequence: int) -> None:
@@ -120,7 +115,6 @@ class JobRunner:
             node = self._store.view.nodes.get(order.node_id)
             if node is None:
                 raise FailedPrecondition(f"node {name} was removed from the swarm")
-            require_upgraded(node)
             name, waits_for = node.display_name, ""
             try:
                 status = await self._queries.ask(node.id, RUN_JOB, self._job_order(order, key, sequence))

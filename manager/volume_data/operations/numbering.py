@@ -5,9 +5,7 @@ a number below one that they have seen. Pure.
   leader, and the index with each change.
 - A restore of the swarm sets the index back, but skips a million terms, which is about one *era*
   (``NUMBERS_PER_ERA``).
-- Release 0.5 took the time in milliseconds, and the first era begins above any such time. A leader of that release
-  cannot continue from these numbers, so they are used once all managers are upgraded
-  (``features.COUNTED_ORDERS``).
+- The first era begins above any time in milliseconds, because hosts may have saved such numbers from release 0.5.
 """
 
 NUMBERS_PER_ERA = 2**48
@@ -21,10 +19,3 @@ def counted_number(term: int, index: int) -> int:
     It rises whenever one of the two rises and the other does not fall.
     """
     return NUMBERS_PER_ERA + term * _NUMBERS_PER_TERM + index * _NUMBERS_PER_INDEX
-
-
-def number_of_release_0_5(now_s: float) -> int:
-    """Returns the time in milliseconds, which release 0.5 uses as the sequence number of its instructions to
-    nodes. A later leader of that release can therefore give higher numbers.
-    """
-    return int(now_s * 1000)

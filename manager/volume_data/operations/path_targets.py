@@ -9,7 +9,6 @@ from collections.abc import Callable, Iterable, Sequence
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.ids import new_id
 from pyswarm.common.text import one_line
@@ -92,7 +91,7 @@ def _record_unsent(tx: Transaction, volume: Volume, copy: OutdatedCopy, kept: st
         node_id=copy.node_id,
         uid=new_id(),
         has_data=True,
-        set_aside=mark_of(volume, copy) if tx.can_store(features.DATA_IDENTITY) else None,
+        set_aside=mark_of(volume, copy),
     )
     put_volume(tx, record)
 

@@ -20,7 +20,6 @@ from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from pyswarm.common.command_lines import quoted_command
-from pyswarm.common.compatibility import features
 from pyswarm.common.docker.recorded_paths import is_within
 from pyswarm.common.errors import FailedPrecondition, Refusal
 from pyswarm.common.text import one_line
@@ -132,17 +131,18 @@ def _why_not_in_place(view: View, record: Volume, info: PathInfo) -> RestoreRefu
             has_new_target=True,
         )
     if reason := info.real_path_refusal if info.real_path else info.refusal:
-        remedy = "change that, or restore to another path"
-        if not info.real_path and not info.left_out and info.state is PathState.DATA:
-            remedy = f"upgrade {hostname}, or restore to another path"
-        return RestoreRefusal(f"{ref} {one_line(reason, _MAX_REASON_CHARS)}", remedy)
+        return RestoreRefusal(
+            f"{ref} {one_line(reason, _MAX_REASON_CHARS)}", "change that, or restore to another path"
+        )
     is_linked = info.real_path not in ("", path)
     is_full_mount_point = info.mount_point == path and info.state is PathState.DATA
     if not record.real_path and (is_linked or is_full_mount_point):
         if is_linked:
-            remedy = f"upgrade all managers, and have an admin accept its target with {adopt}"
+            remedy = f"have an admin accept its target with {adopt}"
             return RestoreRefusal(f"{ref} is behind a symbolic link whose target is not recorded", remedy)
-        return RestoreRefusal(f"{ref} is a mount point", "upgrade all managers, or restore to another path")
+        return RestoreRefusal(
+            f"{ref} is a mount point that is not recorded yet", "try again later, or restore to another path"
+        )
     return None
 
 
@@ -214,13 +214,12 @@ def room_for(source: object, *, has_other_places: bool = False) -> int:
 
 
 def require_paths(view: View, node: Node, names: Iterable[str]) -> None:
-    """Raises Refusal if the swarm must not have the node write to the host paths among ``names``: the
-    node's release is too old, the swarm's policy allows no bind mount there, or a path contains another one that
-    the swarm tracks. This is the part of ``why_not_restorable`` that needs no answer of the node.
+    """Raises Refusal if the swarm must not have the node write to the host paths among ``names``: the swarm's
+    policy allows no bind mount there, or a path contains another one that the swarm tracks. This is the part of
+    ``why_not_restorable`` that needs no answer of the node.
     """
     hostname, policy = node.display_name, policy_of(view.cluster)
     for path in filter(is_path, names):
-        steps.require_upgraded(node, features.HOST_PATHS)
         limits = constraints.readable(tuple(policy.nodes.get("bind", ())))
         if "bind" not in policy.allowed or not constraints.fits(limits, node):
             raise Refusal(

@@ -14,14 +14,12 @@ from msgspec.structs import replace
 
 from pyswarm.common.causes import ErrorCause, Stage
 from pyswarm.common.command_lines import quoted_command
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.docker.labels import SOURCE_LABEL
 from pyswarm.common.errors import FailedPrecondition, LimitReached, PyswarmError, Refusal, causes_of
 from pyswarm.common.ids import new_id
 from pyswarm.common.services.project_texts import operation_title
-from pyswarm.common.types import Node
+from pyswarm.common.types import Node, NodeState
 from pyswarm.common.types.operation import RECOVERY_KINDS, Operation, OperationSpec, OperationState
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.volume_data.operations.stages import words_of
@@ -178,13 +176,10 @@ def require_idle(view: View, volume_id: str) -> None:
         )
 
 
-def require_upgraded(node: Node, needed_format: int = features.VOLUME_JOBS) -> None:
-    """Raises Refusal if the node's release does not know the data format ``needed_format`` (format N
-    came with release 0.N). The default is the first format with jobs on volumes.
-    """
-    if read_by(node.description) < needed_format:
-        name = node.display_name
-        raise Refusal(f"{name} runs an earlier release of pyswarm", "upgrade it first")
+def require_reported(node: Node) -> None:
+    """Raises Refusal if the node has joined but never reported, so that nothing is known about its host."""
+    if node.status.state is NodeState.UNKNOWN:
+        raise Refusal(f"{node.display_name} has not connected to the leader yet", "wait until it is ready")
 
 
 def title(op: Operation) -> str:

@@ -25,7 +25,7 @@ from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
 from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot, TaskPlacement, plan_placements
 from pyswarm.manager.tasks.scheduler.scheduler import policy_of, templated_in
 from pyswarm.manager.volume_data.operations.restorability import require_paths
-from pyswarm.manager.volume_data.operations.steps import require_upgraded, running_on
+from pyswarm.manager.volume_data.operations.steps import require_reported, running_on
 
 
 class TargetCapacity:
@@ -147,7 +147,7 @@ def _remedy(service: Service) -> str:
 
 def require_movable(view: View, group: Group) -> None:
     """Raises FailedPrecondition unless the volumes of a group can leave the node of its first volume: that node is
-    up and runs release 0.3 or later, and all their tasks would follow them.
+    up, and all their tasks would follow them.
     """
     first = group.volumes[0]
     for volume in group.beside_first:
@@ -155,7 +155,6 @@ def require_movable(view: View, group: Group) -> None:
             raise FailedPrecondition(f"{why}: remove its mount")
     if is_gone(view, first.node_id):
         raise FailedPrecondition(f"{hostname_of(view, first)} is down, so {first.spec.name} cannot be copied")
-    require_upgraded(view.nodes.find(first.node_id))
 
 
 def require_target(view: View, group: Group, node: Node) -> None:
@@ -169,7 +168,7 @@ def require_target(view: View, group: Group, node: Node) -> None:
         raise FailedPrecondition(f"{hostname} is down: choose another node")
     if running_on(view, node.id) is not None:
         raise FailedPrecondition(f"{hostname} is being drained: choose another node")
-    require_upgraded(node)
+    require_reported(node)
     for volume in group.beside_first:
         if volume_id(node.id, name := volume.spec.name) in view.volumes:
             raise AlreadyExists(f"{hostname} has a volume {name} already: remove it, or choose another node")

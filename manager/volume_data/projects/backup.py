@@ -14,8 +14,6 @@ up`` takes before a deployment or after taking a project over from Docker Compos
 from collections.abc import Iterator, Mapping, Sequence, Set
 from typing import NamedTuple
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Volume
@@ -138,13 +136,11 @@ def _candidates(view: View, volumes: Sequence[Volume], request: ProjectBackupReq
 
 
 def _host_obstacle(view: View, volume: Volume) -> str:
-    """Returns a phrase if a volume cannot be backed up because its host is down or removed, no longer has the
-    volume, or runs a release that is too old. Otherwise returns an empty text.
+    """Returns a phrase if a volume cannot be backed up because its host is down or removed, or no longer has
+    the volume. Otherwise returns an empty text.
     """
     if Dataset(volume).is_lost(view):
         return "it is missing on its host" if Dataset(volume).is_missing_on_host else "its host is down"
-    if read_by(view.nodes.find(volume.node_id).description) < features.PROJECT_BACKUPS:
-        return "its host runs an earlier release of pyswarm"
     return ""
 
 

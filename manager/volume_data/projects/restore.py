@@ -19,7 +19,6 @@ from msgspec.structs import replace
 
 from pyswarm.common.causes import Stage
 from pyswarm.common.command_lines import command_line, option, quoted_command
-from pyswarm.common.compatibility import features
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Service
@@ -337,7 +336,7 @@ def _start(tx: Transaction, op: Operation, state: _State) -> Operation:
     for _ in range(min(len(left), _MAX_STARTED)):
         if (service := tx.view.services.get(left.pop())) is not None and service.stopped is not None:
             changed = started(resumed(service, tx.now), tx.view.services.by_name)
-            if tx.can_store(features.RECOVERY_ORDER) and not service.spec.mode.is_job:
+            if not service.spec.mode.is_job:
                 # The wait of a first start has no time limit, so the service waits as after any recovery.
                 changed = replace(changed, dependencies_met=service.dependencies_met or changed.dependencies_met)
             tx.update(changed)

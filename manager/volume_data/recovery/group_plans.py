@@ -58,7 +58,7 @@ from pyswarm.manager.volume_data.operations.restorability import (
     room_for,
     why_not_restorable,
 )
-from pyswarm.manager.volume_data.operations.steps import require_upgraded, running_on
+from pyswarm.manager.volume_data.operations.steps import require_reported, running_on
 from pyswarm.manager.volume_data.operations.switchover import status_of
 from pyswarm.manager.volume_data.operations.targets import TargetCapacity, require_open
 from pyswarm.manager.volume_data.recovery.caches import may_be_cache
@@ -441,7 +441,7 @@ class GroupPlanner:
             )
         waiting = [volume for volume in lost if self._replacing_operation(volume) is None]
         try:
-            require_upgraded(node)
+            require_reported(node)
             require_paths(self._view, node, (volume.spec.name for volume in waiting))
             require_open(group, node)
         except Refusal as exc:

@@ -183,7 +183,6 @@ class LossPlanner:
             services=tuple(sorted(noted, key=lambda service: service.name)),
             groups=tuple(planned),
             domains=tuple(sorted(name for name, host in self._facts.domain_hosts.items() if host == node_id)),
-            needs_upgrade=self._facts.needs_upgrade,
         )
 
     def _plan_port_host(self, group: Group, others: Sequence[Group], plans: Sequence[GroupPlan]) -> GroupPlan:

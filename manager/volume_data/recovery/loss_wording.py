@@ -20,7 +20,6 @@ from pyswarm.common.types.host_loss import (
     VolumePlan,
 )
 from pyswarm.common.values.sizes import human_size
-from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.mismatches import restore_warnings
 from pyswarm.manager.volume_data.recovery.node_failover import token_of
@@ -376,11 +375,7 @@ def advice_for(view: View, plan: HostLossPlan) -> Advice | None:
     caveats = "; ".join(_caveats(plan))
     aside = f". Note that {caveats}" if caveats else ""
     if movable := [group for group in plan.groups if group.problem is None and not group.is_automatic]:
-        commands = (
-            _commands_before_upgrade(ref, movable)
-            if plan.needs_upgrade
-            else (command_line("pyswarm node failover", ref),)
-        )
+        commands = (command_line("pyswarm node failover", ref),)
         return Advice(_failover_phrase(view, plan, movable) + aside, commands)
     if any(volume.source for group in plan.groups if not group.is_automatic for volume in group.volumes):
         dry_run = command_line("pyswarm node failover --dry-run", ref)
@@ -433,17 +428,3 @@ def service_advice(view: View, plan: HostLossPlan, service_id: str) -> str:
         return f"{start} Without it, the service cannot continue: {_explained(own.problem)}"
     advice = advice_for(view, plan)
     return f"{start} {advice.sentence}" if advice is not None else ""
-
-
-def _commands_before_upgrade(ref: str, groups: Sequence[GroupPlan]) -> tuple[str, ...]:
-    """Returns the commands that replace ``node failover`` for the node ``ref`` while a manager still runs release
-    0.3.
-
-    These are ``volume failover`` for the groups of volumes that all have standbys (``_MAX_NAMED`` at most), or
-    else ``backup recover``, which does not restore a volume whose standby is newer than its backups.
-    """
-    standbys = [group.volumes[0] for group in groups if {volume.source for volume in group.volumes} == {"standby"}]
-    failovers = tuple(
-        command_line("pyswarm volume failover", on_host(ref, volume.name)) for volume in standbys[:_MAX_NAMED]
-    )
-    return failovers or (command_line("pyswarm backup recover", ref),)

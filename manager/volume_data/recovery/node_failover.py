@@ -95,7 +95,7 @@ def begin(tx: Transaction, plan: HostLossPlan, token: str) -> Operation:
     progress, returns that operation instead, unless the confirmed plan moves something that it does not.
 
     ``token`` is the hash of the plan that the user has confirmed, or empty. Raises UpdateOutOfSequence if it
-    belongs to another plan, and FailedPrecondition if the node is up or a manager's release is too old.
+    belongs to another plan, and FailedPrecondition if the node is up.
     """
     running = running_for(tx.view, plan.node_id)
     if running is not None and not (token == token_of(plan) and _does_more(tx.view, plan, running)):
@@ -106,11 +106,6 @@ def begin(tx: Transaction, plan: HostLossPlan, token: str) -> Operation:
             f"{plan.hostname} is up, and a failover would lose its latest writes: move its services and data "
             f"with {quoted_command('pyswarm node update --availability drain --move-data', ref)}, or "
             "switch it off first"
-        )
-    if plan.needs_upgrade:
-        raise FailedPrecondition(
-            "'node failover' needs all managers upgraded: use 'pyswarm volume failover' for each volume with a "
-            f"standby, and then {quoted_command('pyswarm backup recover', ref)}"
         )
     if token not in ("", token_of(plan)):
         raise UpdateOutOfSequence(f"the plan for {plan.hostname} has changed since it was shown: try again")

@@ -2,8 +2,6 @@
 
 from collections.abc import Sequence
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.drbd.support import why_no_synchronous_volumes
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Volume
 from pyswarm.common.types.volume import VolumeSettings
@@ -22,8 +20,8 @@ def why_incapable(node: Node) -> str:
     """Returns why a node can be neither primary nor standby of a volume that DRBD replicates, with the remedy, or
     an empty text if it can.
     """
-    if read_by(node.description) < features.SYNCHRONOUS_STANDBYS:
-        return "it runs an earlier release of pyswarm: upgrade it"
+    if node.status.state is NodeState.UNKNOWN:
+        return "it has not connected to the leader yet"
     return why_no_synchronous_volumes(node)
 
 

@@ -23,8 +23,6 @@ from datetime import datetime, timedelta
 from enum import StrEnum
 from typing import NamedTuple
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.nodes.reboots import is_retiring
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Volume, timestamp
 from pyswarm.common.types.replication import Replica
@@ -56,17 +54,13 @@ def copied_together(view: View, volumes: Iterable[Volume]) -> list[list[Volume]]
     moment: the volumes that one task writes.
 
     A missing volume stays in its list, so that the standbys of the other members stay at the same moment as its
-    own. Volumes without a standby yet are apart from the rest, as a first copy may take hours or fail. While any
-    ready node's release cannot copy volumes together, each volume is alone.
+    own. Volumes without a standby yet are apart from the rest, as a first copy may take hours or fail.
     """
 
     def keys_of(volume: Volume) -> Iterable[Hashable]:
         writers = writers_of(view, volume) if Dataset(volume).was_made else ()
         return ((volume.node_id, writer, volume.replication.copied_at is None) for writer in writers)
 
-    up = (node for node in view.nodes.values() if node.status.state is NodeState.READY)
-    if any(read_by(node.description) < features.STANDBY_SETS for node in up):
-        return [[volume] for volume in volumes]
     return joined(volumes, keys_of)
 
 
@@ -89,7 +83,6 @@ def choose_target(
             node.id != volume.node_id
             and node.id not in refused
             and not is_retiring(node)
-            and read_by(node.description) >= features.VOLUME_JOBS
             and all(fitness.matches(node) for fitness in fitnesses)
             and all(volume_id(node.id, member.spec.name) not in view.volumes for member in volumes)
         )

@@ -10,7 +10,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.failures import Isolation
 from pyswarm.common.runtime.log import get_logger
@@ -26,7 +25,6 @@ from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.resources.volume_records.moved_out import (
     can_move_out,
     is_used_by_compose,
-    reports_foreign_use,
 )
 from pyswarm.manager.resources.volume_records.outdated import (
     can_set_aside,
@@ -157,8 +155,6 @@ class ReplicaInventory:
         view = self._store.view
         if not can_move_out(view, volume):
             return False
-        if not reports_foreign_use(view.nodes.find(node_id)):
-            return True  # the copy stays outdated until its node is upgraded, or a service mounts the volume
         uses = await self._queries.ask(node_id, FOREIGN_USE, [volume.spec.name])
         return is_used_by_compose(volume, uses, view.services.get)
 
@@ -201,8 +197,7 @@ class ReplicaInventory:
         if volume is not None and step.action is ReplicaAction.SET_ASIDE:
             # Once the copy is stored, it is treated like any other outdated copy, and no task starts on it.
             copy = OutdatedCopy(node_id=node_id, epoch=replica.epoch)
-            can_store = self._store.can_store(features.OUTDATED_COPIES) and replica.name == volume.spec.name
-            if can_store and can_set_aside(self._store.view, volume, copy):
+            if replica.name == volume.spec.name and can_set_aside(self._store.view, volume, copy):
                 await self._store.update(
                     lambda tx: note_copy(tx, volume.id, replace(copy, seen_at=tx.now)), reason="outdated copy"
                 )

@@ -9,8 +9,6 @@ from functools import partial
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.errors import NotLeader, OutcomeUnknown, PyswarmError
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.backoff import Backoff
@@ -158,8 +156,8 @@ class StandbyLoop(StoreLoop):
         """Returns the IDs of the nodes with an outdated copy of a volume, left by a failover, that can be renamed
         or forgotten now.
 
-        That may become possible without a change of the node's state: by an upgrade, or when a node proves that it
-        is a former host which has joined again.
+        That may become possible without a change of the node's state, when a node proves that it is a former host
+        which has joined again.
         """
         view = self.store.view
         return {
@@ -215,7 +213,7 @@ def _placement(volume: Volume) -> tuple[object, ...]:
 
 
 def _can_be_asked(node: Node) -> bool:
-    return node.status.state is NodeState.READY and read_by(node.description) >= features.VOLUME_JOBS
+    return node.status.state is NodeState.READY
 
 
 def _stop_tasks(tx: Transaction, volume: Volume) -> None:

@@ -14,7 +14,7 @@ from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.groups import Groups, groups_in
-from pyswarm.manager.resources.volume_records.outdated import can_set_aside, is_overwritten
+from pyswarm.manager.resources.volume_records.outdated import is_overwritten
 from pyswarm.manager.resources.volume_records.unsent_copies import listed_copies
 from pyswarm.manager.volume_data.operations.replicas import age_s
 from pyswarm.manager.volume_data.standby.decisions import is_late
@@ -87,8 +87,7 @@ def _outdated_copy_warnings(view: View, volume: Volume, listed: set[str]) -> lis
     for copy in volume.outdated:
         ref = f"{view.nodes.display_name(copy.node_id)}/{name}"
         if ref in listed and not is_overwritten(view, volume, copy):
-            when = "it is being" if can_set_aside(view, volume, copy) else "once its host is upgraded, it is"
-            warnings.append(f"{ref} is outdated by a failover: {when} renamed to {name}-unsent")
+            warnings.append(f"{ref} is outdated by a failover: it is being renamed to {name}-unsent")
     return warnings
 
 

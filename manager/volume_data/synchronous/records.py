@@ -7,7 +7,6 @@ from datetime import timedelta
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.drbd.replication_network import REPLICATION_PORTS
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Task, TaskState, Volume
@@ -27,7 +26,7 @@ from pyswarm.manager.resources.volume_records.successors import outdated_record
 from pyswarm.manager.tasks.orchestrator.replacement import replace_tasks
 from pyswarm.manager.volume_data.operations import steps
 from pyswarm.manager.volume_data.operations.handover import hand_over
-from pyswarm.manager.volume_data.operations.numbering import counted_number, number_of_release_0_5
+from pyswarm.manager.volume_data.operations.numbering import counted_number
 from pyswarm.manager.volume_data.roles import decisions
 from pyswarm.manager.volume_data.roles.nodes import why_incapable
 from pyswarm.manager.volume_data.synchronous.hosts import failover_obstacle
@@ -169,10 +168,7 @@ def _latest_generation(tx: Transaction, volume: Volume, reports: NodeReports, te
     volume that is restored from a backup has its uid again, but not its stored roles, and former hosts still have
     these.
     """
-    if tx.can_store(features.COUNTED_ORDERS):
-        generations = [counted_number(term, tx.view.index)]
-    else:
-        generations = [number_of_release_0_5(tx.now.timestamp())]
+    generations = [counted_number(term, tx.view.index)]
     if (state := volume.replication.synchronous) is not None:
         generations.append(state.roles.generation)
     for _node_id, report in reports.all():

@@ -6,8 +6,6 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import require_format
 from pyswarm.common.docker.volume_drivers import local_options
 from pyswarm.common.drbd.replication_network import REPLICATION_PORTS
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, LimitReached
@@ -101,7 +99,6 @@ def check_volume(
 
 
 def _check_swarm(view: View) -> None:
-    require_format(view.nodes.values(), features.SYNCHRONOUS_STANDBYS, "a synchronous standby")
     if sum(volume.settings.is_synchronous for volume in view.volumes.values()) >= len(REPLICATION_PORTS):
         raise LimitReached(f"the swarm has {len(REPLICATION_PORTS)} synchronous volumes, which is the limit")
 

@@ -11,8 +11,6 @@ from msgspec.structs import replace
 
 from pyswarm.common.backupstores.requests import StoreRequest
 from pyswarm.common.causes import ErrorCause
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.image_volumes import added_volumes, keeps_image_volumes, new_name, with_declared
 from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError, Unavailable
 from pyswarm.common.runtime.clock import Clock
@@ -66,7 +64,6 @@ class Network(QueryBroker):
         host = next((host for host in self._hosts if host.node_id == node_id and host.is_up), None)
         if host is None or node is None or node.status.is_away:
             raise NodeUnreachable("the node is down")
-        host.format = read_by(node.description)
         host.trash_s = self._store.view.cluster.spec.pyswarm.volume_trash_s
         return host
 
@@ -101,13 +98,11 @@ class Network(QueryBroker):
             queries.INSPECT_BINDS.name: lambda paths: [host.path_state(path) for path in paths],
             queries.NODE_PROOFS.name: lambda _: list(host.proofs),
             queries.RUN_JOB.name: lambda order: self._run(host, order),
+            queries.LIST_TRASH.name: lambda _: host.list_trash(),
+            queries.UNDELETE_VOLUME.name: host.undelete_volume,
+            queries.PURGE_TRASH.name: host.purge_trash,
+            queries.MARK_MOVED_PATHS.name: host.moved_away.update,
         }
-        if host.format >= features.VOLUME_TRASH:
-            answers[queries.LIST_TRASH.name] = lambda _: host.list_trash()
-            answers[queries.UNDELETE_VOLUME.name] = host.undelete_volume
-            answers[queries.PURGE_TRASH.name] = host.purge_trash
-        if host.format >= features.MOVED_PATHS:
-            answers[queries.MARK_MOVED_PATHS.name] = host.moved_away.update
         if query.name not in answers:
             raise InvalidArgument(f"unknown query {query.name}")
         return answers[query.name](request)

@@ -9,8 +9,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.docker.host_paths import why_left_out
 from pyswarm.common.docker.image_volumes import added_volumes
 from pyswarm.common.docker.labels import VOLUME_LABEL, has_label
@@ -168,8 +166,6 @@ class Host:
     inspection_s: float = 0.0
     #: How long its containers take to stop.
     stop_s: float = 0.0
-    #: The storage format that its node announces. A host of release 0.6 has no trash, and marks no copies.
-    format: int = NEWEST_FORMAT
     #: For how long its trash keeps a volume, as the swarm has last told it.
     trash_s: int = DEFAULT_TRASH_S
     #: By the entry's ID, the oldest first.
@@ -213,7 +209,7 @@ class Host:
         """Marks the volume ``name`` as a copy that is set aside, with the mark that the leader has ``given``, or
         else with what the host knows.
         """
-        if self.format >= features.DATA_IDENTITY and not is_path(name):
+        if not is_path(name):
             self.volumes[name].set_aside = given or SetAside(reason=reason, at=self.now(), uid=uid, name=original)
 
     def delete_redundant(self, name: str) -> None:
@@ -317,7 +313,7 @@ class Host:
     # --- the trash ---
 
     def _trash_s_for(self, directory: Directory) -> int:
-        return self.trash_s if self.format >= features.VOLUME_TRASH and not directory.options else 0
+        return 0 if directory.options else self.trash_s
 
     def _trash(self, name: str, uid: str, *, purge: bool, deletion_id: str = "") -> None:
         directory = self.volumes.get(name)

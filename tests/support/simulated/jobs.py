@@ -8,7 +8,6 @@ from typing import Any, get_type_hints
 
 import msgspec
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.docker.labels import RESTORE_LABEL
 from pyswarm.common.docker.recorded_paths import is_within
 from pyswarm.common.errors import (
@@ -118,10 +117,8 @@ class Job:
         return read_bytes, directory.backup_s * read_bytes / max(directory.used_bytes, 1)
 
     def _copied_bytes(self, directory: Directory) -> int:
-        """Returns the size of a backup's temporary copy, which has all files on a host of release 0.6."""
-        if directory.busy_bytes is None or self._host.format < features.LARGE_BACKUPS:
-            return directory.used_bytes
-        return directory.busy_bytes
+        """Returns the size of a backup's temporary copy."""
+        return directory.used_bytes if directory.busy_bytes is None else directory.busy_bytes
 
     def _peer(self) -> "Job":
         assert self._order.stream is not None
@@ -327,12 +324,11 @@ class Job:
 
     def backup_survey(self, order: list[str]) -> dict[str, Survey]:
         found = {name: self._volumes[name] for name in order if name in self._volumes}
-        tells_busy = self._host.format >= features.LARGE_BACKUPS
         return {
             name: Survey(
                 size_bytes=d.used_bytes,
                 fingerprint=str(hash((d.inode, d.data))),
-                busy_bytes=self._copied_bytes(d) if tells_busy else None,
+                busy_bytes=self._copied_bytes(d),
             )
             for name, d in found.items()
         }

@@ -8,7 +8,7 @@ from pyswarm.proto.queries import Query, decode_body, encode_body
 QUERIES = [value for value in vars(queries).values() if isinstance(value, Query)]
 
 
-def test_the_names_are_those_of_release_0_3() -> None:
+def test_the_queries_keep_their_names() -> None:
     later = (
         queries.IMAGE_INVENTORY,
         queries.IMAGE_ARCHITECTURES,
@@ -57,7 +57,7 @@ def test_other_bodies_are_messagepack() -> None:
     assert encode_body("h1:2377", queries.LINK_ENGINE.request) == msgspec.msgpack.encode("h1:2377")
 
 
-def test_jobs_keep_the_names_that_release_0_4_knows() -> None:
+def test_the_jobs_keep_their_names() -> None:
     names = [each.name for each in vars(jobs).values() if isinstance(each, jobs.JobKind)]
     released = {
         "backup": "check create discard download drop prune restore survey verify",

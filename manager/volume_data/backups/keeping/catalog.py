@@ -8,8 +8,6 @@ from contextlib import nullcontext
 from functools import partial
 
 from pyswarm.common.backupstores.requests import StoreRequest
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.errors import NotLeader, OutcomeUnknown, PyswarmError, Unavailable
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, wait_at_most
 from pyswarm.common.runtime.clock import Clock
@@ -88,8 +86,7 @@ class BackupCatalog(StoreLoop):
 
     It reads each backup store when this manager begins to lead, and when the store appears or returns. S3 stores,
     and disks that have backups, are also read every hour. In between, it writes a record file for each changed
-    backup to the backup's store, from which a restored swarm can learn of the backup. The disk of a node whose
-    pyswarm release is too old for record files gets none.
+    backup to the backup's store, from which a restored swarm can learn of the backup.
     """
 
     name = "backup-catalog"
@@ -154,7 +151,7 @@ class BackupCatalog(StoreLoop):
         elif isinstance(obj, Node):
             if not isinstance(old, Node) or event.new is None:
                 self._is_due = True
-            elif old.status.state != obj.status.state or read_by(old.description) != read_by(obj.description):
+            elif old.status.state != obj.status.state:
                 self._is_due = True
                 if obj.status.state is NodeState.READY:
                     self._rescan(Place(node_id=obj.id))
@@ -165,7 +162,7 @@ class BackupCatalog(StoreLoop):
 
     async def tick(self) -> None:
         if not stores_of(self.store.view).recovery_key:
-            if self.store.view.cluster is None or not self.store.can_store(features.VOLUME_JOBS):
+            if self.store.view.cluster is None:
                 return
             await ensure_recovery_key(self.store)
         if not self._is_due:
@@ -265,10 +262,10 @@ def _needs_backups(view: View, node_id: str) -> bool:
 
 def _places(view: View) -> set[Place]:
     """Returns the places that can be asked for backups now: all S3 stores, and the disks of the nodes that are
-    ready or only disconnected, and run release 0.3 or later.
+    ready or only disconnected.
     """
     up = (node for node in view.nodes.values() if node.status.state in (NodeState.READY, NodeState.DISCONNECTED))
     return {
         *(Place(store=store.name) for store in stores_of(view).stores),
-        *(Place(node_id=node.id) for node in up if read_by(node.description) >= features.VOLUME_JOBS),
+        *(Place(node_id=node.id) for node in up),
     }

@@ -12,8 +12,6 @@ from msgspec.structs import replace
 from pyswarm.common.backupstores.keys import swarm_id
 from pyswarm.common.backupstores.record_files import MAX_RECORD_BYTES, decode_record, encode_record, record_name
 from pyswarm.common.backupstores.requests import StoreRequest, listed_names
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.errors import FailedPrecondition, NotFound, Unavailable
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
@@ -58,13 +56,12 @@ class StoreInventory:
         """Reads the backup store's record files (one describes each backup) and lists its restic snapshots, and
         changes the managers' list of backups to agree with them.
         """
-        keeps_records = self._keeps_records()
-        files = await self._read_records() if keeps_records else {}
+        files = await self._read_records()
         await self._take_over(files.values())
         known = self.backups()
         newest = {b.id: self._as_here(b) for b in sorted(files.values(), key=reconcile.recency)}
         snapshots = await self._snapshots({backup.repository for backup in (*known, *newest.values())})
-        contents = reconcile.StoreContents(newest if keeps_records else None, snapshots)
+        contents = reconcile.StoreContents(newest, snapshots)
         changes = reconcile.changes(self._store.view, known, contents, timestamp(self._clock.now()))
         for start in range(0, len(changes), MAX_CHANGES):
             batch = changes[start : start + MAX_CHANGES]
@@ -80,11 +77,8 @@ class StoreInventory:
 
     async def write_records(self) -> None:
         """Writes to the backup store the missing record files, each of which describes one of its backups, and
-        then deletes the outdated files. Does nothing on the disk of a node whose release keeps no record files.
-        Call ``scan`` first.
+        then deletes the outdated files. Call ``scan`` first.
         """
-        if not self._keeps_records():
-            return
         key, wanted = recovery_key_of(self._store.view), self._wanted()
         for name in wanted.keys() - self._names:
             await self._ask_records(StoreRequest("put", "records", name), encode_record(key, wanted[name]))
@@ -92,10 +86,6 @@ class StoreInventory:
         for name in self._names - wanted.keys():
             await self._ask_records(StoreRequest("delete", "records", name))
             self._names.remove(name)
-
-    def _keeps_records(self) -> bool:
-        node = self._store.view.nodes.get(self._place.node_id)
-        return node is None or read_by(node.description) >= features.CHECKED_BACKUPS
 
     def _wanted(self) -> dict[str, Backup]:
         key = recovery_key_of(self._store.view)

@@ -1,13 +1,11 @@
 """Decides how the managers' list of backups changes once a backup store has been read. Pure.
 
-The backup store has a restic snapshot for each backup, and a *record*: a file that describes the backup. The disk
-of a node with an earlier release may keep no records.
+The backup store has a restic snapshot for each backup, and a *record*: a file that describes the backup.
 
 1. An unknown backup whose record and snapshot are in the store is added.
-2. If the store keeps records, a known backup with neither record nor snapshot, in a repository that exists, was
-   deleted, and is forgotten.
-3. Any other known backup without its snapshot is marked as missing, once all managers can store that. If the
-   snapshot returns, the backup is suspect until it has been verified.
+2. A known backup with neither record nor snapshot, in a repository that exists, was deleted, and is forgotten.
+3. Any other known backup without its snapshot is marked as missing. If the snapshot returns, the backup is
+   suspect until it has been verified.
 4. A backup that is marked as removed is left to the pruning, so rules 2 and 3 do not apply to it.
 5. A record that is newer than the managers' entry updates that entry, as the swarm may have been restored.
 """
@@ -31,11 +29,11 @@ from pyswarm.manager.volume_data.backups.verifying import damage
 class StoreContents:
     """What a scan has found in a backup store.
 
-    ``records`` has the backups that the store's authentic record files describe, by ID, and is None for a store
-    that keeps no such files. ``snapshots`` has the snapshot IDs of each restic repository that exists.
+    ``records`` has the backups that the store's authentic record files describe, by ID. ``snapshots`` has the
+    snapshot IDs of each restic repository that exists.
     """
 
-    records: Mapping[str, Backup] | None
+    records: Mapping[str, Backup]
     snapshots: Mapping[Repository, Set[str]]
 
     def has(self, backup: Backup) -> bool:
@@ -59,21 +57,21 @@ def changes(view: View, known: Sequence[Backup], contents: StoreContents, now: d
     ``known`` are the backups that the managers listed for that store before its snapshots were listed, as later
     backups may be absent from ``contents``.
     """
-    can_mark, known_ids = damage.is_supported(view), {backup.id for backup in known}
-    updates = (CatalogChange(backup, _updated(backup, contents, now, can_mark=can_mark)) for backup in known)
-    unknown = (b for b in (contents.records or {}).values() if b.id not in known_ids and b.id not in view.backups)
+    known_ids = {backup.id for backup in known}
+    updates = (CatalogChange(backup, _updated(backup, contents, now)) for backup in known)
+    unknown = (b for b in contents.records.values() if b.id not in known_ids and b.id not in view.backups)
     return [
         *(change for change in updates if change.old != change.new),
         *(CatalogChange(None, backup) for backup in unknown if contents.has(backup)),
     ]
 
 
-def _updated(backup: Backup, contents: StoreContents, now: datetime, *, can_mark: bool) -> Backup | None:
+def _updated(backup: Backup, contents: StoreContents, now: datetime) -> Backup | None:
     """Returns a known backup as a scan of its backup store (``contents``) shows it to be, or None if it was
-    deleted from that store. A backup whose snapshot is absent for another reason gets the state ``MISSING`` if
-    ``can_mark``. Neither happens to a backup that is marked as removed.
+    deleted from that store. A backup whose snapshot is absent for another reason gets the state ``MISSING``.
+    Neither happens to a backup that is marked as removed.
     """
-    record = (contents.records or {}).get(backup.id)
+    record = contents.records.get(backup.id)
     if record is not None:
         backup = _merged(backup, record, now)
     if backup.is_removed:
@@ -81,9 +79,9 @@ def _updated(backup: Backup, contents: StoreContents, now: datetime, *, can_mark
     if contents.has(backup):
         return damage.marked(backup, BackupState.SUSPECT, now) if backup.state is BackupState.MISSING else backup
     # Only a removal takes both snapshot and record, and leaves the repository.
-    if contents.records is not None and record is None and backup.repository in contents.snapshots:
+    if record is None and backup.repository in contents.snapshots:
         return None
-    if can_mark and backup.state is not BackupState.MISSING:
+    if backup.state is not BackupState.MISSING:
         return damage.marked(backup, BackupState.MISSING, now)
     return backup
 

@@ -219,9 +219,9 @@ def _batch(
         needed_bytes = sum(backup.snapshot.added_bytes for backup in backups)
         if target not in stocked:
             needed_bytes = max(needed_bytes, size_bytes)
-        is_large = has_large_data and large.is_large(view, needed_bytes) and large.is_supported(view)
+        is_large = has_large_data and large.is_large(view, needed_bytes)
         if reserved_bytes is not None and is_large:
-            if not large.can_store(node) or large.missing_bytes(view, node, needed_bytes, source.volume_id):
+            if not large.knows_disk(node) or large.missing_bytes(view, node, needed_bytes, source.volume_id):
                 continue
             needed_bytes += reserved_bytes(node.id, needed_bytes)
         elif reserved_bytes is not None:

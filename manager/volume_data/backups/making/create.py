@@ -16,8 +16,6 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from pyswarm.common.causes import ErrorCause, Stage
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.labels import STACK_LABEL, STACKS_LABEL
 from pyswarm.common.docker.recorded_paths import FILE_LABEL
 from pyswarm.common.errors import FailedPrecondition, PyswarmError, causes_of
@@ -75,7 +73,8 @@ class _Data(records.RepositoryUser, frozen=True, kw_only=True):
     is_scheduled: bool
     #: The volume's survey. It is set only if the limits of the default schedule apply.
     survey: Survey | None = None
-    #: Whether the node answers with a ``BackupResult``. Nodes of release 0.3 answer with the snapshot alone.
+    #: Always set, for a leader of release 0.9 that continues the backup. That leader would otherwise expect the
+    #: node to answer with the snapshot alone.
     reports_pause: bool = False
     others: tuple["_Data", ...] = ()
     #: Only for the members of a set: the volume's survey, and the ID of the backup that has its fingerprint.
@@ -219,7 +218,6 @@ def _data_for(tx: Transaction, volume: Volume, max_pause_s: float) -> _Data:
         settings=volume.settings,
         image_mount=volume.spec.image_mount,
     )
-    node = tx.view.nodes.get(volume.node_id)
     return _Data(
         repository=Repository(volume_id=volume.uid),
         node_id=volume.node_id,
@@ -227,15 +225,14 @@ def _data_for(tx: Transaction, volume: Volume, max_pause_s: float) -> _Data:
         store_name=volume.settings.backup_to,
         max_pause_s=max_pause_s,
         is_scheduled=True,
-        reports_pause=node is not None and read_by(node.description) >= features.DEFAULT_BACKUPS,
+        reports_pause=True,
     )
 
 
 def _begin(tx: Transaction, volumes: Sequence[Volume], data: _Data) -> Operation:
     # Nobody asks for a default backup, or for the one that a volume without a schedule gets after a move.
     is_unasked = data.is_scheduled and not all(map(defaults.has_own_interval, volumes))
-    is_preemptible = is_unasked and tx.can_store(features.DEFAULT_BACKUPS)
-    spec = replace(_spec_of(volumes, data), is_preemptible=is_preemptible)
+    spec = replace(_spec_of(volumes, data), is_preemptible=is_unasked)
     return steps.begin(tx, spec, data, Stage.CHOOSING_STORE, beside_kind=records.COMPARE)
 
 
@@ -283,7 +280,7 @@ def next_step(view: View, op: Operation) -> Run | WaitForChange:
             volume=data.spec.name,
             grant=access(data),
             max_pause_s=max_pause_s,
-            reports_pause=data.reports_pause,
+            reports_pause=True,
             mount_point=mount_points.get(data.spec.name, ""),
             inner_disks=inner_disks.get(data.spec.name, ()),
             max_size_bytes=data.max_size_bytes,
@@ -428,16 +425,13 @@ def _record_result(tx: Transaction, op: Operation, data: _Data, answer: bytes) -
     by the swarm's default schedule could not copy the files while the containers were paused, it is repeated with
     a longer pause, if one is allowed.
     """
-    if not data.reports_pause:
-        result = BackupResult(snapshot=steps.decoded(answer, Snapshot))
-    else:
-        result = steps.decoded(answer, BackupResult)
-        if data.survey is not None:
-            before = tx.view.volumes.find(op.spec.volumes[0])
-            if (volume := defaults.after_backup(before, result, data.survey.size_bytes)) != before:
-                tx.update(volume)
-            if result.snapshot is None and (max_pause_s := defaults.max_pause_s(volume)):
-                return steps.advanced(op, Stage.COPYING, replace(data, max_pause_s=max_pause_s))
+    result = steps.result_of(actions.CREATE_BACKUP, answer)
+    if data.survey is not None:
+        before = tx.view.volumes.find(op.spec.volumes[0])
+        if (volume := defaults.after_backup(before, result, data.survey.size_bytes)) != before:
+            tx.update(volume)
+        if result.snapshot is None and (max_pause_s := defaults.max_pause_s(volume)):
+            return steps.advanced(op, Stage.COPYING, replace(data, max_pause_s=max_pause_s))
     if result.snapshot is None:
         return steps.aborted(
             op, f"{data.spec.hostname}: {one_line(result.error, _MAX_ERROR_CHARS)}", result.noted_causes
@@ -556,8 +550,6 @@ def _record(
     # The expiry of such a record would delete the earlier backup.
     if any(b.snapshot.id == snapshot.id and b.repository == data.repository for b in tx.view.backups.values()):
         raise FailedPrecondition(f"{data.spec.hostname} has reported an earlier backup as the new one")
-    if not tx.can_store(features.PATHS_IN_PLACE):
-        snapshot = replace(snapshot, disk_bytes=0)
     fingerprint = (data.survey or data.member_survey or Survey()).fingerprint
     if mismatches.was_found_since(tx.view, data.repository.volume_id, op.created_at):
         fingerprint = ""  # This backup may have the stale files too, so another has to follow.
@@ -572,7 +564,7 @@ def _record(
         fingerprint=fingerprint,
         backup_set=backup_set,
         is_for_deployment=op.spec.is_for_deployment,
-        is_large=large.is_large(tx.view, data.size_bytes) and large.is_supported(tx.view),
+        is_large=large.is_large(tx.view, data.size_bytes),
         bytes_per_s=rates.after_backup(tx.view, data.repository.volume_id, result, snapshot.size_bytes),
     )
     tx.create(backup)

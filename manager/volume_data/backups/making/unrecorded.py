@@ -11,7 +11,6 @@ The node names its last snapshots in the result of the volume's next backup.
 
 from collections.abc import Sequence
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.ids import new_id
 from pyswarm.common.types.backup import Backup, SavedSnapshot, Snapshot
 from pyswarm.manager.consensus.state import Transaction
@@ -25,7 +24,7 @@ def remove(tx: Transaction, backup: Backup, earlier: Sequence[SavedSnapshot]) ->
     """Stores a removed backup for the snapshots among ``earlier`` that have no record. They are in the repository
     of the new ``backup``.
     """
-    if not earlier or not tx.can_store(features.BACKUP_COPIES):
+    if not earlier:
         return
     recorded = {known.snapshot.id for known in (backup, *tx.view.backups.values())}
     leaked, is_known = set(), False

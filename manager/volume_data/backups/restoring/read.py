@@ -4,7 +4,6 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import excerpt
 from pyswarm.common.types.backup import Backup, ReadOrder
@@ -33,7 +32,6 @@ def begin(tx: Transaction, backup: Backup, node_id: str, receiver: StreamEnd, pa
     """
     if path:
         _require_path(path)
-        steps.require_upgraded(tx.view.nodes.find(node_id), features.REPLACED_VOLUMES)
     spec = OperationSpec(
         kind=records.DOWNLOAD, name=f"backup {backup.original_id[:12]}", labels=backup.spec.labels
     )

@@ -21,7 +21,6 @@ from msgspec.structs import replace
 
 from pyswarm.common.causes import Stage, TaskCause
 from pyswarm.common.command_lines import quoted_command
-from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition, PyswarmError, causes_of
 from pyswarm.common.ids import new_id
 from pyswarm.common.text import one_line
@@ -259,9 +258,8 @@ def _check_swap(_view: View, op: Operation, data: _Data, _volume_before: Volume)
         swap = replace(
             data.swap, inode=result_of(actions.CHECK_REPLACEMENT, results[0]), epoch=volume.replication.epoch + 1
         )
-        if tx.can_store(features.DATA_IDENTITY):
-            mark = SetAside(reason=SetAsideReason.REPLACED, at=tx.now, uid=volume.uid, name=volume.spec.name)
-            swap = replace(swap, set_aside=replace(mark, operation_id=op.spec.parent or op.id))
+        mark = SetAside(reason=SetAsideReason.REPLACED, at=tx.now, uid=volume.uid, name=volume.spec.name)
+        swap = replace(swap, set_aside=replace(mark, operation_id=op.spec.parent or op.id))
         checked = advanced(op, Stage.CHECKED, replace(data, swap=swap))
         return checked if op.spec.parent else continued(checked)
 
@@ -322,7 +320,7 @@ def _swapped(tx: Transaction, op: Operation, data: _Data, former: FormerData) ->
         warnings += (f"the replaced data stays on its host{fate}",)
         volume = replace(volume, outdated=with_own_copy(tx, before, op))
         volume = hand_over(tx, volume, data.node_id, volume.replication)
-    if data.backup is not None and tx.can_store(features.DATA_IDENTITY):
+    if data.backup is not None:
         note_returned(tx, volume.id, data.backup.repository.volume_id)
     _forget_obstacles(tx, volume)
     standby_node_id = before.replication.standby_node_id

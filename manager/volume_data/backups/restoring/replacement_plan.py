@@ -15,7 +15,6 @@ import posixpath
 from typing import NamedTuple
 
 from pyswarm.common.command_lines import in_quotes, quoted_command
-from pyswarm.common.compatibility import features
 from pyswarm.common.docker.recorded_paths import FILE_LABEL
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import Node, Volume
@@ -99,7 +98,7 @@ def _node_for(
     name, hostname = volume.spec.name, hostname_of(view, volume)
 
     def refusal_of(node: Node) -> RestoreRefusal | None:
-        steps.require_upgraded(node, features.REPLACED_VOLUMES)
+        steps.require_reported(node)
         if not is_path(name):
             return None
         # The same path on another host is other data. A host that has joined again is not another host.

@@ -9,7 +9,6 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from pyswarm.common.causes import Stage
-from pyswarm.common.compatibility import features
 from pyswarm.common.docker.labels import SOURCE_LABEL
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition
 from pyswarm.common.ids import new_id
@@ -64,10 +63,10 @@ def begin(
     ``replaces`` is the ID of a lost volume of the same name. The new volume gets its ``uid``, which backups refer
     to, and the service replicas that kept data in it.
     """
-    steps.require_upgraded(node)
+    steps.require_reported(node)
     require_paths(tx.view, node, [spec.name])
     name = on_host(node.display_name, spec.name)
-    if (lost := tx.view.volumes.get(replaces)) is not None and tx.can_store(features.OUTDATED_COPIES):
+    if (lost := tx.view.volumes.get(replaces)) is not None:
         spec = replace(spec, labels=spec.labels | epoch_label(lost.uid, successor_epoch(lost), spec.name))
         node_ids = tuple(sorted({*lost.replication.restore_node_ids, node.id}))
         tx.update(replace(lost, replication=replace(lost.replication, restore_node_ids=node_ids)))
@@ -162,15 +161,13 @@ def cleanup(_view: View, op: Operation) -> Sequence[Order]:
     return [Order.of(volume.node_id, actions.DISCARD_RESTORE, volume.spec.name)]
 
 
-def _passes_over_copy(tx: Transaction, lost: Volume, backup: Backup) -> bool:
-    """Returns whether the lost volume has a backup or standby that is newer than the restored ``backup``, and all
-    managers run a release that can store this fact.
+def _passes_over_copy(view: View, lost: Volume, backup: Backup) -> bool:
+    """Returns whether the lost volume has a backup or standby that is newer than the restored ``backup``.
 
     Such a copy has writes that the volume will lack. So it has to be kept, but must no longer count as a copy of
     the volume.
     """
-    has_newer = any(copy.at > backup.fresh_at for copy in Dataset(lost).copies(tx.view))
-    return has_newer and tx.can_store(features.REPLACED_VOLUMES)
+    return any(copy.at > backup.fresh_at for copy in Dataset(lost).copies(view))
 
 
 def _restored(tx: Transaction, op: Operation, data: _Data) -> Operation:
@@ -189,7 +186,7 @@ def _restored(tx: Transaction, op: Operation, data: _Data) -> Operation:
         outdated = with_passed_over_copies(tx, lost, op)
         note_inner_copies(tx, lost, volume.node_id)
         volume = hand_over(tx, lost, volume.node_id, Replication(epoch=successor_epoch(lost)))
-        if data.backup is not None and _passes_over_copy(tx, lost, data.backup):
+        if data.backup is not None and _passes_over_copy(tx.view, lost, data.backup):
             volume = replace(volume, replacement=Replacement(at=tx.now, backup_id=data.backup.original_id))
         # It belongs to the lost volume's slots, so further replicas are not pinned to it.
         tx.update(replace(volume, uid=lost.uid or new_id(), restore=RestoreState.NONE, outdated=outdated))

@@ -15,7 +15,6 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition, LimitReached, Unavailable
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
@@ -74,8 +73,6 @@ class CopyLoop(StoreLoop):
 
     async def _check(self) -> None:
         store = self.store
-        if not store.can_store(features.BACKUP_COPIES):
-            return
         # These steps fail as a whole, because which copy may be deleted depends on all the others.
         with self.retries.isolate(FailedObject("step", "removal of copies")):
             if any(_with_latest_unchanged_at(store.view)):

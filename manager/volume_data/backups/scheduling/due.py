@@ -8,9 +8,8 @@ a set, that one backup takes.
    new volume is due soon after its tasks are healthy.
 2. After a failed attempt, a volume is not due for a whole interval. It is due sooner if snapshots make a retry
    cheap, if a node has come or gone, or if the backup gave way to other work.
-3. If the node's release can survey, a survey tells the size of the data before each backup by the swarm's default
-   schedule, each set, and the first backup of any other schedule. Otherwise the latest backup, if there is one,
-   tells it.
+3. A survey tells the size of the data before each backup by the swarm's default schedule, each set, and the first
+   backup of any other schedule. For other backups, the latest backup tells it.
 4. A volume whose survey shows no change since its latest backup is skipped. But if no member of a set has changed,
    and their backups are not from one moment, the smallest member gets a backup.
 5. The volumes of a set take one turn, when the first of them is due. Members that need a long pause of their tasks
@@ -29,8 +28,6 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.types import Volume
 from pyswarm.common.types.backup import Backup, Survey
 from pyswarm.common.types.failures import FailedObject
@@ -114,8 +111,6 @@ class _Scheduled(NamedTuple):
     previous: Backup | None
     can_join: bool
     attempt: Operation | None
-    #: Whether its node's release can survey it.
-    can_survey: bool
     #: The size of its data, by its recent survey or else by its latest backup; 0 if it has neither.
     size_bytes: int = 0
     #: Its survey, unless that is too old to decide about the next backup.
@@ -148,19 +143,18 @@ def plan_backups(
     surveyed: Mapping[str, Surveyed],
     slow: Set[str] = frozenset(),
     *,
-    makes_sets: bool = True,
     isolate: Isolate = no_isolation,
 ) -> BackupPlan:
     """Returns which volumes to survey (have their node measure their size and fingerprint) and to back up now, and
     which results of surveys to store.
 
     ``surveyed`` has the latest surveys by volume ID, and ``slow`` has the IDs of the volumes whose survey is
-    running and takes long. Without ``makes_sets``, each volume is backed up alone. ``isolate`` encloses
-    the work for each volume. A volume that has failed is left out, and the rest of its set goes on.
+    running and takes long. ``isolate`` encloses the work for each volume. A volume that has failed is left out,
+    and the rest of its set goes on.
     """
     locked = _locked_ids(view)
     turns = []
-    for together in _divided_into_sets(view, _with_surveys(view, now, surveyed, isolate), makes_sets=makes_sets):
+    for together in _divided_into_sets(view, _with_surveys(view, now, surveyed, isolate)):
         if locked.isdisjoint(member.volume.id for member in together):
             with isolate(FailedObject("volume", together[0].volume.id)):
                 turns.append(_without_slow(_next_turn(view, together, now), slow))
@@ -263,8 +257,7 @@ def _next_start(
     the changes of stored objects that have to come first are added to ``plan``.
     """
     first = turn[0]
-    needs_survey = first.is_default or len(turn) > 1 or first.needs_large_backup
-    needs_survey |= first.latest is None and first.can_survey
+    needs_survey = first.is_default or len(turn) > 1 or first.needs_large_backup or first.latest is None
     if not needs_survey:
         return Start(first.volume, size_bytes=first.size_bytes)
     members = _members_to_back_up(view, turn, now, plan)
@@ -279,13 +272,9 @@ def _next_start(
     return _set_or_single_start(view, turn, members)
 
 
-def _divided_into_sets(
-    view: View, scheduled: Sequence[_Scheduled], *, makes_sets: bool
-) -> Iterator[list[_Scheduled]]:
-    """Yields the volumes divided into backup sets. A volume that can join no set is alone in its list, as is every
-    volume if ``makes_sets`` is false.
-    """
-    joining = {member.volume.id: member for member in scheduled if member.can_join and makes_sets}
+def _divided_into_sets(view: View, scheduled: Sequence[_Scheduled]) -> Iterator[list[_Scheduled]]:
+    """Yields the volumes divided into backup sets. A volume that can join no set is alone in its list."""
+    joining = {member.volume.id: member for member in scheduled if member.can_join}
     yield from ([member] for member in scheduled if member.volume.id not in joining)
     for volumes in sets.divided(view, [member.volume for member in joining.values()]):
         yield [joining[volume.id] for volume in volumes]
@@ -463,10 +452,6 @@ def _scheduled(view: View, now: datetime, isolate: Isolate) -> Iterator[_Schedul
                 continue
             own_backups, attempt = backups.get(volume.uid, ()), own_attempt(volume, attempts)
             is_default = defaults.applies(view, volume, own_backups)
-            node_format = read_by(view.nodes.find(volume.node_id).description)
-            can_survey = node_format >= features.DEFAULT_BACKUPS
-            if is_default and not can_survey:
-                continue
             if every := timedelta(seconds=defaults.interval_s(view, volume, own_backups)):
                 latest = _latest_in_place(
                     view, volume, [backup for backup in own_backups if backup.is_scheduled], now
@@ -483,8 +468,8 @@ def _scheduled(view: View, now: datetime, isolate: Isolate) -> Iterator[_Schedul
             previous = (
                 None if _has_failed(attempt) else max(own_backups, key=lambda backup: backup.made_at, default=None)
             )
-            can_join = node_format >= features.BACKUP_SETS and sets.can_join(view, volume, own_backups)
-            yield _Scheduled(due_at, volume, every, is_default, latest, previous, can_join, attempt, can_survey)
+            can_join = sets.can_join(view, volume, own_backups)
+            yield _Scheduled(due_at, volume, every, is_default, latest, previous, can_join, attempt)
 
 
 def _due_at(

@@ -7,7 +7,6 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition, LimitReached
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
@@ -73,9 +72,6 @@ class BackupLoop(StoreLoop):
     def handle(self, event: Event) -> None:
         if isinstance(event.old, Volume) and event.new is None:
             self._removed_uids.add(event.old.uid)
-        if isinstance(event.old, Node) and isinstance(event.new, Node) and _is_upgrade(event.old, event.new):
-            # Release 0.6 stops measuring a path at the size of large data.
-            self._surveys.forget(v for v in self.store.view.volumes.values() if v.node_id == event.old.id)
         if _matters(event):
             self._check_at_s, self._has_changed = 0.0, True
 
@@ -144,9 +140,8 @@ class BackupLoop(StoreLoop):
         break would never be pruned.
         """
         store = self.store
-        if store.can_store(features.BACKUP_COPIES):
-            for _ in list(first_backups.unnoted(store.view, now)):
-                await store.update(first_backups.note_next, reason="first backup")
+        for _ in list(first_backups.unnoted(store.view, now)):
+            await store.update(first_backups.note_next, reason="first backup")
         for backups in schedule.due_prunings(store.view, now, first_backups.waiting_ids(store.view, now)):
             repository = backups[0].repository
             with self.retries.isolate(FailedObject("backups", repository.volume_id)):
@@ -188,7 +183,7 @@ class BackupLoop(StoreLoop):
                 tx.update(volume)
 
         has_changed = False
-        while self.store.can_store(features.RETENTION_WAITS) and any(retention.after_gaps(self.store.view, now)):
+        while any(retention.after_gaps(self.store.view, now)):
             await self.store.update(follow, reason="gap in backups")
             has_changed = True
         return has_changed
@@ -218,10 +213,7 @@ class BackupLoop(StoreLoop):
         self._offset_s, self._followed_at = offset_s, timestamp(now_s)
 
     def _plan(self, view: View, now: datetime) -> BackupPlan:
-        makes_sets = self.store.can_store(features.BACKUP_SETS)
-        return plan_backups(
-            view, now, self._surveys.found, self._surveys.slow, makes_sets=makes_sets, isolate=self.retries.isolate
-        )
+        return plan_backups(view, now, self._surveys.found, self._surveys.slow, isolate=self.retries.isolate)
 
     def _store_surveys(self, tx: Transaction) -> None:
         for updated in self._plan(tx.view, tx.now).updates[:MAX_CHANGES]:
@@ -247,10 +239,6 @@ class BackupLoop(StoreLoop):
         return op.spec.volumes
 
 
-def _is_upgrade(old: Node, new: Node) -> bool:
-    return large.is_upgraded(new) and not large.is_upgraded(old)
-
-
 def _matters(event: Event) -> bool:
     """Returns whether a change of a swarm object may affect which backups are due, expire or are pruned."""
     old, new = event.old, event.new
@@ -258,7 +246,7 @@ def _matters(event: Event) -> bool:
         # Each round of a standby changes ``replication``, which is no reason for a check.
         return old.replication == new.replication
     if isinstance(old, Node) and isinstance(new, Node):
-        return old.status.state is not new.status.state or large.can_store(old) != large.can_store(new)
+        return old.status.state is not new.status.state or large.knows_disk(old) != large.knows_disk(new)
     return isinstance(event.obj, Backup | Cluster | Node | Operation | Volume)
 
 

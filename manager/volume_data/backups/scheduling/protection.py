@@ -6,8 +6,6 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from pyswarm.common.causes import Caused
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.types import Volume, VolumeInfo
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.volume import Obstacle, Protection
@@ -31,7 +29,6 @@ class Gap(enum.StrEnum):
 NOT_ASKED = "it has neither a backup schedule nor a standby"
 MISSING = "it is missing on its host"
 NO_OTHER_HOST = "there is no other host or backup store"
-NOT_UPGRADED = "its host runs an earlier release, which makes no default backups"
 OBSTACLES = {
     Obstacle.BUSY: f"a copy needs a longer pause than the {defaults.LONG_PAUSE_S:g} s of default backups",
     Obstacle.NO_ROOM: "no other host has room for its backup, or its own has none for the temporary copy",
@@ -55,7 +52,7 @@ def protection_and_gap(view: View, volume: Volume, backups: Sequence[Backup]) ->
         "backup": any(is_elsewhere(view, backup.repository, volume.node_id) for backup in current),
         "standby": _has_standby(view, volume),
     }
-    copies, node = tuple(filter(has.__getitem__, has)), view.nodes.get(volume.node_id)
+    copies = tuple(filter(has.__getitem__, has))
     problem: Caused[Gap] = Caused("")
     is_default = defaults.applies(view, volume, backups)
     if is_default and (obstacle := defaults.obstacle_of(volume)) in OBSTACLES:
@@ -69,8 +66,6 @@ def protection_and_gap(view: View, volume: Volume, backups: Sequence[Backup]) ->
             problem = Caused(NO_OTHER_HOST, Gap.NO_OTHER_HOST)
         elif not every_s and not volume.settings.standby:
             problem = Caused(NOT_ASKED, Gap.OTHER)
-        elif is_default and node is not None and read_by(node.description) < features.DEFAULT_BACKUPS:
-            problem = Caused(NOT_UPGRADED, Gap.NOT_UPGRADED)
     return Protection(copies=copies, backup_every_s=every_s, problem=problem.text), problem.cause
 
 

@@ -76,8 +76,7 @@ class Surveys:
         few seconds. It waits a few seconds at most, and leaves out the volumes whose job has failed or has not
         ended by then.
 
-        The size is 0 for a volume that is missing or damaged on its node. Release 0.6 reports only some
-        number above 20 GB for a larger host path.
+        The size is 0 for a volume that is missing or damaged on its node.
         """
         now = timestamp(self._clock.now())
 
@@ -95,11 +94,6 @@ class Surveys:
         while any(volume.id in self._awaited for volume in volumes) and self._clock.monotonic() < until_s:
             await wait_at_most(self._changed, self._clock, until_s - self._clock.monotonic())
         return measured | present_sizes()
-
-    def forget(self, volumes: Iterable[Volume]) -> None:
-        """Forgets the measurements of these volumes, so that they are measured again."""
-        for volume in volumes:
-            self.found.pop(volume.id, None)
 
     def forget_removed(self, view: View) -> None:
         """Forgets the measurements of removed volumes, as a new volume of the same name has the same ID."""

@@ -14,8 +14,6 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.text import escaped, one_line
 from pyswarm.common.types import Volume
 from pyswarm.common.types.backup import MAX_DIFFERING_PATHS, Backup, CompareOrder, CompareResult, Mismatch
@@ -97,7 +95,6 @@ def can_compare(view: View, volume: Volume, backup: Backup) -> bool:
     """
     return (
         Dataset(volume).condition(view) is DataCondition.INTACT
-        and read_by(view.nodes.find(volume.node_id).description) >= features.COMPARED_BACKUPS
         and records.is_reachable(view, backup.repository)
         and backup.repository.volume_id == volume.uid
         and not volume.is_superseded(backup.fresh_at, backup.original_id)

@@ -17,8 +17,6 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from pyswarm.common.causes import ErrorCause
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.types.backup import Backup, BackupState
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.failures import FailedObject
@@ -51,11 +49,6 @@ class BackupCheck(NamedTuple):
 
 class _Reader(records.RepositoryUser, frozen=True, kw_only=True):
     backup: Backup | None = None
-
-
-def is_supported(view: View) -> bool:
-    """Returns whether all managers run a release that can store which backups are damaged."""
-    return all(read_by(node.description) >= features.CHECKED_BACKUPS for node in view.nodes.managers())
 
 
 def marked(backup: Backup, state: BackupState, now: datetime) -> Backup:
@@ -115,14 +108,13 @@ def doubted_by(view: View, op: Operation) -> Backup | None:
 def due_check(
     view: View, now: datetime, doubted_ids: Container[str] = (), isolate: Isolate = no_isolation
 ) -> BackupCheck | None:
-    """Returns the background verification to start now. Returns None if none is due, if one is running, or if a
-    manager's release cannot store its result.
+    """Returns the background verification to start now. Returns None if none is due, or if one is running.
 
     Suspect backups (those in a damaged repository that have not been read since) and those in ``doubted_ids`` go
     first, the newest first. Routine checks of repositories follow.
     """
     latest = attempts(view)
-    if not is_supported(view) or any(not op.state.ended for op in latest.values()):
+    if any(not op.state.ended for op in latest.values()):
         return None
     idle = _idle_repositories(view, latest, now, isolate)
     suspects = []

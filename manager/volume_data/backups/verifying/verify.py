@@ -4,10 +4,8 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.text import one_line
-from pyswarm.common.types.backup import Backup, BackupState, CheckOrder, ReadOrder
+from pyswarm.common.types.backup import Backup, BackupState, CheckOrder
 from pyswarm.common.types.backup_store import RepositoryAccess
 from pyswarm.common.types.operation import Operation, OperationSpec
 from pyswarm.common.volumes.names import on_host
@@ -73,16 +71,11 @@ def next_step(view: View, op: Operation) -> Run | WaitForChange:
     """
     data = steps.data_of(op, _Data)
     access = grant(view, data.repository, data.node_id, RepositoryAccess.READ, op.id)
-    node = view.nodes.get(data.node_id)
     if data.parts:
-        part = CheckOrder(grant=access, part=data.checked_parts % data.parts + 1, parts=data.parts)
-        job = Order.of(data.node_id, actions.CHECK_BACKUPS, part)
-    elif node is not None and read_by(node.description) >= features.CHECKED_BACKUPS and damage.is_supported(view):
-        job = Order.of(
-            data.node_id, actions.CHECK_BACKUPS, CheckOrder(grant=access, snapshot=data.backup.snapshot)
-        )
+        order = CheckOrder(grant=access, part=data.checked_parts % data.parts + 1, parts=data.parts)
     else:
-        job = Order.of(data.node_id, actions.VERIFY_BACKUP, ReadOrder(backup=data.backup, grant=access))
+        order = CheckOrder(grant=access, snapshot=data.backup.snapshot)
+    job = Order.of(data.node_id, actions.CHECK_BACKUPS, order)
 
     def then(tx: Transaction, results: Sequence[bytes]) -> Operation:
         finding = one_line(results[0].decode(errors="replace"), _MAX_FINDING_CHARS)

@@ -3,7 +3,6 @@
 from collections.abc import Sequence
 from functools import partial
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition, LimitReached
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
@@ -61,10 +60,9 @@ class VerificationLoop(StoreLoop):
     async def _begin_next(self) -> None:
         """Starts the verification or comparison that is due. If that raises, the next volume takes the turn."""
         while True:
-            view, now, comparison = self.store.view, timestamp(self.clock.now()), None
+            view, now = self.store.view, timestamp(self.clock.now())
             check = damage.due_check(view, now, self._doubted_ids, self.retries.isolate)
-            if self.store.can_store(features.COMPARED_BACKUPS):
-                comparison = compare.due_comparison(view, now, self.retries.isolate)
+            comparison = compare.due_comparison(view, now, self.retries.isolate)
             if comparison is not None and compare.goes_before(comparison, check):
                 with self.retries.isolate(FailedObject("backups", comparison.volume.uid)):
                     await self.store.update(

@@ -207,11 +207,11 @@ async def test_a_path_that_contains_a_mount_point_is_never_renamed(host: PathHos
     assert "mount point" in (await host.run(actions.PREPARE_REPLACEMENT, Swap(name=name, kept=f"{name}-x"))).error
 
 
-async def test_a_leader_of_release_0_5_cannot_have_a_mount_point_renamed(host: PathHost) -> None:
+async def test_a_mount_point_that_the_leader_has_not_planned_for_is_not_renamed(host: PathHost) -> None:
     name = str(filled(host.srv / "app"))
     host.set_mounts((host.srv / "app", "ext4", "/dev/sdb"))
     refused = await host.run(actions.PREPARE_REPLACEMENT, Swap(name=name, kept=f"{name}-x"))
-    assert "upgrade all managers" in refused.error
+    assert "has not planned for" in refused.error
 
 
 async def linked_swap(host: PathHost) -> Swap:

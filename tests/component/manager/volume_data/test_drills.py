@@ -13,8 +13,6 @@ from support.simulated.drills import DrillHosts, drill_hosts
 from support.simulated.world import World, simulated_swarm
 
 from pyswarm.cli.tasks.progress import operation as progress
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.formats import NEWEST_FORMAT, format_of
 from pyswarm.common.docker.labels import SOURCE_LABEL
 from pyswarm.common.types import TaskState, User, VolumeSpec
 from pyswarm.common.types.drill_order import (
@@ -225,13 +223,6 @@ def test_a_scheduled_drill_that_can_never_run_is_a_warning(world: World) -> None
     for command in problem["Commands"]:
         ok(world, *command.split()[1:])
     assert not problems(world)
-
-
-def test_a_result_has_no_counts_while_a_manager_could_not_read_them(world: World) -> None:
-    backed_up(world, db={**CHECKED_DB, "network_mode": "host"})
-    with mock.patch.object(features, "DRILL_COUNTS", NEWEST_FORMAT + 1):
-        assert "It reached the level 'restored'" in ok(world, "compose", "drill")
-    assert format_of(world.store.view.drills.find("app")) == features.DRILLS
 
 
 def test_data_without_a_backup_is_never_replaced_by_an_empty_volume(world: World, hosts: DrillHosts) -> None:

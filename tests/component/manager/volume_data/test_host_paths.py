@@ -10,7 +10,6 @@ from support.simulated.host import Data, Directory, Host
 from support.simulated.path_user import DATA, User
 from support.simulated.world import simulated_swarm
 
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.labels import HOST_LABEL
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, PathUse, encode_paths
 from pyswarm.common.types import NodeDescription
@@ -344,16 +343,6 @@ def _describe(user: User, host: Host, change: Callable[[NodeDescription], NodeDe
         user.world.store.update(lambda tx: tx.update(replace(node, description=change(node.description))))
     )
     user.world.wait(5)
-
-
-def test_a_host_of_release_0_4_gets_no_path(user: User) -> None:
-    user.up()
-    host = user.write(1)
-    user.back_up()
-    (old,) = user.others(host)
-    _describe(user, old, lambda _description: with_format(NodeDescription(hostname=old.name), 4))
-    assert "runs an earlier release" in user.run(f"volume move {DATA} {old.name}", is_ok=False)
-    assert "runs an earlier release" in user.run(f"node failover --dry-run {host.name}", is_ok=False)
 
 
 def test_a_task_runs_only_where_its_network_file_system_is_mounted(user: User) -> None:

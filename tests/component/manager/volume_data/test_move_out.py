@@ -7,13 +7,11 @@ from typing import NamedTuple
 
 import msgspec
 import pytest
-from msgspec.structs import replace
 from support.simulated.host import Container, Data, Host
 from support.simulated.world import PROJECT, World, simulated_swarm
 
-from pyswarm.common.compatibility.formats import NEWEST_FORMAT, format_of
-from pyswarm.common.compatibility.node_formats import with_format
-from pyswarm.common.types import NodeDescription, Volume, VolumeClaim, VolumeSpec, timestamp
+from pyswarm.common.compatibility.formats import format_of
+from pyswarm.common.types import Volume, VolumeClaim, VolumeSpec, timestamp
 from pyswarm.common.types.deployment import ProjectLock
 from pyswarm.common.types.volume import ForeignUse, ImageMount
 from pyswarm.manager.consensus.state import entry
@@ -88,11 +86,6 @@ class User:
     def bring_back(self, host: Host) -> None:
         self.world.bring_back(host)
         self.world.wait(70)
-
-    def set_format(self, host: Host, number: int) -> None:
-        node = self.world.store.view.nodes.find(host.node_id)
-        changed = replace(node, description=with_format(NodeDescription(hostname=host.name), number))
-        self.world.run(self.world.store.update(lambda tx: tx.update(changed)))
 
     def has_record(self) -> bool:
         return any(volume.spec.name == self.name for volume in self.world.store.view.volumes.values())
@@ -228,20 +221,6 @@ def test_another_outdated_copy_waits_for_the_container_that_status_names(user: U
     user.use(home, COMPOSE_IS_DOWN)
     assert "outdated copy" not in user.run("status")
     assert home.volumes[kind.name if kind is PATH else f"{kind.name}-unsent"].data == (1, 2)
-
-
-def test_a_host_of_an_earlier_release_keeps_a_copy_that_no_service_mounts_until_its_upgrade(user: User) -> None:
-    home = user.up(VOLUME)
-    user.run("compose down")
-    user.set_format(home, 5)
-    user.lose(home)
-    user.run(f"node failover --force {home.name}")
-    user.bring_back(home)
-    assert list(home.volumes) == [VOLUME.name]
-
-    user.set_format(home, NEWEST_FORMAT)
-    user.world.wait(20)
-    assert list(home.volumes) == [f"{VOLUME.name}-unsent"]
 
 
 def test_the_volume_of_an_image_moves_out_only_while_a_container_mounts_it() -> None:

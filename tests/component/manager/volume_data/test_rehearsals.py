@@ -15,9 +15,8 @@ from support.simulated.registry import Registry, simulated_registry
 from support.simulated.world import World, simulated_swarm
 
 from pyswarm.cli.deploy.project_data.capture import DeploymentBackup
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.errors import FailedPrecondition
-from pyswarm.common.types import GivenAuth, NodeDescription, TaskState, User
+from pyswarm.common.types import GivenAuth, TaskState, User
 from pyswarm.common.types.drill_order import CopyReport, DrillCause, DrillCopyState, DrillLevel, DrillReport
 from pyswarm.common.types.image_checks import TagLookup
 from pyswarm.common.types.usage import Usage
@@ -331,21 +330,13 @@ def test_a_project_without_data_is_rehearsed_and_updated_too(shop: Shop) -> None
     assert shop.image("web") == new
 
 
-def test_no_rehearsal_runs_with_an_unchecked_tag_for_a_stack_or_on_an_earlier_release(shop: Shop) -> None:
+def test_no_rehearsal_runs_with_an_unchecked_tag_or_for_a_stack(shop: Shop) -> None:
     shop.run(f"stack deploy -d -c {shop.world.write_stack({'web': {'image': APP}}, {})} blog")
     shop.deploy()
     assert "was not made by 'compose up'" in shop.run("compose -p blog drill --pull", is_ok=False)
     assert "has no services" in shop.run("compose -p absent drill --pull", is_ok=False)
     shop.registry.refusal = TagLookup(error="denied")
     assert "denied. Nothing was rehearsed" in shop.run("compose drill --pull", is_ok=False)
-    shop.registry.refusal = None
-
-    def downgrade(tx: Any) -> None:
-        for node in [node for node in tx.view.nodes.values() if node.manager_status is None]:
-            tx.update(replace(node, description=with_format(NodeDescription(hostname=node.display_name), 8)))
-
-    shop.world.run(shop.world.store.update(downgrade))
-    assert "run an earlier release" in shop.run("compose drill --pull", is_ok=False)
 
 
 def test_a_user_of_another_stack_gets_no_rehearsal(shop: Shop) -> None:

@@ -1,17 +1,12 @@
 """On a simulated swarm: standbys go on after the leader's clock was set back, or the swarm was restored."""
 
 from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext
 from pathlib import Path
-from unittest import mock
 
 import pytest
 from support.synchronous_user import NAME, SIZED, User, synchronous_user
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.types.sync_status import Condition
-from pyswarm.manager.volume_data.operations.jobs import JobRunner
 
 AHEAD_S = 7200
 ASYNCHRONOUS = {**SIZED, "pyswarm.standby": "1"}
@@ -34,36 +29,20 @@ def back_up(user: User) -> str:
     return user.run("backup ls -q").split()[0]
 
 
-@contextmanager
-def manager_of_0_5(is_present: bool = True) -> Iterator[None]:
-    """While a manager of release 0.5 is in the swarm, any leader numbers as that release does."""
-    with mock.patch.object(features, "COUNTED_ORDERS", NEWEST_FORMAT + 1) if is_present else nullcontext():
-        yield
-
-
 def assert_copied(user: User, *data: int, within_s: float = 30) -> None:
     user.write(*data)
     user.world.wait(within_s)
     assert [copy.data for host in user.world.hosts for copy in host.standbys.values()] == [data]
 
 
-@pytest.mark.parametrize(("was_mixed", "is_mixed"), [(False, False), (True, False), (True, True)])
-def test_copies_go_on_under_a_leader_with_an_earlier_clock(user: User, was_mixed: bool, is_mixed: bool) -> None:
+def test_copies_go_on_under_a_leader_with_an_earlier_clock(user: User) -> None:
     world = user.world
-    with manager_of_0_5(was_mixed):
-        user.up(data=ASYNCHRONOUS)
-        world.loop.offset_s = AHEAD_S
-        world.wait(60)
-    with manager_of_0_5(is_mixed):
-        world.loop.offset_s = 0
-        world.run(world.elect())
-        assert_copied(user, 1, 2, within_s=60 if is_mixed else 30)
-
-
-def test_a_leader_of_0_5_can_follow_an_upgraded_one(user: User) -> None:
-    with manager_of_0_5(), mock.patch.object(JobRunner, "run", autospec=True, side_effect=JobRunner.run) as run:
-        user.up(data=ASYNCHRONOUS)
-    assert 0 < max(call.args[2] for call in run.call_args_list) <= user.world.loop.now() * 1000
+    user.up(data=ASYNCHRONOUS)
+    world.loop.offset_s = AHEAD_S
+    world.wait(60)
+    world.loop.offset_s = 0
+    world.run(world.elect())
+    assert_copied(user, 1, 2)
 
 
 def test_copies_go_on_after_each_restore_from_one_backup(user: User) -> None:
@@ -79,14 +58,13 @@ def test_copies_go_on_after_each_restore_from_one_backup(user: User) -> None:
     assert_copied(user, 1, 2, 3, within_s=60)
 
 
-@pytest.mark.parametrize("earlier_leader", ["this release", "release 0.5", "before a restore"])
+@pytest.mark.parametrize("earlier_leader", ["before an election", "before a restore"])
 def test_a_recovered_volume_outranks_the_roles_on_hosts_that_are_down(user: User, earlier_leader: str) -> None:
     world = user.world
     user.up(data=SIZED)
     backup_id, swarm_backup = back_up(user), world.back_up_swarm()
     world.loop.offset_s = AHEAD_S
-    with manager_of_0_5(earlier_leader == "release 0.5"):
-        user.run(f"volume update --standby sync {NAME}")
+    user.run(f"volume update --standby sync {NAME}")
     primary, standby, saved = user.primary, user.standby, generation(user)
     for host in (primary, standby):
         world.run(world.lose(host))

@@ -5,14 +5,11 @@ from pathlib import Path
 from unittest import mock
 
 import pytest
-from msgspec.structs import replace
 from support.simulated.host import Host
 from support.simulated.jobs import Job
 from support.simulated.world import World, simulated_swarm
 
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.errors import Unavailable
-from pyswarm.common.types import NodeDescription
 from pyswarm.common.types.replication import ReplicaOrder
 
 NAMES = ("app_data", "app_wal")
@@ -77,11 +74,7 @@ def test_a_new_volume_holds_up_no_standby_until_it_has_one(world: World) -> None
     assert len({volume.replication.copied_at for volume in world.store.view.volumes.values()}) == 1
 
 
-@pytest.mark.parametrize(("wal", "newest"), [("wal:/wal:ro", 5), ("wal:/wal", 4)], ids=["read-only", "0.4"])
-def test_other_volumes_are_copied_on_their_own(world: World, wal: str, newest: int) -> None:
-    node = world.store.view.nodes.find(world.hosts[-1].node_id)
-    described = with_format(NodeDescription(hostname=node.description.hostname), newest)
-    world.run(world.store.update(lambda tx: tx.update(replace(node, description=described))))
+def test_a_read_only_volume_is_copied_on_its_own(world: World) -> None:
     with mock.patch.object(Job, "replica_snapshot", side_effect=AssertionError):
-        write(world, deployed(world, wal), 1)
+        write(world, deployed(world, "wal:/wal:ro"), 1)
     assert [each.data for host in world.hosts for each in host.standbys.values()] == [(1,), (1,)]

@@ -9,7 +9,6 @@ import pytest
 from support.simulated.host import Host
 from support.synchronous_user import NAME, SIZED, SYNC, User, synchronous_user
 
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.types import NodeDescription
 from pyswarm.common.types.node import VolumeSpace
 from pyswarm.common.types.sync_status import Condition
@@ -25,9 +24,9 @@ def user(tmp_path: Path) -> Iterator[User]:
         yield user
 
 
-def _without_drbd(user: User, *hosts: Host, release: int = 4) -> None:
+def _without_drbd(user: User, *hosts: Host) -> None:
     for host in hosts:
-        user.describe(host, engine=with_format(NodeDescription(), release).engine)
+        user.describe(host, engine=NodeDescription().engine)
 
 
 def _others(user: User) -> list[Host]:
@@ -99,8 +98,6 @@ def test_an_update_is_refused_with_what_to_do(user: User) -> None:
     assert "apt-get install" in output
     _without_drbd(user, user.primary)
     assert f"on {user.primary.name}: its kernel has no module drbd" in user.refused(f"{UPDATE} sync")
-    _without_drbd(user, other, release=3)
-    assert f"upgrade or remove {other.name}" in user.refused(f"{UPDATE} sync")
     assert not user.volume().settings.standby
 
 

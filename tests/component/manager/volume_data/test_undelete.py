@@ -12,10 +12,9 @@ from support.simulated.agents import IMAGE_PATHS
 from support.simulated.host import Directory, Host
 from support.simulated.world import PROJECT, World, simulated_swarm
 
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.ownership import COMPOSE_PROJECT_LABEL
 from pyswarm.common.errors import AlreadyExists, Unavailable
-from pyswarm.common.types import NodeDescription, Volume, VolumeQuery
+from pyswarm.common.types import Volume, VolumeQuery
 from pyswarm.common.types.copies import SetAside, SetAsideReason, Undeletion
 
 pytestmark = pytest.mark.slow
@@ -273,24 +272,6 @@ def test_a_cache_and_a_purged_volume_skip_the_trash(world: World, command: str) 
     run(world, "compose down")
     assert not re.search("undelete|undone", run(world, command))
     assert (host.volumes, host.trash) == ({}, {})
-
-
-@pytest.mark.parametrize("command", [f"volume rm {NAME}", "volume prune -af", f"compose -p {PROJECT} down -v"])
-def test_a_host_without_a_trash_is_named_before_the_deletion(world: World, command: str) -> None:
-    host = up(world, OLD)
-    run(world, "compose down")
-    node = world.store.view.nodes.find(host.node_id)
-    earlier = replace(node, description=with_format(NodeDescription(hostname=host.name), 6))
-    world.run(world.store.update(lambda tx: tx.update(earlier)))
-    warned: list[tuple[str, bool]] = []
-
-    def warn(_answer: None, texts: list[str]) -> None:
-        warned.append((texts[0].partition(":")[0], NAME in host.volumes))
-
-    with mock.patch("pyswarm.cli.deploy.storage.trash.warn", warn):
-        assert "undelete" not in run(world, command)
-    assert warned == [(f"the deletion of {host.name}/{NAME} cannot be undone", True)]
-    assert not host.volumes
 
 
 def test_the_short_form_is_advised_only_while_the_trash_has_all_of_the_data(world: World) -> None:

@@ -7,8 +7,6 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.services.drill_labels import check_command
 from pyswarm.common.types import Cluster, ClusterSpec, ServiceSpec
@@ -43,13 +41,11 @@ OBJECTS = {
 def test_the_encoding_has_not_changed(name: str, obj: Stored) -> None:
     stored = bytes.fromhex((GOLDEN / f"{name}_v7.hex").read_text())
     assert entry.decode_object(entry.kind_of(obj), msgspec.Raw(stored)) == obj
-    assert format_of(obj) == features.DRILLS
 
 
 def test_the_encoding_of_the_counts_has_not_changed() -> None:
     stored = bytes.fromhex((GOLDEN / "project_drills_v8.hex").read_text())
     assert entry.decode_object(entry.kind_of(COUNTED), msgspec.Raw(stored)) == COUNTED
-    assert format_of(COUNTED) == features.DRILL_COUNTS
 
 
 @pytest.mark.parametrize(

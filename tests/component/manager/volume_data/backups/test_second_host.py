@@ -10,7 +10,6 @@ from support.simulated.host import Data, Host
 from support.simulated.jobs import Job
 from support.simulated.world import World, simulated_swarm
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.types import NodeAvailability
 from pyswarm.common.types.backup import CheckOrder, CopyResult
 from pyswarm.common.types.node import VolumeSpace
@@ -253,16 +252,6 @@ def test_a_forced_removal_names_the_backups_that_go_with_the_node(world: World) 
     lose(world, store)
     assert f"pyswarm node rm --force {store.name}" in world.pyswarm("status").output
     assert f"the only copy of 1 backup of {NAME}" in run(world, f"node rm --force {store.name}")
-
-
-def test_nothing_is_copied_until_all_managers_are_upgraded(world: World) -> None:
-    with mock.patch.object(world.store, "can_store", lambda number: number < features.BACKUP_COPIES):
-        backed_up(world, deployed(world), (1,))
-        world.wait(90)
-        (store,) = holders(world, (1,))
-        assert "not all managers are upgraded" in run(world, f"{DRAIN} {store.name}")
-    world.wait(90)
-    assert len(holders(world, (1,))) == 2
 
 
 def test_full_hosts_drop_second_copies_first_and_report_the_backups_that_are_lost(world: World) -> None:

@@ -116,12 +116,12 @@ async def test_a_target_that_is_drained_meanwhile_stops_no_task(hosts: Hosts) ->
 
 async def test_what_cannot_work_is_refused_before_anything_is_copied(hosts: Hosts) -> None:
     await hosts.add()
-    await hosts.agents.add_node("old")
-    for target, refusal in (("h1", "is on h1 already"), ("old", "old runs an earlier release")):
+    await hosts.agents.add_node("new")
+    for target, refusal in (("h1", "is on h1 already"), ("new", "new has not connected")):
         with pytest.raises(FailedPrecondition, match=refusal):
             await hosts.move(target)
     await hosts.add("h2")
-    await hosts.agents.set_availability("node-old", NodeAvailability.PAUSE)
+    await hosts.agents.set_availability("node-new", NodeAvailability.PAUSE)
     await hosts.service("other", "wal")
     with pytest.raises(AlreadyExists, match="h2 has a volume wal already"):
         await hosts.move()

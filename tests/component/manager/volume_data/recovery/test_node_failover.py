@@ -15,7 +15,6 @@ from support.managers import eventually
 
 from pyswarm.agent.volumes.jobs import Job
 from pyswarm.common.compatibility.formats import format_of
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.errors import FailedPrecondition, UpdateOutOfSequence
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import (
@@ -100,10 +99,10 @@ class World:
         repository = Repository(node_id=self.h2, volume_id=uid)
         return Backup(id=backup_id, snapshot=Snapshot(id="a" * 64), repository=repository, started_at=at)
 
-    async def set_h1(self, state: NodeState, release: int = 4) -> None:
+    async def set_h1(self, state: NodeState) -> None:
         def build(tx: Transaction) -> None:
             node = tx.view.nodes.find(self.h1)
-            description = with_format(NodeDescription(hostname="h1"), release)
+            description = NodeDescription(hostname="h1")
             tx.update(replace(node, status=NodeStatus(state=state), description=description))
 
         await self.store.update(build)
@@ -198,11 +197,9 @@ async def test_a_node_that_returns_in_time_keeps_its_volumes(world: World) -> No
     assert (world.on_h2(), world.orphaned()) == (set(), {"web"})
 
 
-async def test_a_node_that_returns_later_sets_restored_volumes_aside_once_its_release_can(world: World) -> None:
+async def test_a_node_that_returns_later_sets_restored_volumes_aside(world: World) -> None:
     await world.swarm.ended(await world.begin())
     task = replace(world.store.view.tasks.find("db"), slot=2)
-    await world.set_h1(NodeState.READY, release=3)
-    assert not why_held(stopped_volumes(world.store.view), task, world.h1)
     await world.set_h1(NodeState.READY)
     assert "until its outdated copy is set aside" in why_held(stopped_volumes(world.store.view), task, world.h1)
 

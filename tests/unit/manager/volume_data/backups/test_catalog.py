@@ -17,10 +17,9 @@ from pyswarm.common.backupstores.disk import DiskStore
 from pyswarm.common.backupstores.keys import new_recovery_key, swarm_id
 from pyswarm.common.backupstores.record_files import encode_record, record_name
 from pyswarm.common.backupstores.requests import StoreRequest, execute
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.runtime.clock import SystemClock
-from pyswarm.common.types import Cluster, Node, NodeDescription, NodeState, NodeStatus
+from pyswarm.common.types import Cluster, Node, NodeState, NodeStatus
 from pyswarm.common.types.backup import Backup, BackupSpec, BackupState, Snapshot
 from pyswarm.common.types.backup_store import BackupStore, BackupStores, Repository, RepositoryAccess
 from pyswarm.common.types.operation import OperationSpec, OperationState
@@ -35,8 +34,8 @@ KEY = new_recovery_key()
 ON_DISK, IN_S3 = Repository(node_id="h2", volume_id="u"), Repository(store="offsite", volume_id="u")
 
 
-def node(node_id: str, number: int = 4, state: NodeState = NodeState.READY) -> Node:
-    return Node(id=node_id, description=with_format(NodeDescription(), number), status=NodeStatus(state=state))
+def node(node_id: str, state: NodeState = NodeState.READY) -> Node:
+    return Node(id=node_id, status=NodeStatus(state=state))
 
 
 class Stores:
@@ -231,8 +230,6 @@ async def test_a_store_that_is_away_changes_nothing_and_holds_no_backup_up(store
 
 
 async def test_a_swarm_of_an_earlier_release_gets_a_key_and_records(stores: Stores) -> None:
-    async with stores.swarm(node("h2", 3), stores.write("a"), key="") as store:
-        assert (states(store), stores.records("h2")) == ({"a": "good"}, [])
-        upgraded = node("h2").description
-        await store.update(lambda tx: tx.update(replace(tx.view.nodes.find("h2"), description=upgraded)))
-        await eventually(lambda: len(stores.records("h2")) == 1, "the upgraded node gets the record")
+    async with stores.swarm(node("h2"), stores.write("a"), key="") as store:
+        await eventually(lambda: len(stores.records("h2")) == 1, "the node gets the record")
+        assert states(store) == {"a": "good"}

@@ -13,7 +13,6 @@ from support.virtual_clock import VirtualClock
 from pyswarm.common.backupstores.keys import new_recovery_key
 from pyswarm.common.backupstores.record_files import record_name
 from pyswarm.common.compatibility.formats import format_of
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.types import (
     Cluster,
     Node,
@@ -67,8 +66,8 @@ class ComparedSwarm:
     def now(self) -> datetime:
         return timestamp(self.clock.now())
 
-    async def create(self, node_format: int = 8, size_bytes: int = 0) -> "ComparedSwarm":
-        description = with_format(NodeDescription(hostname="h1"), node_format)
+    async def create(self, size_bytes: int = 0) -> "ComparedSwarm":
+        description = NodeDescription(hostname="h1")
         settings = VolumeSettings(backup_every_s=3600, backup_keep="1", size_bytes=size_bytes)
         volume = Volume(id=volume_id("h1", "data"), spec=VolumeSpec(name="data"), node_id="h1", uid="u")
         await add(
@@ -154,11 +153,6 @@ async def test_a_comparison_that_fails_lets_a_verification_go_first() -> None:
     assert compare.due_comparison(store.view, swarm.now) is not None
     await VerificationLoop(store, swarm.clock, "h1").tick()
     assert [op.spec.kind for op in steps.unfinished(store.view)] == [records.VERIFY]
-
-
-async def test_a_node_of_an_earlier_release_compares_nothing() -> None:
-    swarm = await ComparedSwarm().create(node_format=7)
-    assert compare.due_comparison(swarm.store.view, swarm.now) is None
 
 
 @pytest.mark.parametrize("size_bytes", [0, 2**30])

@@ -8,7 +8,6 @@ from support.state_objects import add
 from support.store import local_store
 
 from pyswarm.common.backupstores.keys import new_recovery_key
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import (
     Cluster,
@@ -37,10 +36,10 @@ def after(**delta: float) -> datetime:
     return timestamp(SystemClock().now()) + timedelta(**delta)
 
 
-async def swarm(number: int = 4) -> Store:
+async def swarm() -> Store:
     """With the backups ``a`` and ``b``, which have a GiB together."""
     store, _ = local_store(SystemClock())
-    description = with_format(NodeDescription(hostname="h1"), number)
+    description = NodeDescription(hostname="h1")
     await add(
         store,
         Cluster(id="c", backup_stores=BackupStores(recovery_key=new_recovery_key())),
@@ -115,14 +114,6 @@ async def test_damage_ends_a_repository_and_each_backup_in_it_is_read() -> None:
     await store.update(lambda tx: tx.delete(tx.view.backups.find("b")))
     assert list(damage_problems(store.view)) == []
     assert records.writable(store.view, REPOSITORY).directory == "u.1"
-
-
-@pytest.mark.parametrize(("number", "action"), [(3, "backup.verify"), (4, "backup.check")])
-async def test_a_node_of_an_earlier_release_verifies_as_it_can(number: int, action: str) -> None:
-    store = await swarm(number)
-    op = await store.update(lambda tx: verify.begin(tx, tx.view.backups.find("a"), "h1"))
-    assert (await finish(store, op, b"")).action == action
-    assert store.view.backups.find("a").verified_at is not None
 
 
 async def test_a_verification_that_was_asked_for_fails_on_damage() -> None:

@@ -6,7 +6,6 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.types import (
     Cluster,
     ClusterSpec,
@@ -40,11 +39,11 @@ SAME, CHANGED = Survey(size_bytes=GB, fingerprint="same"), Survey(size_bytes=GB,
 SNAPSHOT = Snapshot(id="0" * 64, size_bytes=GB, added_bytes=GB)
 
 
-def node(name: str, free_bytes: int = 100 * GB, down_minutes: int | None = None, reads: int = 4) -> Node:
+def node(name: str, free_bytes: int = 100 * GB, down_minutes: int | None = None) -> Node:
     description = NodeDescription(hostname=name, volume_space=VolumeSpace(free_bytes=free_bytes))
     state = NodeState.READY if down_minutes is None else NodeState.DOWN
     status = NodeStatus(state=state, since=NOW - (down_minutes or 0) * MINUTE)
-    return Node(id=name, description=with_format(description, reads), status=status)
+    return Node(id=name, description=description, status=status)
 
 
 def backup(minutes_ago: int, holder: str = "h2", **fields: Any) -> Backup:
@@ -80,7 +79,6 @@ def test_a_volume_is_surveyed_and_then_backed_up() -> None:
     "change",
     [
         Cluster(id="c"),
-        node("h1", reads=3),
         node("h1", down_minutes=0),
         replace(VOLUME, claims=()),
         replace(VOLUME, is_missing=True),

@@ -9,9 +9,6 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.formats import format_of
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.types import (
     Cluster,
     ClusterSpec,
@@ -68,9 +65,9 @@ def cluster(setting: LargeBackups = LargeBackups.ON, *, has_s3: bool = False) ->
     return Cluster(id="c", spec=ClusterSpec(pyswarm=extras), backup_stores=stores)
 
 
-def node(name: str, free_gb: int = 350, reads: int = features.LARGE_BACKUPS, **fields: Any) -> Node:
+def node(name: str, free_gb: int = 350, **fields: Any) -> Node:
     space = VolumeSpace(free_bytes=free_gb * GB, disk_bytes=1000 * GB)
-    description = with_format(NodeDescription(hostname=name, volume_space=space), reads)
+    description = NodeDescription(hostname=name, volume_space=space)
     return Node(id=name, description=description, **{"status": NodeStatus(state=NodeState.READY), **fields})
 
 
@@ -116,12 +113,6 @@ def test_a_user_s_backup_goes_where_the_schedule_keeps_large_data(setting: Large
     op = Operation(id="o", spec=spec, noted_stage=step, data=msgspec.msgpack.encode(data))
     (chosen,) = records.repositories_of([create.next_step(view, op).then(tx, ())])
     assert chosen.store == store
-
-
-@pytest.mark.parametrize("old_host", ["h1", "h2"])
-def test_a_host_of_an_earlier_release_takes_no_part(old_host: str) -> None:
-    view = view_of(node(old_host, reads=features.LARGE_BACKUPS - 1))
-    assert large.obstacle(view, VOLUME, PENDING) == large.LargeObstacle(large.Cause.NOT_UPGRADED)
 
 
 def test_a_running_large_backup_keeps_its_room() -> None:
@@ -195,7 +186,6 @@ def test_a_new_swarm_has_large_backups_and_no_other_client_changes_that() -> Non
         present = cluster(setting).spec
         assert cluster_spec({}, present) == cluster_spec(swarm_spec(present), present) == present
         assert cluster_spec({"Pyswarm": {"LargeBackups": setting.value}}, cluster().spec) == present
-    assert format_of(cluster(LargeBackups.OFF)) < features.LARGE_BACKUPS
 
 
 STORED: list[entry.Stored] = [
@@ -213,4 +203,3 @@ STORED: list[entry.Stored] = [
 def test_the_encodings_have_not_changed() -> None:
     for stored, line in zip(STORED, GOLDEN.read_text().split(), strict=True):
         assert entry.decode_object(entry.kind_of(stored), msgspec.Raw(bytes.fromhex(line))) == stored
-        assert format_of(stored) == features.LARGE_BACKUPS

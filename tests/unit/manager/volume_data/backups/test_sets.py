@@ -12,7 +12,6 @@ from msgspec.structs import replace
 from pyswarm.common.backupstores.keys import new_recovery_key
 from pyswarm.common.backupstores.record_files import decode_record, encode_record
 from pyswarm.common.compatibility.formats import format_of
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.types import (
     Cluster,
     ClusterSpec,
@@ -43,9 +42,9 @@ CLUSTER = Cluster(id="c", spec=ClusterSpec(pyswarm=ClusterExtras(volume_backup_e
 SLOW = ExceededPause(pause_s=5, size_bytes=GB)
 
 
-def node(name: str, free_bytes: int = 100 * GB, reads: int = 5) -> Node:
+def node(name: str, free_bytes: int = 100 * GB) -> Node:
     description = NodeDescription(hostname=name, volume_space=VolumeSpace(free_bytes=free_bytes))
-    return Node(id=name, description=with_format(description, reads), status=NodeStatus(state=NodeState.READY))
+    return Node(id=name, description=description, status=NodeStatus(state=NodeState.READY))
 
 
 def volume(name: str, service: str = "db", **settings: Any) -> Volume:
@@ -79,13 +78,13 @@ def view_of(*objects: Stored) -> LiveView:
     return view
 
 
-def plan(*objects: Stored, same: tuple[str, ...] = (), makes_sets: bool = True) -> BackupPlan:
+def plan(*objects: Stored, same: tuple[str, ...] = ()) -> BackupPlan:
     view = view_of(*objects)
     surveys = {
         each.id: Surveyed(NOW, Survey(size_bytes=GB, fingerprint="same" if each.id in same else "other"))
         for each in view.volumes.values()
     }
-    return plan_backups(view, NOW, surveys, makes_sets=makes_sets)
+    return plan_backups(view, NOW, surveys)
 
 
 def begun(found: BackupPlan) -> tuple[str, float] | None:
@@ -102,9 +101,8 @@ def test_the_volumes_of_one_task_are_surveyed_and_backed_up_together() -> None:
     assert begun(plan(backup("data", 1), backup("wal", 0.5))) == ("data wal", 5)
 
 
-def test_earlier_releases_and_full_hosts_back_up_one_by_one() -> None:
-    for found in (plan(node("h1", reads=4)), plan(makes_sets=False), plan(node("h1", free_bytes=3 * GB // 2))):
-        assert begun(found) == ("data", 0)
+def test_a_full_host_backs_up_one_by_one() -> None:
+    assert begun(plan(node("h1", free_bytes=3 * GB // 2))) == ("data", 0)
 
 
 def test_an_unchanged_member_costs_nothing() -> None:

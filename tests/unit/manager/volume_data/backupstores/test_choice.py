@@ -5,7 +5,6 @@ from msgspec.structs import replace
 from support.state_objects import add
 from support.store import local_store
 
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.errors import NotFound
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import Cluster, Node, NodeDescription, NodeRole, NodeSpec, NodeState, NodeStatus
@@ -16,12 +15,12 @@ from pyswarm.manager.consensus.state import View
 from pyswarm.manager.volume_data.backupstores.choice import choose_repository
 
 
-def node(name: str, state: NodeState = NodeState.READY, reads: int = 3) -> Node:
+def node(name: str, state: NodeState = NodeState.READY) -> Node:
     """A manager if the name begins with m."""
     return Node(
         id=name,
         spec=NodeSpec(role=NodeRole.MANAGER if name[0] == "m" else NodeRole.WORKER),
-        description=with_format(NodeDescription(hostname=name), reads),
+        description=NodeDescription(hostname=name),
         status=NodeStatus(state=state),
     )
 
@@ -43,7 +42,7 @@ async def swarm(*nodes: Node, stores: tuple[str, ...] = ()) -> View:
     [
         ([node("w1"), node("m2")], "m2"),
         ([node("w1"), node("m2", NodeState.DOWN)], "w1"),
-        ([node("w1", reads=2), node("w2", NodeState.DOWN)], "m1"),
+        ([node("w1", NodeState.UNKNOWN), node("w2", NodeState.DOWN)], "m1"),
     ],
 )
 async def test_another_manager_then_another_node_then_the_host(others: list[Node], expected: str) -> None:

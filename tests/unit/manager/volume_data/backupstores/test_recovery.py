@@ -7,7 +7,6 @@ from msgspec.structs import replace
 from support.state_objects import add
 from support.store import local_store
 
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.errors import NotFound
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import (
@@ -37,7 +36,7 @@ from pyswarm.manager.volume_data.recovery.placement import plan_recovery
 def node(node_id: str, hostname: str) -> Node:
     """Lost if its ID begins with "old"."""
     state = NodeState.DOWN if node_id.startswith("old") else NodeState.READY
-    description = with_format(NodeDescription(hostname=hostname), 3)
+    description = NodeDescription(hostname=hostname)
     return Node(id=node_id, description=description, status=NodeStatus(state=state))
 
 

@@ -5,8 +5,6 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.services.known_labels import label_warnings
 from pyswarm.common.types.volume import Volume, VolumeSettings
@@ -21,7 +19,6 @@ CACHE = Volume(id="v", settings=VolumeSettings(is_cache=True))
 def test_the_encoding_has_not_changed() -> None:
     golden = Path(__file__).parents[4] / "golden" / "state" / "cache_volume_v5.hex"
     assert entry.decode_object("volume", msgspec.Raw(bytes.fromhex(golden.read_text()))) == CACHE
-    assert format_of(CACHE) == features.CACHE_VOLUMES
 
 
 def test_it_is_true_or_false() -> None:

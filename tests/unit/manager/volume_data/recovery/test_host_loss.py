@@ -364,13 +364,13 @@ def test_a_failover_is_advised_only_to_the_services_that_it_helps() -> None:
     assert service_advice(view, plan, "web").endswith("change the constraints, or label another host to meet them")
 
 
-def test_a_swarm_that_is_being_upgraded_is_advised_the_earlier_command() -> None:
+def test_the_loss_does_not_count_the_time_since_the_host_went_down() -> None:
     view = swarm(DOWN, *running(DB, "h1"), volume("data", DB, standby="h2", age_s=70))
-    advice = advice_for(view, LossPlanner(view, NOW, HostLossFacts(needs_upgrade=True)).plan("h1"))
+    advice = advice_for(view, LossPlanner(view, NOW, HostLossFacts()).plan("h1"))
     # The host has been down for a minute, during which nothing was written.
     assert advice == (
         f"continue db elsewhere from standbys. That loses up to 10 seconds of writes to data{CUT_OFF}",
-        ("pyswarm volume failover h1/data",),
+        ("pyswarm node failover h1",),
     )
 
 

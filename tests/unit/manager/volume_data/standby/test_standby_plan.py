@@ -12,7 +12,6 @@ from support.store import local_store
 from support.virtual_clock import VirtualClock
 
 from pyswarm.cli.commands.volume.failover import consequences
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.types import (
     Node,
@@ -50,9 +49,9 @@ COPIED_AT = NOW - timedelta(seconds=20.5)
 COPIED_S = int(COPIED_AT.timestamp())
 
 
-def node(name: str, *, down_s: int = 0, reads: int = 3, availability: str = "active") -> Node:
+def node(name: str, *, down_s: int = 0, availability: str = "active") -> Node:
     status = NodeStatus(state=NodeState.DOWN if down_s else NodeState.READY, since=NOW - timedelta(seconds=down_s))
-    description = with_format(NodeDescription(hostname=name), reads)
+    description = NodeDescription(hostname=name)
     return Node(
         id=name, spec=NodeSpec(availability=NodeAvailability(availability)), description=description, status=status
     )
@@ -93,7 +92,6 @@ async def view_of(*objects: Stored) -> View:
         (node("h2", down_s=200), "h2"),
         (node("h2", down_s=400), "h3"),
         (node("h2", availability="drain"), "h3"),
-        (node("h2", reads=2), "h3"),
         (data("h2"), "h3"),
     ],
 )
