@@ -295,8 +295,6 @@ _OPTIONS = (
             "default for 'swarm init'", number=True),
 )  # fmt: skip
 _BY_NAME = {option.name: option for option in _OPTIONS}
-#: Names from earlier releases. They are still accepted, but not listed in the help.
-_RENAMED = {"engine-patience": "engine-timeout"}
 
 
 class _OptionParser(argparse.ArgumentParser):
@@ -358,9 +356,6 @@ def _parser() -> argparse.ArgumentParser:
             help=option.described.replace("%", "%%"),
             action="append" if option.many else "store",
         )
-    for old_name, name in _RENAMED.items():
-        option = _BY_NAME[name]
-        parser.add_argument(f"--{old_name}", dest=option.field, type=option.parse, help=argparse.SUPPRESS)
     parser.add_argument(
         "--clean",
         action="store_true",
@@ -399,15 +394,13 @@ def _values_of(file: ConfigFile) -> dict[str, Any]:
     """Returns the checked values of the configuration file, by option name. Raises InvalidArgument."""
     found = {}
     for key, value in file.values.items():
-        option = _BY_NAME.get(_RENAMED.get(key, key))
+        option = _BY_NAME.get(key)
         if option is None:
             near = difflib.get_close_matches(key, _BY_NAME, 1)
             known = f'did you mean "{near[0]}"?' if near else f"the options are {', '.join(_BY_NAME)}"
             raise file.wrong(key, f'there is no option "{excerpt(key)}"; {known}')
-        if option.name in found:
-            raise file.wrong(key, f"{option.name} is set twice, once by its former name; remove one of the two")
         try:
-            found[option.name] = option.of_toml(value)
+            found[key] = option.of_toml(value)
         except ValueError as exc:
             raise file.wrong(key, f"{key} {exc}") from exc
     return found

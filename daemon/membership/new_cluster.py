@@ -52,17 +52,9 @@ def rescued_membership(membership: Membership, options: InitOptions) -> Membersh
     """Returns the membership that this manager has after ``--force-new-cluster``: it is the only manager, at the
     addresses in ``options`` if any are given.
 
-    Raises InvalidArgument for an invalid address, for an option that only a new swarm accepts, and for
-    ``--data-path-addr`` on a manager that has no separate address for containers' traffic so far.
+    Raises InvalidArgument for an invalid address, and for an option that only a new swarm accepts.
     """
     refuse_settings(options)
-    # Earlier releases do not support a separate data-path address. Only a swarm that already has such an address
-    # is known to have no node of those releases.
-    if options.data_path_addr and not membership.separate_data_path_addr:
-        raise InvalidArgument(
-            "--data-path-addr cannot be given with --force-new-cluster on a manager that has none: "
-            "to add one, have the node leave and join again"
-        )
     addr, listen = membership.advertise_addr, membership.listen_addr
     if options.listen_addr != InitOptions().listen_addr:
         listen = check_listen_addr(options.listen_addr, host_addresses())

@@ -52,7 +52,6 @@ from pyswarm.manager.consensus.raft.saved import create_log_from_state
 from pyswarm.manager.consensus.raft.types import Member
 from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.control.swarm_backups import backup_of_folder
-from pyswarm.manager.tasks.dispatcher.underlay import require_data_path_support
 
 log = get_logger("node")
 
@@ -139,7 +138,7 @@ class SwarmRestore:
         await check_manager_ports(self._engine, port_of(listen), own_etcd=own_etcd)
         await self._engine.check_usable()
         former = await find_former_node(self._engine, view, socket.gethostname())
-        data_path_addr = restored_data_path_addr(options.data_path_addr, addr, view, former.node)
+        data_path_addr = restored_data_path_addr(options.data_path_addr, addr, former.node)
         if not former.has_containers:
             # Otherwise, the containers here belong to the swarm, and go on.
             await clean_host(self._engine, self._folders.run)
@@ -179,19 +178,16 @@ def state_of(backup: SwarmBackupFile, clock: Clock) -> tuple[View, Cluster]:
     return store.view, store.view.cluster
 
 
-def restored_data_path_addr(wanted: str, advertised: str, view: View, former: Node | None) -> str:
+def restored_data_path_addr(wanted: str, advertised: str, former: Node | None) -> str:
     """Returns the address for containers' traffic on a host that restores a swarm: ``wanted`` if the user gave it,
     or else the address of ``former``, the node that this host was, if the host still has it. An empty result means
     the advertised address.
 
-    Raises InvalidArgument if ``wanted`` is no address of this host, and FailedPrecondition if another node's
-    release does not support a separate address.
+    Raises InvalidArgument if ``wanted`` is no address of this host.
     """
     if not wanted and former is not None and any(own.addr == former.data_path_addr for own in host_addresses()):
         return local_data_path_addr(former.data_path_addr, advertised)
-    if addr := local_data_path_addr(wanted, advertised):
-        require_data_path_support(node for node in view.nodes.values() if node != former)
-    return addr
+    return local_data_path_addr(wanted, advertised)
 
 
 def managers_elsewhere(view: View, own_addrs: Collection[str]) -> dict[str, str]:

@@ -10,8 +10,8 @@ enforces this. Pure.
   the frames of a port that is not in the table yet are dropped by their destination, and by the sender that they
   claim.
 - Unknown ports are cut off only while a daemon renews its lease, a set element that expires. Without a lease
-  nobody would add the port: the daemon is down, or is of a release without this table. Nor can the addresses of
-  known ports stay reserved then, as the engine reuses them.
+  nobody would add the port: the daemon is down. Nor can the addresses of known ports stay reserved then, as the
+  engine reuses them.
 """
 
 from collections.abc import Collection, Iterable, Mapping

@@ -9,8 +9,8 @@ import contextlib
 import socket
 import sys
 
-#: How long the process waits for a daemon: longer than a restart takes. Afterwards another program, such as an
-#: earlier release, can listen on the resolver's address.
+#: How long the process waits for a daemon: longer than a restart takes. Afterwards another program can listen
+#: on the resolver's address.
 WAIT_S = 10.0
 
 

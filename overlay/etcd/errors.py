@@ -8,8 +8,8 @@ from pyswarm.common.errors import PyswarmError
 
 
 class EtcdError(PyswarmError):
-    """The base class of all errors from etcd. Their machine-readable ``code`` begins with ``registry``, for
-    compatibility with earlier releases.
+    """The base class of all errors from etcd. Their machine-readable ``code`` begins with ``registry``, and
+    keeps that spelling because clients can read it.
     """
 
     code: ClassVar[str] = "registry"

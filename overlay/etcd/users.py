@@ -2,9 +2,9 @@
 
 - Managers may write the keys under the overlay's prefix. They are also root, because the leader administers
   members and users.
-- Workers may read those keys, but only members run by managers of pyswarm's first release accept a worker's
-  connection. Later releases do not, as etcd would let the worker compact the history and create leases. Workers
-  read through a manager instead (``relay``).
+- Workers may read those keys. Members accept only managers' certificates, as etcd would let a worker compact the
+  history and create leases, so workers read through a manager (``relay``). A worker's role thus applies only to a
+  demoted manager that still has its former certificate.
 """
 
 from collections.abc import Mapping

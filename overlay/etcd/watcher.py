@@ -1,10 +1,10 @@
 """Watches the desired state in etcd, and feeds it to this host's data plane."""
 
 import asyncio
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import aclosing
 
-from prometheus_client import CollectorRegistry, Counter, Gauge, Metric
+from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock, SystemClock
@@ -29,25 +29,6 @@ class EtcdMetrics:
         self.revision = Gauge("pyswarm_etcd_revision", "etcd revision last seen", registry=collectors)
         self.resyncs = Counter("pyswarm_etcd_resyncs", "Full reads of the state in etcd", registry=collectors)
         self.invalid = Gauge("pyswarm_etcd_invalid_values", "Values that cannot be decoded", registry=collectors)
-        collectors.register(_FormerNames(self.connected, self.revision, self.resyncs, self.invalid))
-
-
-class _FormerNames:
-    """Exports metrics a second time under their names in releases up to 0.2, which dashboards and alerts use."""
-
-    def __init__(self, *metrics: Gauge | Counter) -> None:
-        self._metrics = metrics
-
-    def collect(self) -> Iterator[Metric]:
-        for metric in self._metrics:
-            for family in metric.collect():
-                former = Metric(_former_name(family.name), f"Former name of {family.name}", family.type)
-                former.samples = [sample._replace(name=_former_name(sample.name)) for sample in family.samples]
-                yield former
-
-
-def _former_name(name: str) -> str:
-    return name.replace("_etcd_", "_registry_")
 
 
 class EtcdWatcher:

@@ -43,8 +43,8 @@ _READ_BYTES = 4096
 _MAX_REASON_CHARS = 200
 _IN_USE = "another program listens there"
 _SOCKET_KINDS = {"tcp": socket.SOCK_STREAM, "udp": socket.SOCK_DGRAM}
-#: Begins the name of the file of a TCP relay that may have a filter. Release 0.6 marks no packets, so such a relay
-#: would take no client after a downgrade. It takes this name for a port that is gone, and replaces the relay.
+#: Begins the name of the file of a TCP relay that may have a filter. The next daemon knows that any other TCP
+#: relay takes all clients.
 _FILTERED = "filtered_"
 #: Stands for the process that relays all UDP ports.
 _ALL_UDP = RelayPort("udp", 0)
@@ -97,11 +97,6 @@ class RelayProcesses:
 
     def _own_relays(self) -> list[RelayPort]:
         return [relay for relay in self._relays if relay.protocol.startswith(_OWN)]
-
-    @property
-    def outdated(self) -> frozenset[RelayPort]:
-        """The UDP ports that a ``docker-proxy`` of release 0.6 relays, without a limit on their flows."""
-        return frozenset(port for port in self._relays if port.protocol == "udp" and port != _ALL_UDP)
 
     def adopt(self) -> None:
         """Starts watching the relays that a previous run of the daemon has started, and removes the pid files of

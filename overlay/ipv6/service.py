@@ -120,7 +120,6 @@ class Ipv6Relays:
                 OverlayState(services=services), lambda state: (wanted_ports(state), ports_with_allowlist(state))
             )
             await self._processes.refresh()
-            await self._processes.stop(self._processes.outdated & self._in_mesh)
             await self._restrict_relays()
             plan = plan_relays(wanted=self._wanted, in_mesh=self._in_mesh, running=self._processes.running)
             await self._processes.stop(plan.stop)

@@ -39,7 +39,7 @@ _NO_SERVICE = "-"
 #: most this many trusted load balancers in a row.
 _MAX_TRUSTED_HOPS = 4
 #: The socket of the frontend ``tasks``. After a reload the new worker listens here, so old workers need not learn
-#: of new tasks. Workers of release 0.3 use this name too.
+#: of new tasks. The name must not change, because workers outlive an upgrade.
 _TASKS_SOCKET = f"unix@{SOCKETS_DIR}/handover"
 _DIRECT = ".direct"
 _NO_ANSWER_FILE = "no-answer.http"

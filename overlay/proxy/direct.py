@@ -35,7 +35,8 @@ _IF_RETRIES_AFTER_ABORT = ".if version_atleast(2.6.12)"
 #: the client's connection instead, and later releases of 2.6 may do so too.
 _IF_RETRIES_AFTER_SHUTDOWN = ".if version_atleast(2.6.12) && version_before(2.6.13)"
 #: The sockets of the section ``listen retry``. A request on ``last-run`` may have run once already, and gets no
-#: further retry. A request on ``to-tasks`` has not run yet. Workers of release 0.5 use the name ``to-tasks`` too.
+#: further retry. A request on ``to-tasks`` has not run yet. The names must not change, because workers outlive
+#: an upgrade.
 _LAST_RUN_SOCKET = f"unix@{SOCKETS_DIR}/last-run"
 _FIRST_RUN_SOCKET = f"unix@{SOCKETS_DIR}/to-tasks"
 _HAS_TASKS = "{ var(txn.tasks) -m found }"

@@ -4,8 +4,7 @@ requests, while they still have requests in flight. Pure.
 - Before the leader stops a task, it waits until the live hosts have reported the task's withdrawal as applied, and
   until no host names the task as draining (still finishing requests). Both waits are limited in time, and requests
   that wait for the task's replacement can shorten the second wait.
-- The report of the withdrawal itself waits up to `SHORT_DRAIN_S` for the task's requests, as a leader of release
-  0.3 knows nothing of draining tasks.
+- The report of the withdrawal itself waits up to `SHORT_DRAIN_S` for the task's requests.
 """
 
 from collections import deque

@@ -38,8 +38,8 @@ _PROTECTION_STATUSES = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN, HTTPStatu
 _SERVER_HEADER = "pyswarm-server"
 
 _SUMMARY_FORMAT = "%[var(txn.service)] %ST %Ta %ts%[var(txn.failure),url_enc]"
-#: Matches a line's summary. A worker that was started by release 0.4 logs no termination state, and one of release
-#: 0.5 only the first.
+#: Matches a line's summary. The termination states are optional: a worker runs until its last connection ends,
+#: also across upgrades, and keeps the log format with which it was started.
 _SUMMARY = re.compile(rb"([\w.-]+) (-1|\d{1,3}) (-1|\d{1,12})(?: ([A-Za-z-]{2})(\S*))?")
 #: The format of a line's details. Only the last field can contain spaces, so a client cannot shift the other
 #: fields.

@@ -9,7 +9,6 @@ import msgspec
 
 from pyswarm.common.runtime.failures import Isolation
 from pyswarm.common.runtime.log import get_logger
-from pyswarm.common.types import DomainOptions
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux.tcp_sockets import can_abort_connections
 from pyswarm.overlay.proxy import config, hold, plan
@@ -23,9 +22,9 @@ log = get_logger("proxy")
 
 #: The file with the current `ProxyState`, from which the next daemon continues.
 _STATE_FILE = "state.json"
-#: The prefix of a state file that has domain options. It makes the file unreadable for release 0.3, which after a
-#: downgrade would otherwise serve the routes without their options.
-_NOT_FOR_0_3 = "options:"
+#: Releases up to 0.9 begin a state file that has domain options with this prefix. Such a file stays until the
+#: proxy's state changes.
+_FORMER_STATE_PREFIX = "options:"
 #: The file that exists while the running haproxy is known to match its files. It holds the count of removed
 #: certificates.
 _IN_SYNC_FILE = "in-sync"
@@ -75,7 +74,7 @@ class ProxyReconciler:
         sync with it.
         """
         try:
-            text = (self._process.read(_STATE_FILE) or "").removeprefix(_NOT_FOR_0_3)
+            text = (self._process.read(_STATE_FILE) or "").removeprefix(_FORMER_STATE_PREFIX)
             self.state = msgspec.json.decode(text, type=ProxyState)
         except msgspec.DecodeError:
             return
@@ -83,7 +82,7 @@ class ProxyReconciler:
         with Isolation("overlay.proxy-adoption", None):
             if (removed := self._process.read(_IN_SYNC_FILE)) is not None:
                 self._protected = _protected(self.state)
-                self._removed_certificates = int(removed or 0)  # release 0.3 leaves it empty
+                self._removed_certificates = int(removed)
                 # Another release may have written other files for the same state.
                 files = self.files(self.state)
                 self._in_sync = all(self._process.read(name) == files[name] for name in files)
@@ -192,10 +191,7 @@ class ProxyReconciler:
                 self._process.write(config.certificate_file(name), pems[name])
         for name, text in self.files(desired).items():
             self._process.write(name, text)
-        has_options = any(backend.options != DomainOptions() for backend in desired.backends.values())
-        self._process.write(
-            _STATE_FILE, (_NOT_FOR_0_3 if has_options else "") + msgspec.json.encode(desired).decode()
-        )
+        self._process.write(_STATE_FILE, msgspec.json.encode(desired).decode())
         for name in written.keys() - desired.certificates.keys():
             self._process.delete(config.certificate_file(name))
         self.state = desired

@@ -112,9 +112,8 @@ async def test_logins_outlast_a_restart_of_the_daemon(bench: ProxyBench) -> None
     await bench.service.stop()
     first_time = asyncio.gather(status(bench, login("bob:pässword")), status(bench, login("bob:wrong")))
     assert (await status(bench, login()), await status(bench)) == (200, 401)
-    # Release 0.3 would take over what it can read of the state.
-    with pytest.raises(json.JSONDecodeError):
-        json.loads(bench.process.read("state.json") or "{}")
+    # Release 0.9 stores a state with domain options in this form.
+    bench.process.write("state.json", f"options:{bench.process.read('state.json')}")
     bench.new_service()  # which hears nothing of a leader
     assert await first_time == [200, 401]
 

@@ -171,17 +171,14 @@ async def test_a_connection_outlasts_the_daemon_and_the_next_one_takes_over(run_
         assert list(run_dir.iterdir()) == []
 
 
-async def test_the_next_daemon_takes_over_the_udp_ports_and_replaces_a_relay_of_0_6(run_dir: Path) -> None:
+async def test_the_next_daemon_takes_over_the_udp_ports(run_dir: Path) -> None:
     async with daemon(run_dir) as relays:
         publish(relays, NAMES)
         await until(lambda: relay_pids(), "the relay listens")
-    first, old = relay_pids()[NAMES.published], RelayPort("udp", 54)
-    earlier = process.RelayProcesses(run_dir)
-    await earlier._run(old, process._command(old), "docker-proxy")
-    earlier.release()
+    first = relay_pids()[NAMES.published]
 
     async with daemon(run_dir) as relays:
-        publish(relays, NAMES, PublishedPort("udp", old.number, 5353))
+        publish(relays, NAMES, PublishedPort("udp", 54, 5353))
         await until(lambda: relay_pids() == {53: first, 54: first}, "one process has both ports")
         assert Path(f"/proc/{first}").stat().st_uid == RELAY_UID
         os.kill(first, signal.SIGKILL)
@@ -223,17 +220,17 @@ async def test_an_open_connection_follows_the_restriction_of_its_port(run_dir: P
     await processes.remove_all()
 
 
-async def test_release_0_6_does_not_take_a_filtered_relay_for_that_of_its_port(run_dir: Path) -> None:
-    file_of_0_6, port = run_dir / "ipv6" / "tcp-80.pid", RelayPort("tcp", WEB.published)
+async def test_the_next_daemon_lifts_the_restriction_of_a_relay_that_it_takes_over(run_dir: Path) -> None:
+    unfiltered_file, port = run_dir / "ipv6" / "tcp-80.pid", RelayPort("tcp", WEB.published)
     earlier = process.RelayProcesses(run_dir)
     await earlier.start(port, is_restricted=True)
     earlier.release()
-    assert not file_of_0_6.exists()
+    assert not unfiltered_file.exists()
 
     first = relay_pids()
     async with daemon(run_dir) as relays:
         publish(relays, WEB)
-        await until(file_of_0_6.exists, "the next daemon lifts the restriction")
+        await until(unfiltered_file.exists, "the next daemon lifts the restriction")
         connection = await asyncio.open_connection("::1", WEB.published)
         assert await echoed(connection, b"hello") == b"hello"
         connection[1].close()

@@ -165,7 +165,7 @@ async def test_a_client_that_keeps_its_socket_is_answered_by_the_next_daemon(con
 async def test_a_query_that_waits_in_the_engine_gets_its_response(
     container: Container, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As while a daemon of release 0.2 is replaced. The client is redirected afterwards."""
+    """As after a time without a daemon. The client is redirected afterwards."""
     monkeypatch.setattr(containers, "_ENGINE_TIMEOUT_S", 0.0)
     with entered(container.netns):
         engine = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
@@ -214,7 +214,6 @@ async def test_queries_wait_for_the_next_daemon(container: Container, tmp_path: 
 
 
 async def test_waiting_queries_go_to_the_engine_if_no_daemon_comes(container: Container, tmp_path: Path) -> None:
-    """As after a return to release 0.2, which does not know the holder."""
     # The kernel translates replies only while some rule needs it to, as the engine's does.
     nft(
         container, "table ip engine { chain out { type nat hook output priority -100; udp dport 1 dnat to :2; }; }"

@@ -242,17 +242,16 @@ def test_a_restart_keeps_what_containers_use(world: World) -> None:
 
 
 def test_a_device_with_checksums_is_replaced_and_keeps_its_entries(world: World) -> None:
-    """Earlier releases made such devices."""
     wait_until(lambda: in_place(world.one), 5, "the beginning")
     world.one.stop(signal.SIGKILL)
     world.one.ip("link", "del", VXLAN)
-    older = ["id", str(VNI), "dev", "eth0", "local", world.one.addr, "dstport", "4789", "nolearning", "udpcsum"]
-    world.one.ip("link", "add", VXLAN, "mtu", "1450", "type", "vxlan", *older)
+    settings = ["id", str(VNI), "dev", "eth0", "local", world.one.addr, "dstport", "4789", "nolearning", "udpcsum"]
+    world.one.ip("link", "add", VXLAN, "mtu", "1450", "type", "vxlan", *settings)
     world.one.ip("link", "set", VXLAN, "master", BRIDGE, "alias", "pyswarm:net1", "up")
     for mac, host in REMOTE_OF_N1.items():
         world.one.sh("bridge", "fdb", "replace", mac, "dev", VXLAN, "dst", host, "self", "permanent")
         world.one.sh("bridge", "fdb", "replace", mac, "dev", VXLAN, "master", "static")
-    wait_until(lambda: reaches(world.a, B), 5, "the two versions understand each other")
+    wait_until(lambda: reaches(world.a, B), 5, "the device with checksums carries packets")
 
     world.one.start()
     world.one.tell("attach", NETWORK)  # before it has a state

@@ -316,48 +316,6 @@ def test_a_killed_and_restarted_process_loses_no_connection(world: World) -> Non
     assert in_order(world.one) == wanted
 
 
-_WITHOUT_TASKS = """
-flush chain ip pyswarm_mesh tcp_8080
-delete map ip pyswarm_mesh tcp_8080_tasks
-delete map ip pyswarm_mesh tcp_8080_tasks_inside
-"""
-#: A port as release 0.3 forwards it: the keys of its map are numbers alone.
-_PLAIN_MAP = """
-add map ip pyswarm_mesh tcp_8080 { typeof numgen random mod 2 : ip daddr . tcp dport ; }
-add element ip pyswarm_mesh tcp_8080 { 0 : 172.18.0.9 . 80, 1 : 10.50.0.12 . 80 }
-add rule ip pyswarm_mesh tcp_8080 ct mark set 0x2000 meta mark set 0x2000
-add rule ip pyswarm_mesh tcp_8080 meta l4proto tcp dnat to numgen random mod 2 map @tcp_8080
-"""
-#: A port as earlier releases forward it: with a rule for each task and a chain for each local one.
-_RULE_FOR_EACH_TASK = """
-add chain ip pyswarm_mesh tcp_10_50_0_11_80
-add rule ip pyswarm_mesh tcp_10_50_0_11_80 iifname { "pswgw", "docker_gwbridge" } dnat to 10.50.0.11
-add rule ip pyswarm_mesh tcp_10_50_0_11_80 meta l4proto tcp dnat to 172.18.0.9:80
-add rule ip pyswarm_mesh tcp_8080 ct mark set 0x2000 meta mark set 0x2000
-add rule ip pyswarm_mesh tcp_8080 numgen random mod 2 0 goto tcp_10_50_0_11_80
-add rule ip pyswarm_mesh tcp_8080 meta l4proto tcp dnat to 10.50.0.12:80
-"""
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("earlier", [_PLAIN_MAP, _RULE_FOR_EACH_TASK], ids=["map", "rules"])
-def test_an_upgraded_host_replaces_its_table_and_loses_no_connection(world: World, earlier: str) -> None:
-    wanted = in_order(world.one)
-    client = Client(world, (HOSTS[0],))
-    world.one.stop(signal.SIGKILL)
-    world.one.sh("sh", "-c", f"nft -f - <<'END'{_WITHOUT_TASKS}{earlier}END")
-    assert reached(world.net.switch, HOSTS[0], 8080) == {"a", "b"}
-    world.one.start()
-    world.one.tell("update", mesh_state(PLACED, PORTS, NODES))
-    world.one.tell("attach", NETWORK)
-    world.one.tell("reconcile")
-    world.introduce()
-    assert reached(world.net.switch, HOSTS[0], 8080) == {"a", "b"}
-    counts = client.stop()
-    assert counts.keys() == {"ok"}, counts
-    assert in_order(world.one) == wanted
-
-
 def test_a_check_reports_repairs_and_hosts_that_the_tunnel_does_not_reach(world: World) -> None:
     """Packets are sent between all hosts, so a firewall that drops VXLAN is seen from both sides."""
     for host in world.net.hosts:

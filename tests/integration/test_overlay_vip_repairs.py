@@ -165,7 +165,7 @@ async def test_the_kernel_reports_outside_changes_in_a_containers_namespace(cont
         await service.stop()
 
 
-async def test_a_table_of_an_earlier_release_is_replaced_if_no_service_is_left(container: Container) -> None:
+async def test_a_table_of_another_form_is_replaced_if_no_service_is_left(container: Container) -> None:
     with entered(container.netns), Nft() as nft:
         nft.run(f"add table ip {TABLE}; add set ip {TABLE} refused {{ type ipv4_addr; elements = {{ {VIP} }}; }}")
     service = VipService(None, lambda _client: None)

@@ -92,14 +92,6 @@ MUTANTS: tuple[Mutant, ...] = (
         f"{_PROXY}::test_a_proxy_that_cannot_apply_a_protection_stops",
     ),
     safeguard(
-        "downgrade-adopts-protected-routes",
-        "release 0.3 takes over no state with options",
-        "_NOT_FOR_0_3",
-        '_NOT_FOR_0_3 = "options:"',
-        '_NOT_FOR_0_3 = ""',
-        f"{_PROXY}::test_logins_outlast_a_restart_of_the_daemon",
-    ),
-    safeguard(
         "old-host-reads-protected-routes",
         "a host of release 0.3 serves no service with options",
         "_NOT_FOR_0_3",

@@ -71,18 +71,12 @@ def test_a_configuration_file_is_read_in_usual_encodings_and_with_any_line_ends(
     assert options_of(["--config", str(path)]) == READ
 
 
-@pytest.mark.parametrize("key", ["engine-timeout", "engine-patience"])
-@pytest.mark.parametrize("flag", ["--engine-timeout", "--engine-patience"])
-def test_the_engine_timeout_is_also_accepted_by_its_former_name(path: Path, key: str, flag: str) -> None:
-    path.write_text(f"{key} = 30")
-    assert options_of(["--config", str(path)]).host_settings.engine_timeout_s == 30
-    assert options_of(["--config", str(path), flag, "5"]).host_settings.engine_timeout_s == 5
-
-
-def test_a_file_with_both_names_of_an_option_is_rejected(path: Path) -> None:
-    path.write_text("engine-patience = 30\nengine-timeout = 40\n")
-    with pytest.raises(InvalidArgument, match="line 2: engine-timeout is set twice"):
+def test_a_file_with_the_former_name_of_the_engine_timeout_is_told_the_present_name(path: Path) -> None:
+    path.write_text("mtu = 1400\nengine-patience = 30\n")
+    with pytest.raises(InvalidArgument, match=r'line 2: there is no option .*; did you mean "engine-timeout"\?'):
         options_of(["--config", str(path)])
+    path.write_text("engine-timeout = 30")
+    assert options_of(["--config", str(path)]).host_settings.engine_timeout_s == 30
 
 
 def test_on_a_terminal_only_problems_are_logged_unless_asked(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.nodes.control import InitOptions
+from pyswarm.daemon.membership import new_cluster
 from pyswarm.daemon.membership.new_cluster import rescued_membership
 from pyswarm.daemon.state import Membership
 
@@ -30,7 +31,6 @@ def test_force_new_cluster_accepts_the_defaults_that_the_stock_client_sends() ->
         (InitOptions(default_addr_pool=("10.9.0.0/16",)), "--default-addr-pool"),
         (InitOptions(availability="drain"), "--availability"),
         (InitOptions(data_path_port=4790), "--data-path-port"),
-        (InitOptions(data_path_addr="eth1"), "--data-path-addr"),
         (InitOptions(etcd_endpoints=("https://192.0.2.9:2379",)), "--etcd-endpoints"),
         (InitOptions(given_settings=("--cert-expiry",)), "--cert-expiry"),
         (InitOptions(given_settings=("--dispatcher-heartbeat",)), "--dispatcher-heartbeat"),
@@ -40,6 +40,12 @@ def test_force_new_cluster_accepts_the_defaults_that_the_stock_client_sends() ->
 def test_force_new_cluster_refuses_options_of_a_new_swarm_by_name(given: InitOptions, option: str) -> None:
     with pytest.raises(InvalidArgument, match=f"{option} cannot be given with --force-new-cluster"):
         rescued_membership(BEFORE, given)
+
+
+def test_force_new_cluster_gives_a_manager_its_first_data_path_address(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(new_cluster, "local_data_path_addr", lambda wanted, _advertised: wanted)
+    rescued = rescued_membership(BEFORE, InitOptions(data_path_addr="198.51.100.1"))
+    assert rescued.separate_data_path_addr == "198.51.100.1"
 
 
 def test_a_data_path_address_outlasts_a_new_advertised_one_and_force_new_cluster() -> None:

@@ -1,13 +1,11 @@
-"""The metrics of the etcd watcher, under their current and their former names."""
+"""The metrics of the etcd watcher."""
 
-import pytest
 from prometheus_client import CollectorRegistry, generate_latest
 
 from pyswarm.overlay.etcd.watcher import EtcdMetrics
 
 
-@pytest.mark.parametrize("prefix", ["pyswarm_etcd", "pyswarm_registry"])
-def test_each_metric_is_exported_under_both_names(prefix: str) -> None:
+def test_each_metric_is_exported() -> None:
     collectors = CollectorRegistry()
     metrics = EtcdMetrics(collectors)
     metrics.connected.set(1)
@@ -15,10 +13,10 @@ def test_each_metric_is_exported_under_both_names(prefix: str) -> None:
     metrics.resyncs.inc(3)
     metrics.invalid.set(2)
     assert set(generate_latest(collectors).decode().splitlines()) >= {
-        f"{prefix}_connected 1.0",
-        f"{prefix}_revision 42.0",
-        f"{prefix}_resyncs_total 3.0",
-        f"{prefix}_invalid_values 2.0",
-        f"# TYPE {prefix}_connected gauge",
-        f"# TYPE {prefix}_resyncs_total counter",
+        "pyswarm_etcd_connected 1.0",
+        "pyswarm_etcd_revision 42.0",
+        "pyswarm_etcd_resyncs_total 3.0",
+        "pyswarm_etcd_invalid_values 2.0",
+        "# TYPE pyswarm_etcd_connected gauge",
+        "# TYPE pyswarm_etcd_resyncs_total counter",
     }

@@ -222,7 +222,7 @@ def test_a_table_with_a_missing_part_is_not_ours(name: str) -> None:
         ("vips", {"map": {"name": "vips", "elem": [led("nonsense", "v0a0001fa")]}}),
         ("vips", {"map": {"name": "vips", "elem": [led(VIP, "v0a0001fa"), led(80, "refuse")]}}),
         ("vips", {"map": {"name": "vips", "elem": [led(VIP, "v0a0001fa"), led({"range": [VIP, VIP]}, "refuse")]}}),
-        ("refused", {"set": {"name": "refused", "elem": ["10.0.1.248"]}}),  # as the first release has it
+        ("refused", {"set": {"name": "refused", "elem": ["10.0.1.248"]}}),
         ("dnat", dnat(1, "@other")),
         ("dnat", dnat(2)),
         ("dnat", {"rule": {"chain": "v0a0001fa", "expr": [{"dnat": {"addr": TASK}}]}}),
