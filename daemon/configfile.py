@@ -31,9 +31,9 @@ class ConfigFile:
 
     def __init__(self, path: Path | None = None, text: str = "") -> None:
         self._path = path
-        self._lines = text.replace("\r\n", "\n").replace("\r", "\n").split("\n")
+        self._lines = text.split("\n")
         try:
-            self.values: dict[str, Any] = tomllib.loads("\n".join(self._lines))
+            self.values: dict[str, Any] = tomllib.loads(text)
         except tomllib.TOMLDecodeError as exc:
             raise self._syntax_error(str(exc)) from exc
 
@@ -64,7 +64,7 @@ class ConfigFile:
         before = 0
         for count in range(1, len(self._lines) + 1):
             try:
-                found = tomllib.loads("\n".join(self._lines[:count]))
+                found = tomllib.loads("\n".join(self._lines[:count]) + "\n")
             except tomllib.TOMLDecodeError:
                 continue
             if key in found:
@@ -86,11 +86,7 @@ def read_config(path: Path, *, must_exist: bool) -> ConfigFile:
     except OSError as exc:
         raise InvalidArgument(f"cannot read the configuration file {path}: {exc.strerror}") from exc
     try:
-        text = text_of(content)
-        if "\0" in text:
-            # This is UTF-16 without a byte order mark.
-            raise UnicodeDecodeError("utf-8", content, 0, 1, "no text")
-        return ConfigFile(path, text)
+        return ConfigFile(path, text_of(content))
     except UnicodeDecodeError as exc:
         line = content[: exc.start].count(b"\n") + 1
         raise InvalidArgument(f"{path}, line {line}: this is not UTF-8; save the file in that encoding") from exc

@@ -58,13 +58,12 @@ def path(tmp_path: Path) -> Path:
     [
         EVERYTHING.encode(),
         EVERYTHING.replace("\n", "\r\n").encode(),
-        EVERYTHING.replace("\n", "\r").encode(),
         EVERYTHING.encode("utf-8-sig"),
         EVERYTHING.encode("utf-16"),
     ],
-    ids=["as it is", "Windows' lines", "old lines", "with a mark", "UTF-16"],
+    ids=["as it is", "Windows' lines", "with a mark", "UTF-16"],
 )
-def test_a_configuration_file_is_read_in_usual_encodings_and_with_any_line_ends(
+def test_a_configuration_file_is_read_in_usual_encodings_and_with_windows_line_ends(
     path: Path, content: bytes
 ) -> None:
     path.write_bytes(content)
@@ -139,10 +138,18 @@ def test_an_invalid_setting_is_refused_with_its_line(path: Path, text: str, line
         options_of(["--config", str(path)])
 
 
-@pytest.mark.parametrize("content", ["# ok\n# caf\u00e9".encode("latin-1"), "\nmtu = 1400".encode("utf-16-le")])
-def test_a_file_that_is_not_utf_8_is_refused(path: Path, content: bytes) -> None:
+@pytest.mark.parametrize(
+    ("content", "said"),
+    [
+        ("# ok\n# caf\u00e9".encode("latin-1"), "this is not UTF-8; save the file in that encoding"),
+        ("\nmtu = 1400".encode("utf-16-le"), "Invalid statement"),
+        (b"mtu = 1400\r\ncolour = 1\r\n", 'there is no option "colour"'),
+    ],
+    ids=["Latin-1", "UTF-16 without a mark", "Windows' lines"],
+)
+def test_an_error_names_its_line_in_any_encoding(path: Path, content: bytes, said: str) -> None:
     path.write_bytes(content)
-    with pytest.raises(InvalidArgument, match=r"line \d: this is not UTF-8; save the file in that encoding"):
+    with pytest.raises(InvalidArgument, match=f"line 2: {said}"):
         options_of(["--config", str(path)])
 
 
