@@ -61,7 +61,7 @@ class Namespace:
         #: table held ``_last_content``.
         self._nft_generation: int | None = None
         self._last_content: VipTable | None = None
-        #: Whether there is a table that does not have our form, for example because another program has changed it.
+        #: Whether there is a table that does not have our form, as after a change by another program.
         self.is_misshapen = False
         own = os.stat(_OWN).st_ino
         with self._entered() as inode:
