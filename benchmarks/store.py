@@ -18,7 +18,7 @@ ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "deploy"), str(ROOT / "benchmarks")]
 
 from figures_page import publish_table  # noqa: E402 - the folders above are not packages
-from storebench import client, commits, encryption, idle, large, managers, member  # noqa: E402
+from storebench import client, commits, idle, large, managers, member  # noqa: E402
 from storebench.figures import log  # noqa: E402
 from storebench.tables import TABLES  # noqa: E402
 
@@ -32,12 +32,11 @@ def main() -> None:
     parser.add_argument("--failovers", type=int, default=7, help="how often the leader is killed [7]")
     parser.add_argument("--steady-s", type=float, default=600.0, help="how long nothing may happen [600]")
     parser.add_argument("--disk", type=Path, default=ROOT, help="a folder on the disk to measure [the repository]")
-    names = ("commits", "encryption", "failover", "idle", "managers", "large", "steady")
+    names = ("commits", "failover", "idle", "managers", "large", "steady")
     parser.add_argument("--only", choices=names, action="append", help="only this part; may be given again")
     args = parser.parse_args()
     steps: dict[str, Step] = {
         "commits": lambda: commits.bench_commits(args.disk, args.repeat),
-        "encryption": lambda: encryption.bench_encryption(args.disk, args.repeat),
         "failover": lambda: commits.bench_failover(args.disk, args.failovers),
         "idle": lambda: idle.bench_idle(args.disk),
         "managers": lambda: managers.bench_managers(args.repeat),
@@ -59,8 +58,6 @@ if __name__ == "__main__":
     match sys.argv[1:]:
         case ["member", folder, addr, *members]:
             uvloop.run(member.run(Path(folder), addr, members))
-        case ["plain-member", folder, addr, *members]:
-            uvloop.run(member.run(Path(folder), addr, members, encryption.PlainKeys))
         case ["client", certs]:
             uvloop.run(client.run(Path(certs)))
         case ["large", folder]:

@@ -14,7 +14,7 @@ import grpc.aio
 from prometheus_client import CollectorRegistry
 
 from pyswarm.common.backupstores.objects import ObjectStore
-from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility import previous_release
 from pyswarm.common.errors import FailedPrecondition, Unavailable
 from pyswarm.common.nodes.ballast import fill_ballast
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
@@ -28,7 +28,7 @@ from pyswarm.manager.cluster.locking.disklock import DiskLock
 from pyswarm.manager.cluster.locking.hostidentity import HostIdentity
 from pyswarm.manager.cluster.membership import rescue
 from pyswarm.manager.cluster.membership.bootstrap import store_bootstrap
-from pyswarm.manager.cluster.membership.formats import Formats
+from pyswarm.manager.cluster.membership.formats import Formats, record_format
 from pyswarm.manager.cluster.membership.group import ManagerGroup
 from pyswarm.manager.cluster.membership.joining import JoinServer
 from pyswarm.manager.cluster.membership.own import OwnMembership
@@ -172,7 +172,7 @@ class Manager:
         self._store.bind(raft.propose, formats.admit, formats.common_format)
         await raft.start()
         self._follow_lock(raft)
-        self._owner.keep(partial(formats.record_upgrades, lambda: self._keys.is_plain), "upgrades")
+        self._owner.keep(formats.record_upgrade, "upgrade")
         parts = Parts(
             self._store,
             raft,
@@ -275,7 +275,6 @@ class Manager:
             collectors=self._collectors,
             on_failure=self._on_failure,
             pace=self._log_pace,
-            may_extend=lambda: self._store.format >= features.EXTENDED_ELECTION_TIMEOUTS,
         )
         self._peers.on_connected = raft.peer_connected
         self._peers.on_ended = raft.peer_ended
@@ -341,6 +340,7 @@ class Manager:
         await rescue.carry_out(self._store, self._rescue_path, self._identity.node_id, self._config.advertise)
         if self._store.view.cluster is None:
             raise Unavailable("the store holds no cluster")
+        await record_format(self._store, previous_release.FORMAT)
 
     async def _listen(self, parts: Parts, formats: Formats) -> None:
         """Starts the gRPC server with all its services, the status and notification loops, and the server for
@@ -421,7 +421,7 @@ class Manager:
         backups = BackupsServicer(self._store, raft, self._identity, self._clock, self._control.auditor)
         backup_pb2_grpc.add_BackupsServicer_to_server(backups, server)
         ca_pb2_grpc.add_CAServicer_to_server(CAServicer(self._store, self._identity), server)
-        self._relay = MapRelay(self._identity, parts.etcd.own_endpoint)
+        self._relay = MapRelay(self._identity, parts.etcd.own_endpoint, admit=self._require_supported)
         server.add_generic_rpc_handlers((self._relay,))
         members = RaftServicer(raft, self._store, self._identity, formats)
         raft_pb2_grpc.add_RaftServicer_to_server(members, server)
@@ -443,6 +443,13 @@ class Manager:
         """
         if method == "/pyswarm.v1.Raft/Stream":
             check_generation(metadata.get(GENERATION_KEY, ""), self._generation)
+
+    def _require_supported(self, node_id: str) -> None:
+        """Raises FailedPrecondition if the node has last reported a release before the previous release."""
+        node = self._store.view.nodes.get(node_id)
+        # Only a node that has reported has plugins.
+        if node is not None and node.description.engine.plugins:
+            previous_release.require_supported_node(node.description)
 
     def _is_removed(self, node_id: str) -> bool:
         cluster = self._store.view.cluster

@@ -88,7 +88,7 @@ class Parts:
         self.group = group
         withdrawals = Withdrawals(clock)
         self.etcd = EtcdManagement(
-            store, identity, raft, clock, collectors, on_synced=withdrawals.synced, reads=peers.reads
+            store, identity, raft, clock, collectors, on_synced=withdrawals.synced, is_connected=peers.is_connected
         )
         self.queries = queries = QueryBroker(store, raft, clock, is_reachable=group.is_reachable)
         self.synchronous = SynchronousLoop(store, raft, clock, queries)

@@ -21,8 +21,7 @@ from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.security.tls import SERVER_OPTIONS, TLSIdentity
 from pyswarm.common.types import Config, ConfigSpec
 from pyswarm.manager.cluster.membership.peers import PeerNetwork, PeerReceiver
-from pyswarm.manager.consensus.raft import Keyring, Member, RaftConfig, RaftNode
-from pyswarm.manager.consensus.raft.disk import Disk
+from pyswarm.manager.consensus.raft import Member, RaftConfig, RaftNode
 from pyswarm.manager.consensus.state import Store, Transaction
 from pyswarm.manager.main import SWITCH_INTERVAL_S
 from pyswarm.proto.multiplex import STREAM_METHOD
@@ -103,7 +102,7 @@ def _service(calls: dict[str, Callable[[bytes], Awaitable[bytes]]]) -> grpc.Gene
     return grpc.method_handlers_generic_handler(SERVICE, handlers)
 
 
-async def run(folder: Path, addr: str, members: list[str], keys: type[Keyring] = Keyring) -> None:
+async def run(folder: Path, addr: str, members: list[str]) -> None:
     """Runs one Raft member with its store and gRPC server, and answers the parent's requests until standard input
     ends. ``members`` (id@address) are given at the first start.
     """
@@ -116,7 +115,6 @@ async def run(folder: Path, addr: str, members: list[str], keys: type[Keyring] =
         store,
         network,
         initial_members=[Member(*m.split("@")) for m in members] if members else None,
-        keys=keys(folder / "raft", Disk()),
         on_failure=lambda exc: log(f"raft of {addr} stopped: {exc}"),
     )
     store.bind(node.propose)

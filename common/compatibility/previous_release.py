@@ -28,6 +28,8 @@ COMMIT: Final = "5542d402"
 FORMAT: Final = 9
 #: The format of whatever the previous release does not know.
 NEW_FORMAT: Final = 10
+#: The path at which a joining host of the previous release asks for its certificate if it has a data-path address.
+DATA_PATH_CERTIFICATE_PATH: Final = "/v2/certificate"
 
 
 def runs_this_release(description: NodeDescription) -> bool:

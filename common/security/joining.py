@@ -10,17 +10,13 @@ import msgspec
 
 ROOT_PATH = "/v1/root"
 CERTIFICATE_PATH = "/v1/certificate"
-#: The path for a certificate request with a data-path address. Earlier releases would ignore that field, but
-#: refuse this path.
-DATA_PATH_CERTIFICATE_PATH = "/v2/certificate"
 RETURN_PATH = "/v1/return"
 
 
 class RootReply(msgspec.Struct, frozen=True):
     """A manager's reply to a joining host that asks for the swarm's root certificate.
 
-    The reply proves nothing by itself: the host compares the root's digest with the digest in its token. Release
-    0.1 sends only ``root_ca_pem``.
+    The reply proves nothing by itself: the host compares the root's digest with the digest in its token.
     """
 
     root_ca_pem: str
@@ -47,7 +43,7 @@ class CertificateRequest(msgspec.Struct, frozen=True, kw_only=True):
     #: The port on which the node will listen if it becomes a manager.
     port: int = 2377
     availability: str = "active"
-    #: The newest format of the managers' log that this host's release reads; the first release does not send it.
+    #: The newest format of the managers' log that this host's release reads. Release 0.1 does not send it.
     reads: int = 1
     #: Empty if the packets of containers use ``addr``.
     data_path_addr: str = ""

@@ -13,13 +13,10 @@ import aiohttp
 import msgspec
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
-from cryptography.x509.oid import NameOID
 
-from pyswarm.common.causes import ErrorCause
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.election_times import LONGEST_ELECTION_S
 from pyswarm.common.errors import (
-    FailedPrecondition,
     InvalidArgument,
     PermissionDenied,
     PyswarmError,
@@ -88,9 +85,8 @@ class JoinPort:
         _, body = await self._exchange("GET", self._endpoint, ROOT_PATH, unverified)
         try:
             root = msgspec.json.decode(body, type=RootReply)
-            for pem in (root.root_ca_pem, root.roots_pem or root.root_ca_pem, *root.successors):
+            for pem in (root.root_ca_pem, root.roots_pem, *root.successors):
                 root_ids(pem.encode())
-            cluster_in(root)
         except (*UNREADABLE_DATA, ValueError, UnsupportedAlgorithm) as exc:
             raise Unavailable(f"what answers at {self.shown} is not a pyswarm manager") from exc
         return root
@@ -102,15 +98,13 @@ class JoinPort:
         answer: type[T],
         roots: Iterable[x509.Certificate],
         cluster_id: str,
-        feature: str = "",
     ) -> T:
         """Posts ``request`` to ``path`` on the leader, and returns the reply decoded as the type ``answer``.
 
         The connections are verified against the root certificates ``roots``. The method follows a manager's
         redirection to the leader, and retries for about ``LEADER_WAIT_S`` while the manager answers that there is
         no leader, that it is unavailable, or that the outcome is unknown. For any other refusal, the PyswarmError
-        that the manager names is raised. ``feature`` names what the user asked for, such as ``--data-path-addr``,
-        for the error when a manager with an older release of pyswarm does not serve ``path``.
+        that the manager names is raised.
         """
         context = client_context(roots)
         body, endpoint = msgspec.json.encode(request), self._endpoint
@@ -123,12 +117,6 @@ class JoinPort:
                 except UNREADABLE_DATA as exc:
                     raise Unavailable(f"the manager at {self.shown} sent a response that cannot be read") from exc
             refusal = _error_reply(text)
-            if status == 404 and refusal is None and feature:
-                raise FailedPrecondition(
-                    f"{feature} needs a newer release of pyswarm on every node: "
-                    f"upgrade the manager at {endpoint.rpartition(':')[0]}",
-                    ErrorCause.RELEASE_TOO_OLD,
-                )
             waiting = refusal is not None and refusal.code in ("not_leader", "unavailable", "outcome_unknown")
             if refusal is None or not waiting or asyncio.get_running_loop().time() > deadline:
                 raise _error_from_response(text, self.shown)
@@ -175,18 +163,10 @@ def trusted_roots(reply: RootReply, known: Iterable[x509.Certificate]) -> tuple[
     Raises PermissionDenied when there is no such root.
     """
     successors = [roots_in(pem.encode())[0] for pem in reply.successors]
-    named, known = roots_in((reply.roots_pem or reply.root_ca_pem).encode()), tuple(known)
+    named, known = roots_in(reply.roots_pem.encode()), tuple(known)
     if found := tuple(root for root in named if succeeds(root, known, successors)):
         return found
     raise PermissionDenied("the manager's root certificate is not the successor of one that this host trusts")
-
-
-def cluster_in(reply: RootReply) -> str:
-    """Returns the cluster ID from a manager's reply with its root certificates. A manager of pyswarm 0.1 does not
-    send the ID, so it is then read from the subject of the root certificate.
-    """
-    names = roots_in(reply.root_ca_pem.encode())[0].subject.get_attributes_for_oid(NameOID.ORGANIZATION_NAME)
-    return reply.cluster_id or (str(names[0].value) if names else "")
 
 
 async def _read_limited_body(response: aiohttp.ClientResponse, shown: str) -> bytes:

@@ -20,14 +20,13 @@ from pyswarm.common.security.csr import new_key_and_request
 from pyswarm.common.security.join_token import digest_of, token_digest
 from pyswarm.common.security.joining import (
     CERTIFICATE_PATH,
-    DATA_PATH_CERTIFICATE_PATH,
     CertificateReply,
     CertificateRequest,
 )
 from pyswarm.common.security.roots import roots_in
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.daemon.addresses import DEFAULT_PORT, addrs_for_joining, choose_manager_addrs, host_addresses
-from pyswarm.daemon.certificates.join_port import JoinPort, cluster_in, join_endpoint, trusted_roots
+from pyswarm.daemon.certificates.join_port import JoinPort, join_endpoint, trusted_roots
 from pyswarm.manager.consensus.state.entry import SCHEMA
 from pyswarm.overlay.api import own_addrs
 
@@ -107,7 +106,6 @@ async def join_cluster(
         data_path_addr=data_path_addr,
         local_addrs=tuple(sorted(own_addrs())),
     )
-    path, feature = (DATA_PATH_CERTIFICATE_PATH, "--data-path-addr") if data_path_addr else (CERTIFICATE_PATH, "")
 
     async def ask_for_certificate(join_port: JoinPort) -> CertificateReply:
         root = await join_port.root()
@@ -120,7 +118,7 @@ async def join_cluster(
             )
         check_data_path_port(root.data_path_port)
         trusted = trusted_roots(root, known)
-        return await join_port.ask(path, request, CertificateReply, trusted, cluster_in(root), feature)
+        return await join_port.ask(CERTIFICATE_PATH, request, CertificateReply, trusted, root.cluster_id)
 
     reply = await _ask_managers_in_turn(remote_addrs, ask_for_certificate)
     return JoinResult(reply, TLSIdentity(reply.root_ca_pem.encode(), reply.certificate_pem.encode(), key_pem))

@@ -13,7 +13,7 @@ These rules hold:
   certificate with its old key (``manager.ca.returning``).
 - Managers enter each stage one at a time, the leader last. They have to restart for it, because a manager process
   and its etcd read the trusted roots only at their start.
-- Only one rotation runs at a time, and none starts while a node that runs pyswarm's first release is up.
+- Only one rotation runs at a time.
 - A rotation can be undone until the stage RETIRE begins.
 """
 
@@ -73,10 +73,8 @@ def all_roots(cluster: Cluster) -> bytes:
 def begin(cluster: Cluster, nodes: Iterable[Node], new_cert: bytes, new_key: bytes, now: datetime) -> Cluster:
     """Returns a copy of the cluster object in which a rotation to the root certificate ``new_cert`` has started.
 
-    Raises FailedPrecondition if a rotation is in progress, or if a node that is up runs pyswarm's first release,
-    which cannot change its root certificate.
+    Raises FailedPrecondition if a rotation is in progress.
     """
-    nodes = tuple(nodes)
     if (rotation := cluster.root_rotation) is not None:
         names = ", ".join(node.display_name for node in unfinished(cluster, nodes, now))
         undo_hint = "; 'swarm ca --rotate --ca-cert FILE' with the current certificate undoes that"
@@ -84,14 +82,6 @@ def begin(cluster: Cluster, nodes: Iterable[Node], new_cert: bytes, new_key: byt
             "the swarm's root certificate is being replaced already"
             + (f"; it waits for {names}" if names else "")
             + (undo_hint if _can_be_undone(rotation, cluster) else "")
-        )
-    first_release_hosts = sorted(
-        n.description.hostname for n in nodes if _is_up(n) and credentials_of(n.description) is None
-    )
-    if first_release_hosts:
-        raise FailedPrecondition(
-            "nodes of the first release of pyswarm cannot follow when the root certificate is replaced: upgrade "
-            + ", ".join(first_release_hosts)
         )
     successors = cluster.successors or (cluster.root_ca_cert,)
     if cluster.root_ca_key:
@@ -224,7 +214,7 @@ def _is_awaited(node: Node, now: datetime) -> bool:
     """Returns whether a rotation of the root certificate waits for the node.
 
     The node must be up, or have stopped reporting less than ``NODE_TIMEOUT`` ago. It must also have reported which
-    roots it trusts, which pyswarm's first release does not do.
+    roots it trusts.
     """
     fell_silent = node.status.since if node.status.is_away else None
     is_up = _is_up(node) or (fell_silent is not None and fell_silent + NODE_TIMEOUT > now)

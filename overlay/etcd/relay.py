@@ -15,6 +15,7 @@ import grpc.aio
 from aetcd.rpc import rpc_pb2
 from google.protobuf.message import DecodeError
 
+from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock, SystemClock
 from pyswarm.common.security.tls import peer_identity
@@ -42,12 +43,19 @@ class MapRelay(_Handler):
     """A gRPC handler on a manager that serves etcd's methods Range and Watch to workers, for the overlay's keys
     only.
 
-    It reads from the etcd member at ``endpoint()``, which is empty while this manager runs no member.
+    It reads from the etcd member at ``endpoint()``, which is empty while this manager runs no member. ``admit``
+    gets the ID of each calling node, and raises FailedPrecondition if that node must not read the map.
     """
 
     def __init__(
-        self, identity: Identity, endpoint: Callable[[], str], prefix: str = PREFIX, clock: Clock | None = None
+        self,
+        identity: Identity,
+        endpoint: Callable[[], str],
+        prefix: str = PREFIX,
+        clock: Clock | None = None,
+        admit: Callable[[str], None] = lambda _node_id: None,
     ) -> None:
+        self._admit = admit
         self._tls = EtcdTLS.of_identity(identity)
         self._endpoint = endpoint
         self._root = KeyLayout(prefix).root
@@ -78,6 +86,7 @@ class MapRelay(_Handler):
             request = rpc_pb2.RangeRequest.FromString(raw_request)
         except DecodeError:
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, "the request cannot be read")
+        await self._require_admitted(context)
         await self._require_map_keys(request, context)
         request.limit = min(request.limit or MAX_KEYS, MAX_KEYS)
         channel = await self._channel(context)
@@ -99,6 +108,7 @@ class MapRelay(_Handler):
             request = rpc_pb2.WatchRequest.FromString(first).create_request
         except DecodeError:
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, "the request cannot be read")
+        await self._require_admitted(context)
         await self._require_map_keys(request, context)
         if (request.key, request.range_end) != (self._root, prefix_end(self._root)):
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, "only the whole map can be watched")
@@ -122,6 +132,13 @@ class MapRelay(_Handler):
             self._feed = MapFeed(channel, self._root, self._clock)
             self._owner.spawn(self._feed.run(), "feed")
         return self._feed
+
+    async def _require_admitted(self, context: Any) -> None:
+        """Aborts the gRPC call with FAILED_PRECONDITION if ``admit`` refuses the calling node."""
+        try:
+            self._admit(peer_identity(context).node_id)
+        except FailedPrecondition as exc:
+            await context.abort(grpc.StatusCode.FAILED_PRECONDITION, str(exc))
 
     async def _require_map_keys(self, request: Any, context: Any) -> None:
         """Aborts the gRPC call with PERMISSION_DENIED unless all requested keys are under the overlay's prefix."""

@@ -24,7 +24,7 @@ from pyswarm.common.security.csr import new_key_and_request
 from pyswarm.common.security.joining import ReturnRequest, RootReply, return_proof_text
 from pyswarm.common.security.roots import certificates_in, id_of_key, roots_in
 from pyswarm.common.types import Cluster, JoinTokens, Node, NodeRole
-from pyswarm.daemon.certificates.join_port import JoinPort, cluster_in, trusted_roots
+from pyswarm.daemon.certificates.join_port import JoinPort, trusted_roots
 from pyswarm.manager.ca import create_root, sign_node_certificate
 from pyswarm.manager.ca.authority import node_names, node_subject, requested_key
 from pyswarm.manager.ca.external import CertificateSubject, certificate_from
@@ -147,7 +147,6 @@ def believe(data: bytes) -> None:
     """What anybody may answer to a node that asks for the swarm's root."""
     session: Any = Answering(data)
     reply = asyncio.run(JoinPort(session, "192.0.2.1:2377").root())
-    cluster_in(reply)
     trusted_roots(reply, roots_in(root()[0]))
 
 

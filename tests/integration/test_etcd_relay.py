@@ -9,12 +9,13 @@ import pytest
 from aetcd.rpc import rpc_pb2, rpc_pb2_grpc
 from support.etcd_lab import EtcdHost, EtcdPki, eventually
 
+from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.security.tls import SERVER_OPTIONS, TLSIdentity
 from pyswarm.overlay.etcd.channel import EtcdTLS
 from pyswarm.overlay.etcd.client import EtcdClient, WatchBatch
 from pyswarm.overlay.etcd.codec import KeyLayout
-from pyswarm.overlay.etcd.errors import EtcdCompacted, EtcdDenied, EtcdUnavailable
+from pyswarm.overlay.etcd.errors import EtcdCompacted, EtcdDenied, EtcdError, EtcdUnavailable
 from pyswarm.overlay.etcd.feed import FIRST_REVISIONS
 from pyswarm.overlay.etcd.relay import MAX_KEYS, MapRelay
 from pyswarm.proto.roles import RoleInterceptor
@@ -44,7 +45,8 @@ class Bench:
         self.worker: TLSIdentity = pki.issue("w1", "worker")
         self.member = f"127.0.0.1:{self.host.client_port}"
         self.clock = Resting()
-        self.relay = MapRelay(self.host.identity, lambda: self.member, clock=self.clock)
+        self.relay = MapRelay(self.host.identity, lambda: self.member, clock=self.clock, admit=self._admit)
+        self.refused: set[str] = set()
         self.removed: set[str] = set()
         roles = RoleInterceptor(pki.cluster_id, self.removed.__contains__)
         self.server = grpc.aio.server(interceptors=(roles,), options=SERVER_OPTIONS)
@@ -52,6 +54,10 @@ class Bench:
         self.addr = (
             f"127.0.0.1:{self.server.add_secure_port('127.0.0.1:0', self.host.identity.server_credentials())}"
         )
+
+    def _admit(self, node_id: str) -> None:
+        if node_id in self.refused:
+            raise FailedPrecondition(f"{node_id} is too old")
 
     def client(self, identity: TLSIdentity, addr: str = "") -> EtcdClient:
         return EtcdClient((addr or self.addr,), EtcdTLS.of_identity(identity))
@@ -85,6 +91,18 @@ async def test_a_worker_lists_and_watches_the_map(bench: Bench) -> None:
     assert {(change.key, change.value) for change in changes} == {(ROOT + b"b", b"3"), (ROOT + b"a", None)}
     await watch.aclose()
     await manager.close()
+    await worker.close()
+
+
+async def test_a_node_that_the_manager_refuses_reads_nothing(bench: Bench) -> None:
+    bench.refused.add("w1")
+    worker = bench.client(bench.worker)
+    with pytest.raises(EtcdError, match="w1 is too old"):
+        await worker.list(ROOT)
+    with pytest.raises(EtcdError, match="w1 is too old"):
+        await anext(worker.watch(ROOT, 0))
+    bench.refused.clear()
+    assert (await worker.list(ROOT)).kvs
     await worker.close()
 
 

@@ -4,14 +4,6 @@ from safeguard import CLUSTER, LAST_SEEN, ROLLBACK, VOTING, Edit, Mutant, safegu
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
-        "timeouts-lengthened-during-upgrade",
-        "the timeouts are lengthened only once all managers know how",
-        "StallTracker.leadership_ended",
-        " and self._is_enabled():",
-        ":",
-        "sim/test_stalls.py::test_nothing_is_lengthened_while_a_manager_may_have_an_earlier_release",
-    ),
-    safeguard(
         "votes-counted-twice",
         "one vote per voter",
         "Election.on_reply",

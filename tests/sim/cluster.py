@@ -169,7 +169,6 @@ class Cluster:
         self.counts: Counter[str] = Counter()
         self.busy_odds = 0.0
         #: Whether the managers lengthen their timeouts when leaders stall.
-        self.may_extend = True
         self.machines: dict[str, Machine] = {}
         self.network = Network(
             loop,
@@ -234,7 +233,6 @@ class Cluster:
             disk=SimDisk(machine.platter, process),
             driver=driver,
             monotonic=lambda: self._read_clock(rng),
-            may_extend=lambda: self.may_extend,
         )
         manager = Manager(process, store, node, driver)
         store.bind(lambda command: node.propose(command, timeout_s=PROPOSE_TIMEOUT_S))

@@ -129,16 +129,6 @@ def test_deaths_handovers_and_long_outages_lengthen_nothing() -> None:
     Trio().run(story)
 
 
-def test_nothing_is_lengthened_while_a_manager_may_have_an_earlier_release() -> None:
-    async def story(trio: Trio) -> None:
-        trio.cluster.may_extend = False
-        for _ in range(3):
-            await trio.pause_leader(2)
-        assert (trio.changes, trio.extensions_s) == (3, {0})
-
-    Trio().run(story)
-
-
 def test_a_leader_that_is_cut_off_knows_it_and_is_not_named_while_its_followers_wait() -> None:
     async def story(trio: Trio) -> None:
         await trio.pause_leader(2)

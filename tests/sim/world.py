@@ -59,12 +59,11 @@ class World:
             "snapshot_chunk_bytes": rng.choice((300, 2000)),
             "snapshot_window_chunks": rng.choice((1, 4)),
             "snapshot_resend_s": 0.3,
-            "quiet_s": (2.0, 5.0, 600.0)[seed % 3],
+            # Half of the worlds forget stalls at once. With their short timeouts, they have the most elections.
+            "quiet_s": (2.0, 5.0, 600.0)[seed % 3] if seed % 2 else 0.0,
         }
         self.cluster = Cluster(self.loop, random.Random(rng.random()), self.checks, self.note, self._settings)
         self.cluster.busy_odds = rng.choice((0.0, 0.0, 0.001))
-        # Half of the worlds keep the short timeouts, as during an upgrade. They have the most elections.
-        self.cluster.may_extend = seed % 2 == 1
         members = tuple(Member(f"n{i + 1}", f"n{i + 1}:2377") for i in range(size))
         for member in members:
             self.cluster.add_machine(member.node_id, members)

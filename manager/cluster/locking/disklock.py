@@ -3,9 +3,6 @@ restart only with the swarm's unlock key.
 
 Every manager does this for itself when the settings or the unlock key change. A manager that was offline does it
 once it has caught up; until then, its previous key unlocks it.
-
-A disk that pyswarm's first release has written stays unencrypted as long as the log has nothing that the first
-release cannot read, so that the manager can still be downgraded.
 """
 
 import asyncio
@@ -69,14 +66,11 @@ class DiskLock:
         """Applies the swarm's current autolock setting and unlock key to this manager's disk if the cluster object
         has changed, and retries after an error.
 
-        Does nothing while the cluster object is older than the settings on disk, as just after a start. An
-        unencrypted disk is also left alone while pyswarm's first release can still read the whole Raft log.
+        Does nothing while the cluster object is older than the settings on disk, as just after a start.
         """
         while (cluster := self._store.view.cluster) is not None and cluster.version.index > self.as_of:
             if cluster.version.index < self._keys.as_of:
                 # This manager has just started, and its store is behind its disk.
-                return
-            if self._keys.is_plain and self._store.log_format == 1:
                 return
             try:
                 await self._apply(cluster)

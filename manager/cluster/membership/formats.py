@@ -16,12 +16,10 @@ from contextlib import asynccontextmanager, contextmanager
 from msgspec.structs import replace
 
 from pyswarm.common.causes import ErrorCause
-from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.errors import FailedPrecondition, PyswarmError
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
-from pyswarm.common.types import Cluster
 from pyswarm.manager.consensus.leading.leadership import not_leader
 from pyswarm.manager.consensus.raft import RaftNode
 from pyswarm.manager.consensus.state import Store, Transaction
@@ -105,24 +103,14 @@ class Formats:
         """
         return min([NEWEST_FORMAT, *self._others().values()])
 
-    async def record_upgrades(self, is_disk_plain: Callable[[], bool]) -> None:
-        """Periodically records in the cluster object the newest format that all managers can read, while this
-        manager leads. Returns once the newest format that this release of pyswarm knows is recorded.
-
-        A swarm's only manager records nothing, so that a manager with an older release can still join it. The
-        exception is a manager whose disk is unencrypted (``is_disk_plain``), because the disk is encrypted only
-        after all managers are known to support that.
+    async def record_upgrade(self) -> None:
+        """Waits until all managers read this release's format, and records that format while this manager leads.
+        Returns once the format is recorded, by this manager or by another.
         """
-
-        def build(tx: Transaction) -> None:
-            cluster = tx.view.cluster
-            if cluster is not None and (upgraded := _upgraded(cluster, self.common_format())) != cluster:
-                tx.update(upgraded)
-
         while (cluster := self._store.view.cluster) is None or cluster.manager_format < NEWEST_FORMAT:
-            if self._raft.is_leader and (is_disk_plain() or len(self._raft.members) > 1):
+            if self._raft.is_leader and self.common_format() >= NEWEST_FORMAT:
                 try:
-                    await self._store.update(build, reason="all managers are upgraded")
+                    await record_format(self._store, NEWEST_FORMAT)
                 except PyswarmError as exc:
                     log.debug("cannot record the managers' upgrade yet", reason=str(exc))
             await self._clock.sleep(UPGRADE_CHECK_S)
@@ -135,17 +123,17 @@ class Formats:
         return {**{node_id: self._reads(node_id) for node_id in ids}, **self._joining}
 
 
-def _upgraded(cluster: Cluster, common_format: int) -> Cluster:
-    """Returns the cluster object, updated to say that all managers can read version ``common_format`` of the data
-    format.
-
-    Version 1 or lower changes nothing. Version 2 sets ``encrypts_disks``, and later versions also raise
-    ``manager_format``, which never decreases.
+async def record_format(store: Store, number: int) -> None:
+    """Records in the cluster object that all managers read the format ``number``, unless a higher format is
+    recorded already. Must run on the leader.
     """
-    if common_format < features.ENCRYPTED_DISKS:
-        return cluster
-    recorded = max(cluster.manager_format, common_format if common_format > features.ENCRYPTED_DISKS else 0)
-    return replace(cluster, encrypts_disks=True, manager_format=recorded)
+
+    def build(tx: Transaction) -> None:
+        cluster = tx.view.cluster
+        if cluster is not None and cluster.manager_format < number:
+            tx.update(replace(cluster, manager_format=number))
+
+    await store.update(build, reason="all managers are upgraded")
 
 
 def require_reader(reads: int, *formats: int) -> None:

@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable, Sequence
 import msgspec
 from aiohttp import web
 
+from pyswarm.common.compatibility import previous_release
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import (
     FailedPrecondition,
@@ -26,7 +27,6 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.join_token import same_token, secret_digest
 from pyswarm.common.security.joining import (
     CERTIFICATE_PATH,
-    DATA_PATH_CERTIFICATE_PATH,
     RETURN_PATH,
     ROOT_PATH,
     CertificateReply,
@@ -73,9 +73,6 @@ from pyswarm.manager.tasks.dispatcher.underlay import (
 log = get_logger("joining")
 
 MAX_BODY_BYTES = 64 * 1024
-#: The first format whose release can follow a rotation of the root certificate. A host's release is told by the
-#: newest format that it reads.
-FOLLOWS_ROOTS = 2
 
 
 class GuessLimit:
@@ -135,7 +132,7 @@ class JoinServer:
         app = web.Application(client_max_size=MAX_BODY_BYTES, middlewares=[self._guard])
         app.router.add_get(ROOT_PATH, self._serve_root)
         app.router.add_post(CERTIFICATE_PATH, self._serve_certificate)
-        app.router.add_post(DATA_PATH_CERTIFICATE_PATH, self._serve_certificate)
+        app.router.add_post(previous_release.DATA_PATH_CERTIFICATE_PATH, self._serve_certificate)
         app.router.add_post(RETURN_PATH, self._serve_return)
         runner = HttpRunner(app, HTTP_LIMITS, shutdown_timeout=1.0)
         await runner.setup()
@@ -197,14 +194,10 @@ class JoinServer:
         except PermissionDenied:
             self._guesses.count_wrong(client)
             raise
+        previous_release.require_supported(one_line(wanted.hostname, 64), wanted.reads)
         check_reachable(self._managers(), client)
         if role is NodeRole.MANAGER:
             require_reader(wanted.reads, self._store.log_format)
-        if cluster.root_rotation is not None and wanted.reads < FOLLOWS_ROOTS:
-            raise FailedPrecondition(
-                "the swarm's root certificate is being replaced, and the release of pyswarm on this host cannot "
-                "follow that: upgrade it, or join afterwards"
-            )
         reply = await self._admit(cluster, role, wanted, client)
         log.info("node admitted", node=reply.node_id, role=role, hostname=wanted.hostname, addr=wanted.addr)
         return _reply(reply)

@@ -21,7 +21,6 @@ import msgspec
 from msgspec.structs import replace
 
 from pyswarm.common.causes import Caused, NodeCause
-from pyswarm.common.compatibility import features
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system.durable import read_struct, remove_durably
 from pyswarm.common.types import ManagerStatus, Node, NodeRole, NodeState, TaskState
@@ -129,10 +128,9 @@ async def carry_out(store: Store, path: Path, node_id: str, manager_addr: str) -
             # hosts.
             for zone in list(tx.view.zones.values()):
                 tx.update(replace(zone, is_paused=True, error="paused, as the swarm was restored from a backup"))
-            if tx.view.cluster is not None and tx.can_store(features.OUTDATED_COPIES):
+            if tx.view.cluster is not None:
                 tx.update(replace(tx.view.cluster, restored_at=tx.now))
-            if tx.can_store(features.MOVED_PATHS):
-                _date_paths_of_unstarted_tasks(tx)
+            _date_paths_of_unstarted_tasks(tx)
         mark_restored(tx)
         cluster = tx.view.cluster
         if cluster is not None:

@@ -16,7 +16,7 @@ import grpc.aio
 import msgspec
 
 from pyswarm.common.command_lines import quoted_command
-from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility import previous_release
 from pyswarm.common.errors import FailedPrecondition, ManagerUnreachable, PermissionDenied, Unavailable
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.tcp_probe import TcpProbeResult, tcp_probe
@@ -79,6 +79,7 @@ class RaftServicer(raft_pb2_grpc.RaftServicer):
         node = self._store.view.nodes.get(node_id)
         if node is None or node.spec.role is not NodeRole.MANAGER:
             raise PermissionDenied("only a node that joined as a manager can become one")
+        previous_release.require_supported(node.display_name, request.reads)
         members = self._raft.members
         if not request.confirm and is_number(port := request.addr.rpartition(":")[2]):
             require_unpublished(self._store.view, int(port))
@@ -92,7 +93,7 @@ class RaftServicer(raft_pb2_grpc.RaftServicer):
             )
         if request.confirm and all(m.node_id != node_id for m in members):
             await _require_open_ports(request, self._store.view.cluster)
-        with self._formats.joining(node_id, request.reads or 1):
+        with self._formats.joining(node_id, request.reads):
             if request.confirm:
                 members = await self._raft.add_member(Member(node_id, request.addr), CHANGE_TIMEOUT_S)
         if request.confirm:
@@ -171,9 +172,7 @@ async def _require_open_ports(request: raft_pb2.RaftJoinRequest, cluster: Cluste
     closed = [] if manager is TcpProbeResult.CONNECTED else [request.addr]
     closed += [addr for addr, result in zip(etcd_addrs, etcd, strict=True) if result is TcpProbeResult.UNREACHABLE]
     if closed:
-        # An earlier release would give up for good after an error that it does not know.
-        error = ManagerUnreachable if request.reads >= features.JOIN_ERRORS else Unavailable
-        raise error(f"the leader cannot connect to {', '.join(closed)}: allow that in the firewall")
+        raise ManagerUnreachable(f"the leader cannot connect to {', '.join(closed)}: allow that in the firewall")
 
 
 def _set_manager_status(tx: Transaction, node_id: str, addr: str) -> None:

@@ -3,7 +3,7 @@ and HTTP proxies. Pure.
 
 A closed path is a URL path that was protected by a password or a list of allowed clients, has lost its service,
 and now answers 403. Closed paths are in the map as a service that has no tasks and allows no client. So proxies
-treat every spelling of such a path as protected, and proxies of release 0.4 keep it closed too.
+treat every spelling of such a path as protected.
 """
 
 from collections.abc import Iterable

@@ -38,8 +38,6 @@ log = get_logger("etcd")
 TICK_S = 1.0
 #: How often a healthy etcd is checked. Each check makes several calls, among them one to each member.
 CHECK_INTERVAL_S = 3.0
-#: The format from which on a manager's release relays the overlay map to workers.
-RELAYS_SINCE = 2
 
 
 class Controller(Protocol):
@@ -57,9 +55,8 @@ class Controller(Protocol):
 class EtcdManagement:
     """Manages the swarm's etcd, writes the overlay map to it, and tells nodes which etcd endpoints to use.
 
-    Only the leader calls ``run``; the methods that tell which etcd to use work on every manager. ``reads`` returns
-    the newest format that another manager can read, which tells its release of pyswarm, or 0 while that manager is
-    not connected.
+    Only the leader calls ``run``; the methods that tell which etcd to use work on every manager. ``is_connected``
+    returns whether this manager has a connection to another manager.
     """
 
     def __init__(
@@ -70,9 +67,9 @@ class EtcdManagement:
         clock: Clock,
         collectors: CollectorRegistry,
         on_synced: Callable[[int, Fence], None],
-        reads: Callable[[str], int],
+        is_connected: Callable[[str], bool],
     ) -> None:
-        self._reads = reads
+        self._is_connected = is_connected
         self._store = store
         self._identity = identity
         self._raft = raft
@@ -132,13 +129,10 @@ class EtcdManagement:
         which the node should try them.
 
         This manager, which is the leader, comes last, and the order of the other managers varies from node to
-        node. Managers are left out if they run no etcd member, are not connected, or run pyswarm's first release,
-        which cannot relay.
+        node. Managers are left out if they run no etcd member, or are not connected.
         """
         own_id, nodes = self._identity.node_id, self._store.view.nodes
-        others = [
-            m.node_id for m in plan.members if m.node_id != own_id and self._reads(m.node_id) >= RELAYS_SINCE
-        ]
+        others = [m.node_id for m in plan.members if m.node_id != own_id and self._is_connected(m.node_id)]
         turn = zlib.crc32(node_id.encode()) % max(len(others), 1)
         own = [own_id] if plan.member(own_id) is not None else []
         relays = [nodes.get(manager_id) for manager_id in (*others[turn:], *others[:turn], *own)]

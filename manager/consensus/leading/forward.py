@@ -15,9 +15,7 @@ import grpc
 import grpc.aio
 
 from pyswarm.common.causes import ErrorCause
-from pyswarm.common.compatibility.formats import is_marked
 from pyswarm.common.errors import (
-    FailedPrecondition,
     Leaderless,
     NotLeader,
     OutcomeUnknown,
@@ -127,17 +125,11 @@ class LeaderCalls:
             return await reply
         except grpc.aio.AioRpcError as exc:
             error = error_from_rpc(exc, leader.addr)
-            if ErrorCause.UNREADABLE_SPEC in causes_of(error) and is_marked(getattr(request, "spec", b"")):
-                raise FailedPrecondition(
-                    "this needs a newer release of pyswarm on every manager: "
-                    f"upgrade the leader, at {leader.addr}, first",
-                    ErrorCause.RELEASE_TOO_OLD,
-                ) from exc
             if ErrorCause.UNKNOWN_CALLER in causes_of(error):
                 # The leader was restarted, and will notice that it does not lead any more.
                 raise _NotSent(str(error)) from exc
             if answered(exc) or exc.code() is grpc.StatusCode.UNIMPLEMENTED:
-                # A leader of an earlier release does not know every call.
+                # A leader of the previous release may not know the call.
                 raise error from exc
             if was_never_sent(exc):
                 raise _NotSent(str(error)) from exc

@@ -4,7 +4,6 @@ from collections.abc import Callable, Mapping
 from datetime import datetime
 from functools import partial
 
-from pyswarm.common.compatibility import features
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.roots import ROOT_BACKDATE
@@ -71,7 +70,7 @@ class RedatingLoop(StoreLoop):
             return
         if self._noticed_s is None:
             self._noticed_s = self.clock.monotonic()
-        if self._trusts_own_clock() and self.store.can_store(features.REDATED_BACKUPS):
+        if self._trusts_own_clock():
             await self._redate(self.clock.monotonic() - self._noticed_s + _MARGIN_S)
             self._latest, self._noticed_s = EPOCH, None
 

@@ -48,7 +48,6 @@ class RaftCore:
         sender: PeerSender,
         emit: Callable[[list[fx.Effect]], None],
         monotonic: Callable[[], float],
-        may_extend: Callable[[], bool] = lambda: False,
     ) -> None:
         self.config = config
         #: How many entries stay in the log below a snapshot.
@@ -61,7 +60,7 @@ class RaftCore:
         self._emit = emit
         self._monotonic = monotonic
         self._outbox: list[Outgoing] = []
-        self.engine = RaftEngine(config, storage, self._send, monotonic, may_extend)
+        self.engine = RaftEngine(config, storage, self._send, monotonic)
         self._changes = MembershipChanges(self.engine, self._fail, self._resolve, self._await_entry, sender.forget)
         self._messages: deque[tuple[str, bytes]] = deque()
         self._requests: deque[Waiter] = deque()

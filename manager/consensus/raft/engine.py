@@ -50,7 +50,6 @@ class RaftEngine(StockEngine):
         storage: RaftStorage,
         send: Callable[[str, Message], None],
         monotonic: Callable[[], float],
-        may_extend: Callable[[], bool] = lambda: False,
     ) -> None:
         # These are set before the base class's constructor runs, because it inspects every attribute.
         self.heard_addr: dict[str, str] = {}
@@ -64,7 +63,7 @@ class RaftEngine(StockEngine):
         self._follower = Follower(self, storage.snapshots, send)
         self._election = Election(self, storage.eligibility, send)
         self._last_seen = LastSeenExchange(self, storage, send)
-        self.stalls = StallTracker(self, send, may_extend)
+        self.stalls = StallTracker(self, send)
         super().__init__(config, storage.journal, self._from_stock, monotonic)
         self._replicator = LogReplicator(
             config, storage.journal, storage.snapshots, self.next_index, self.match_index, self.answered_at, send

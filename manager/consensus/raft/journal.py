@@ -48,7 +48,7 @@ class _Segment:
     def __init__(self, number: int, path: Path, key_id: bytes) -> None:
         self.number = number
         self.path = path
-        #: The ID of the data key; empty for a segment in the format of the first release, which is not encrypted.
+        #: The ID of the data key; empty for a segment of release 0.1, which is not encrypted.
         self.key_id = key_id
         self.max_index = 0
 
@@ -80,7 +80,8 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
         self._segments: list[_Segment] = []
         self._fd = -1
         self._end = 0
-        self._cipher: FileCipher | None = None
+        #: The cipher of the last segment, which ``create`` or ``load`` sets.
+        self._cipher: FileCipher
         self._commit_floor = GENESIS_INDEX
         self.cut_bytes = 0
 
@@ -134,9 +135,9 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
         self._disk.sync(self._fd)
         follows = self._align(base, entries, initial_members, snapshot)
         # The log is rewritten if it does not fit the snapshot, or if a segment does not use the newest data key.
-        # That includes the unencrypted segments of the first release, once there is a key.
+        # That includes the unencrypted segments of release 0.1.
         if follows and self.key_ids == {self._keys.newest_id}:
-            self._cipher = header.cipher(self._keys) if header.key_id else None
+            self._cipher = header.cipher(self._keys)
         else:
             self._reset_to(self._commit_floor)
 

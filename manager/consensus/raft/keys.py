@@ -1,9 +1,8 @@
 """The keys with which a manager encrypts what it writes, in the file ``keys`` of its Raft data folder.
 
-Journal and snapshots are encrypted with a *data key*, unless the folder still has the unencrypted format of
-pyswarm's first release. The file with the data keys is itself encrypted, with the *unlock key*. Without autolock,
-the unlock key is stored in the same file, so that a manager starts unattended. With autolock the file lacks the
-unlock key, and an operator enters the key after each start of the daemon.
+Journal and snapshots are encrypted with a *data key*. The file with the data keys is itself encrypted, with the
+*unlock key*. Without autolock, the unlock key is stored in the same file, so that a manager starts unattended.
+With autolock the file lacks the unlock key, and an operator enters the key after each start of the daemon.
 """
 
 import os
@@ -15,7 +14,6 @@ import msgspec
 from pyswarm.common.errors import SwarmLocked
 from pyswarm.common.security.cipher import KEY_BYTES, SALT_BYTES, FileCipher, WrongKeyError
 from pyswarm.manager.consensus.raft.disk import REMEDY, Disk, seal, unseal
-from pyswarm.manager.consensus.raft.meta import is_set_up
 from pyswarm.manager.consensus.raft.types import RaftStorageError
 from pyswarm.manager.consensus.raft.unlocking import UnlockKeys
 
@@ -73,21 +71,17 @@ class Keyring:
         self._unlock_key = b""
         self._locks = False
         self._as_of = 0
-        #: Whether the folder is an unencrypted folder of the first release. Nothing is encrypted until ``protect``
-        #: is called, so that the first release can still read the folder.
-        self._is_plain = False
         #: Held while the file changes: snapshots are written by another thread than the journal.
         self._changing = threading.Lock()
 
     def load(self) -> None:
-        """Reads and decrypts the keys that encrypt the Raft log and snapshots. If there is no key file, a new
-        folder gets its keys when they are first needed.
+        """Reads and decrypts the keys that encrypt the Raft log and snapshots. A folder without a key file
+        gets its keys when they are first needed.
 
         Raises SwarmLocked if autolock is on and its unlock key has to be entered first, and RaftStorageError for a
         damaged file.
         """
         if not self._disk.exists(self._path):
-            self._is_plain = is_set_up(self._folder, self._disk)
             return
         read = self._read()
         given = self._given.read() if self._given is not None else ()
@@ -111,12 +105,8 @@ class Keyring:
 
     @property
     def newest_id(self) -> bytes:
-        """The ID of the key with which new files are encrypted; empty while the folder is unencrypted. Creates the
-        first key of a new folder.
-        """
+        """The ID of the key with which new files are encrypted. Creates the first key of a folder."""
         with self._changing:
-            if self._is_plain:
-                return b""
             if not self._keys:
                 self._save((_new_data_key(),), os.urandom(KEY_BYTES), locks=False)
         return self._keys[-1].id
@@ -156,11 +146,6 @@ class Keyring:
         """The key that an operator has to give after each start of the daemon; empty if none is needed."""
         return self._unlock_key if self._locks else b""
 
-    @property
-    def is_plain(self) -> bool:
-        """Whether the Raft data folder is still unencrypted, as pyswarm's first release wrote it."""
-        return self._is_plain
-
     def protect(self, unlock_key: bytes, as_of: int) -> bool:
         """Encrypts the file that holds the data keys with ``unlock_key``, which this method keeps only in memory.
         An empty key turns autolock off: a random unlock key is then stored in the file.
@@ -183,7 +168,6 @@ class Keyring:
                 self._given.add(unlock_key)
             self._as_of = as_of
             self._save(keys, unlock_key or os.urandom(KEY_BYTES), locks=bool(unlock_key))
-            self._is_plain = False
             return is_new
 
     @property

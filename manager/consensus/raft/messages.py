@@ -160,7 +160,7 @@ class Marks(msgspec.Struct, frozen=True, array_like=True, tag=10, gc=False):
 
 class Stalls(msgspec.Struct, frozen=True, array_like=True, tag=11, gc=False):
     """The terms whose leaders were deposed although they were alive. A former leader sends its own term to the
-    present leader, which sends the whole list to its followers. Releases before 0.7 do not know this message.
+    present leader, which sends the whole list to its followers.
     """
 
     addr: str

@@ -47,8 +47,7 @@ class RaftNode:
 
     ``initial_members`` is needed only for the first start: this node alone to begin a new cluster, or the leader's
     list to join one. A folder that already holds data ignores it. ``on_failure`` is called on the event loop if
-    the node had to stop by itself; after that every request fails. ``may_extend`` returns whether all members run
-    a release that lengthens its timeouts when leaders stall (``stalls``); it may be called from any thread.
+    the node had to stop by itself; after that every request fails.
     """
 
     def __init__(
@@ -65,7 +64,6 @@ class RaftNode:
         driver: WorkDriver | None = None,
         pace: Callable[[], LogPace] = LogPace,
         monotonic: Callable[[], float] = time.monotonic,
-        may_extend: Callable[[], bool] = lambda: False,
     ) -> None:
         self._config = config
         self._machine = state_machine
@@ -75,7 +73,6 @@ class RaftNode:
         self._disk = disk or Disk()
         self._keys = keys or Keyring(Path(config.data_dir), self._disk)
         self._pace = pace
-        self._may_extend = may_extend
         self._monotonic = monotonic
         self._metrics = RaftMetrics(collectors)
         self._metrics.applied_index.set_function(lambda: self.applied_index)
@@ -136,9 +133,7 @@ class RaftNode:
                 start, data = storage.restored
                 self._machine.restore(data, start.index)
                 storage.restored = None
-            self._core = RaftCore(
-                self._config, storage, self._sender, self._emit, self._monotonic, self._may_extend
-            )
+            self._core = RaftCore(self._config, storage, self._sender, self._emit, self._monotonic)
         except BaseException:
             storage.close()
             raise

@@ -12,8 +12,8 @@ block with a wrong header or checksum in the last segment counts as an unfinishe
 follow, and is cut off. But if a later block says that the unreadable offset was already durable, or if the segment
 is not the last, the segment is damaged and the node does not start.
 
-In format 1, that of pyswarm's first release, blocks are single records that are not encrypted. A folder that the
-first release has set up keeps format 1 as long as the manager may be downgraded to that release.
+In format 1, that of release 0.1, blocks are single records that are not encrypted. Such segments are only read:
+opening the journal rewrites them in today's format.
 """
 
 import struct
@@ -77,13 +77,10 @@ class SegmentHeader(msgspec.Struct, frozen=True):
         return keys.cipher(self.key_id, self.salt, _purpose(self.number))
 
 
-def new_segment(number: int, keys: Keyring) -> tuple[bytes, bytes, FileCipher | None]:
+def new_segment(number: int, keys: Keyring) -> tuple[bytes, bytes, FileCipher]:
     """Returns (ID of the encryption key, encoded header, cipher) for a new segment, which is one file of the Raft
-    log. An unencrypted segment has an empty ID and no cipher.
+    log.
     """
-    if not keys.newest_id:
-        plain = _PLAIN_SEGMENT.pack(SEGMENT_MAGIC, 1, number, 0)[:-4]
-        return b"", plain + zlib.crc32(plain).to_bytes(4, "little"), None
     key_id, salt, cipher = keys.new_cipher(_purpose(number))
     plain = _SEGMENT.pack(SEGMENT_MAGIC, FORMAT_VERSION, number, key_id, salt, 0)[:-4]
     return key_id, plain + zlib.crc32(plain).to_bytes(4, "little"), cipher
@@ -115,15 +112,10 @@ def decode_segment_header(data: bytes, number: int, path: Path) -> SegmentHeader
     return SegmentHeader(number, key_id, salt, size)
 
 
-def encode_blocks(records: Iterable[tuple[int, int, int, bytes]], end: int, cipher: FileCipher | None) -> bytes:
-    """Encodes records (kind, index, term, payload) into checksummed blocks, to be appended to a file of the Raft
-    log that is ``end`` bytes long. The blocks are encrypted unless ``cipher`` is None.
+def encode_blocks(records: Iterable[tuple[int, int, int, bytes]], end: int, cipher: FileCipher) -> bytes:
+    """Encodes records (kind, index, term, payload) into encrypted and checksummed blocks, to be appended to a
+    file of the Raft log that is ``end`` bytes long.
     """
-    if cipher is None:
-        return b"".join(
-            _block(len(payload), end, _PLAIN_RECORD.pack(index, term, kind) + payload)
-            for kind, index, term, payload in records
-        )
     blocks, parts, size, at = list[bytes](), list[bytes](), 0, end
     for kind, index, term, payload in records:
         if size >= _BLOCK_BYTES:
@@ -138,11 +130,7 @@ def encode_blocks(records: Iterable[tuple[int, int, int, bytes]], end: int, ciph
 
 def _encode_block(records: bytes, offset: int, durable: int, cipher: FileCipher) -> bytes:
     body = cipher.encrypt(records, _POSITION.pack(offset, durable))
-    return _block(len(body), durable, body)
-
-
-def _block(length: int, durable: int, body: bytes) -> bytes:
-    lengths = length.to_bytes(4, "little") + durable.to_bytes(4, "little")
+    lengths = len(body).to_bytes(4, "little") + durable.to_bytes(4, "little")
     return b"".join((BLOCK_MAGIC, zlib.crc32(body, zlib.crc32(lengths)).to_bytes(4, "little"), lengths, body))
 
 

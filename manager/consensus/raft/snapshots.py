@@ -1,8 +1,8 @@
 """Stores, sends and receives Raft snapshots. A file is written under a temporary name, synced and renamed, and is
 checked in full before it is restored.
 
-Managers send each other what ``encode_snapshot`` returns. On disk that is encrypted (``encryptedfile``), unless
-the manager may still be downgraded to pyswarm's first release, which stores it unencrypted.
+Managers send each other what ``encode_snapshot`` returns. On disk that is encrypted (``encryptedfile``). An
+unencrypted file of release 0.1 is encrypted when it is loaded.
 """
 
 import re
@@ -76,13 +76,10 @@ class SnapshotReader:
         self._fd = disk.open_read(path)
         self._keys = keys
         self._head = disk.read_at(self._fd, 0, encryptedfile.HEAD_BYTES)
-        self._is_plain = self._head.startswith(_MAGIC)
-        self.size = disk.size(path) if self._is_plain else encryptedfile.plain_size(disk.size(path))
+        self.size = encryptedfile.plain_size(disk.size(path))
 
     def read(self, offset: int, size: int) -> bytes:
         """Returns up to ``size`` bytes of the decrypted snapshot, from ``offset`` on."""
-        if self._is_plain:
-            return self._disk.read_at(self._fd, offset, size)
         end = min(offset + size, self.size)
         first = offset // PART_BYTES
         parts = b"".join(self._part(number) for number in range(first, -(-end // PART_BYTES)))
@@ -149,9 +146,7 @@ class SnapshotStore:
 
     @property
     def key_ids(self) -> set[bytes]:
-        """The IDs of the keys with which the snapshots on disk are encrypted. An unencrypted snapshot has an empty
-        ID.
-        """
+        """The IDs of the keys with which the snapshots on disk are encrypted."""
         return {_key_id_of(self._head_of(path)) for _, _, path in self._files()}
 
     def _head_of(self, path: Path) -> bytes:
@@ -173,10 +168,8 @@ class SnapshotStore:
             raise RaftStorageError(f"snapshot {path} is corrupt (offset {len(_MAGIC)}): {REMEDY}") from exc
 
     def _write(self, path: Path, index: int, term: int, content: bytes) -> None:
-        if self._keys.newest_id:
-            encryptor = Encryptor(self._keys, _purpose(index, term))
-            content = b"".join((encryptor.head, *encryptor.parts(content)))
-        self._disk.write_beside(path, content)
+        encryptor = Encryptor(self._keys, _purpose(index, term))
+        self._disk.write_beside(path, b"".join((encryptor.head, *encryptor.parts(content))))
 
     def path_of(self, snapshot: SnapshotInfo) -> Path:
         """Returns the path of a snapshot's file, whose name has the snapshot's index and term."""
@@ -260,15 +253,13 @@ class SnapshotStore:
 
 
 class IncomingSnapshot:
-    """Writes the chunks of a snapshot from the leader to a temporary file, in order. Encrypts them if the data
-    folder is encrypted.
-    """
+    """Encrypts the chunks of a snapshot from the leader, and writes them to a temporary file, in order."""
 
     def __init__(self, path: Path, index: int, term: int, size: int, disk: Disk, keys: Keyring) -> None:
         self.path, self.index, self.term, self.size = path, index, term, size
         self.received = 0
         self._disk = disk
-        self._encryptor = Encryptor(keys, _purpose(index, term)) if keys.newest_id else None
+        self._encryptor = Encryptor(keys, _purpose(index, term))
         #: The received bytes that do not fill a whole part yet, and so are not written.
         self._rest = b""
         self._unsynced = 0
@@ -276,13 +267,12 @@ class IncomingSnapshot:
             self._fd = disk.create(path)
         except OSError as exc:
             raise storage_error(exc, path) from exc
-        if self._encryptor is not None:
-            try:
-                disk.write(self._fd, self._encryptor.head, 0)
-            except OSError as exc:
-                self.close()
-                disk.unlink(path)
-                raise storage_error(exc, path) from exc
+        try:
+            disk.write(self._fd, self._encryptor.head, 0)
+        except OSError as exc:
+            self.close()
+            disk.unlink(path)
+            raise storage_error(exc, path) from exc
 
     def add(self, offset: int, data: bytes) -> None:
         """Appends a chunk if ``offset`` is the next expected offset. Any other chunk is ignored, and the leader
@@ -295,12 +285,9 @@ class IncomingSnapshot:
         if offset + len(data) < self.size:
             ready -= ready % PART_BYTES
         if ready:
+            encrypted = b"".join(self._encryptor.parts(waiting[:ready], number))
             try:
-                if self._encryptor is None:
-                    self._disk.write(self._fd, waiting[:ready], number * PART_BYTES)
-                else:
-                    encrypted = b"".join(self._encryptor.parts(waiting[:ready], number))
-                    self._disk.write(self._fd, encrypted, part_offset(number))
+                self._disk.write(self._fd, encrypted, part_offset(number))
             except OSError as exc:
                 raise storage_error(exc, self.path) from exc
         self._rest = waiting[ready:]

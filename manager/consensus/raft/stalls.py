@@ -28,17 +28,11 @@ _MAX_STALLS = 100
 
 
 class StallTracker:
-    """Keeps one node's list of the leaders' recent stalls, and exchanges it with the other members.
+    """Keeps one node's list of the leaders' recent stalls, and exchanges it with the other members."""
 
-    ``is_enabled`` returns whether all members run a release that knows the message ``Stalls``.
-    """
-
-    def __init__(
-        self, engine: StockEngine, send: Callable[[str, Message], None], is_enabled: Callable[[], bool]
-    ) -> None:
+    def __init__(self, engine: StockEngine, send: Callable[[str, Message], None]) -> None:
         self._engine = engine
         self._send = send
-        self._is_enabled = is_enabled
         #: The terms whose leaders have stalled since the last quiet time. Any thread may read it.
         self.terms: tuple[int, ...] = ()
         self._stalled_at = float("-inf")
@@ -62,7 +56,7 @@ class StallTracker:
 
     def leadership_ended(self, now: float) -> None:
         """Notes the end of this node's leadership, which counts as a stall unless it was excused."""
-        if now > self._excused_until and self._is_enabled():
+        if now > self._excused_until:
             self._unreported, self._deposed_at = self._led_term, now
 
     def tick(self, now: float, ran_at: float) -> None:

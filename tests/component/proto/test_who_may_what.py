@@ -31,6 +31,7 @@ from support.user_api import UserApi, serving_users
 from support.whole_manager import WholeManager, whole_manager
 from yarl import URL
 
+from pyswarm.common.compatibility import previous_release
 from pyswarm.common.errors import PermissionDenied
 from pyswarm.common.security import joining
 from pyswarm.common.security.csr import new_key_and_request
@@ -214,8 +215,13 @@ async def test_hosts_without_a_valid_certificate_get_one_only_by_a_token_or_thei
         ("POST", joining.CERTIFICATE_PATH, joins(""), 403),
         ("POST", joining.CERTIFICATE_PATH, joins(new_join_token(manager.cluster.root_ca_cert)), 403),
         ("POST", joining.CERTIFICATE_PATH, joins(manager.cluster.join_tokens.worker), 200),
-        ("POST", joining.DATA_PATH_CERTIFICATE_PATH, joins(""), 403),
-        ("POST", joining.DATA_PATH_CERTIFICATE_PATH, joins(new_join_token(manager.cluster.root_ca_cert)), 403),
+        ("POST", previous_release.DATA_PATH_CERTIFICATE_PATH, joins(""), 403),
+        (
+            "POST",
+            previous_release.DATA_PATH_CERTIFICATE_PATH,
+            joins(new_join_token(manager.cluster.root_ca_cert)),
+            403,
+        ),
         ("POST", joining.RETURN_PATH, returns(member, stranger.key_pem), 403),
         ("POST", joining.RETURN_PATH, returns(stranger, stranger.key_pem), 403),
         ("POST", joining.RETURN_PATH, returns(removed, removed.key_pem), 403),

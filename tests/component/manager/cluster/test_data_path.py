@@ -1,4 +1,4 @@
-"""Who may join with a data-path address, and what hosts make of it."""
+"""Who may join, and what hosts make of a data-path address."""
 
 from collections.abc import AsyncIterator
 from types import SimpleNamespace
@@ -9,8 +9,7 @@ from support.etcd_lab import free_port
 from support.mesh_plans import desired, endpoint, state
 from support.store import local_store
 
-from pyswarm.common.compatibility.formats import format_of
-from pyswarm.common.compatibility.node_formats import with_format
+from pyswarm.common.compatibility import previous_release
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.nodes.control import InitOptions
 from pyswarm.common.runtime.clock import SystemClock
@@ -34,11 +33,11 @@ class Swarm:
         )
         self.port = free_port("127.0.0.1")
 
-    async def add(self, name: str, reads: int, data_path_addr: str = "") -> None:
+    async def add(self, name: str, data_path_addr: str = "") -> None:
         """Adds a node that is ready."""
         node = Node(
             id=name,
-            description=with_format(NodeDescription(hostname=name), reads),
+            description=NodeDescription(hostname=name),
             status=NodeStatus(state=NodeState.READY),
             underlay_addr="192.0.2.7",
             data_path_addr=data_path_addr,
@@ -73,9 +72,9 @@ async def swarm() -> AsyncIterator[Swarm]:
 
 
 async def test_frames_use_the_data_path_and_published_ports_know_both_addresses(swarm: Swarm) -> None:
-    await swarm.add("new", 3)
+    await swarm.add("new")
     node = await swarm.join(DATA_PATH)
-    assert (node.status.addr, node.data_path_addr, format_of(node)) == ("192.0.2.2", DATA_PATH, 3)
+    assert (node.status.addr, node.data_path_addr) == ("192.0.2.2", DATA_PATH)
     known = state(endpoint(5, 2), nodes=2)
     entry = replace(node_entry(node), node_id="n2", mesh_index=2)
     mesh = desired(replace(known, nodes={**known.nodes, "n2": entry}))
@@ -86,14 +85,21 @@ async def test_frames_use_the_data_path_and_published_ports_know_both_addresses(
     assert set(mesh.table.sets["members"].elements) == {"192.0.2.1", "192.0.2.2", DATA_PATH}
 
 
-async def test_a_manager_of_an_earlier_release_is_named(swarm: Swarm, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(join_client, "DATA_PATH_CERTIFICATE_PATH", "/v9/certificate")
-    with pytest.raises(FailedPrecondition, match=r"^--data-path-addr needs .* the manager at 127\.0\.0\.1$"):
-        await swarm.join(DATA_PATH)
+async def test_a_host_of_an_older_release_is_refused(swarm: Swarm, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(join_client, "SCHEMA", 8)
+    with pytest.raises(FailedPrecondition, match=r"^h2 runs pyswarm 0\.8: upgrade it to 0\.9 first.*5542d402"):
+        await swarm.join("")
+    assert swarm.hostnames() == set()
+
+
+async def test_a_host_of_the_previous_release_joins(swarm: Swarm, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(join_client, "SCHEMA", previous_release.FORMAT)
+    monkeypatch.setattr(join_client, "CERTIFICATE_PATH", previous_release.DATA_PATH_CERTIFICATE_PATH)
+    assert (await swarm.join(DATA_PATH)).data_path_addr == DATA_PATH
 
 
 async def test_an_address_of_another_node_or_of_no_host_is_refused(swarm: Swarm) -> None:
-    await swarm.add("new", 3, DATA_PATH)
+    await swarm.add("new", DATA_PATH)
     for taken in (DATA_PATH, "192.0.2.7"):
         with pytest.raises(FailedPrecondition, match=f"the data-path address {taken} is that of node new"):
             await swarm.join(taken)

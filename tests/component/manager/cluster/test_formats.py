@@ -10,14 +10,11 @@ from support.state_objects import add, service
 from support.store import LocalProposer
 from support.virtual_clock import VirtualClock
 
-from pyswarm.common.compatibility.formats import NEWEST_FORMAT
+from pyswarm.common.compatibility import previous_release
 from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.errors import FailedPrecondition, NotLeader
 from pyswarm.common.types import (
     Cluster,
-    Config,
-    ConfigSpec,
-    Driver,
     EngineDescription,
     Node,
     NodeDescription,
@@ -25,13 +22,15 @@ from pyswarm.common.types import (
     NodeSpec,
     PluginDescription,
 )
-from pyswarm.manager.cluster.membership.formats import UPGRADE_CHECK_S, Formats
+from pyswarm.manager.cluster.membership.formats import UPGRADE_CHECK_S, Formats, record_format
 from pyswarm.manager.consensus.raft import Member
 from pyswarm.manager.consensus.state import Store, entry
 from pyswarm.manager.control.nodes import NodeHandlers
 from pyswarm.proto.v1 import control_pb2 as pb
 
-TEMPLATED = Config(id="con", spec=ConfigSpec(name="conf", data=b"x", templating=Driver(name="golang")))
+OLD, NEW = previous_release.FORMAT, previous_release.NEW_FORMAT
+#: An object that the previous release cannot read.
+UPGRADED = Cluster(id="c", manager_format=NEW)
 
 
 class FakeRaft:
@@ -64,19 +63,19 @@ class Swarm:
 
 
 async def test_a_new_format_is_stored_once_every_manager_reads_it() -> None:
-    swarm = Swarm(h2=2, h3=1)
+    swarm = Swarm(h2=NEW, h3=OLD)
     with pytest.raises(FailedPrecondition, match=r"newer release of pyswarm on every manager: upgrade h3$"):
-        await add(swarm.store, TEMPLATED)
+        await add(swarm.store, UPGRADED)
     assert swarm.proposer.log == []
     await add(swarm.store, service("s1", "web"))
-    swarm.reads["h3"] = 2
-    await add(swarm.store, TEMPLATED)
-    assert [entry.schema_of(command) for command in swarm.proposer.log] == [1, 2]
+    swarm.reads["h3"] = NEW
+    await add(swarm.store, UPGRADED)
+    assert [entry.schema_of(command) for command in swarm.proposer.log] == [OLD, NEW]
 
 
 async def test_a_manager_that_is_away_prevents_a_new_format() -> None:
-    swarm = Swarm(h2=2, h3=0)
-    adding = asyncio.ensure_future(add(swarm.store, TEMPLATED))
+    swarm = Swarm(h2=NEW, h3=0)
+    adding = asyncio.ensure_future(add(swarm.store, UPGRADED))
     await swarm.clock.advance(10)
     with pytest.raises(FailedPrecondition, match="and h3 does not answer"):
         await adding
@@ -84,8 +83,8 @@ async def test_a_manager_that_is_away_prevents_a_new_format() -> None:
 
 async def test_a_manager_that_no_longer_leads_names_the_leader() -> None:
     """Its streams to other managers are closed then, so it cannot tell what they read."""
-    swarm = Swarm(h2=2, h3=0)
-    adding = asyncio.ensure_future(add(swarm.store, TEMPLATED))
+    swarm = Swarm(h2=NEW, h3=0)
+    adding = asyncio.ensure_future(add(swarm.store, UPGRADED))
     await swarm.clock.advance(0.5)
     swarm.raft.is_leader = False
     await swarm.clock.advance(0.5)
@@ -94,88 +93,75 @@ async def test_a_manager_that_no_longer_leads_names_the_leader() -> None:
 
 
 async def test_the_leader_waits_for_a_manager_that_is_just_connecting() -> None:
-    swarm = Swarm(h2=2, h3=0)
-    adding = asyncio.ensure_future(add(swarm.store, TEMPLATED))
+    swarm = Swarm(h2=NEW, h3=0)
+    adding = asyncio.ensure_future(add(swarm.store, UPGRADED))
     await swarm.clock.advance(0.5)
     assert not adding.done()
-    swarm.reads["h3"] = 2
+    swarm.reads["h3"] = NEW
     await swarm.clock.advance(0.5)
     await adding
 
 
-async def test_managers_are_not_asked_again_about_a_format_that_is_in_use() -> None:
-    """Otherwise a manager that fails later would stop all changes."""
-    swarm = Swarm(h2=2, h3=2)
-    await add(swarm.store, TEMPLATED)
-    swarm.reads["h3"] = 0
-    await add(
-        swarm.store, Config(id="c2", spec=ConfigSpec(name="two", data=b"x", templating=Driver(name="golang")))
-    )
-    for config in list(swarm.store.view.configs.values()):
-        await swarm.store.update(lambda tx, config=config: tx.delete(config))
-    swarm.reads["h3"] = 1
-    with pytest.raises(FailedPrecondition, match="upgrade h3"):
-        await add(swarm.store, TEMPLATED)
+async def test_the_previous_format_is_stored_while_a_manager_is_away() -> None:
+    swarm = Swarm(h2=OLD, h3=0)
+    await add(swarm.store, Cluster(id="c"))
+    await record_format(swarm.store, OLD)
+    await swarm.store.note([b"\xc0"])
+    assert (swarm.store.view.cluster.manager_format, swarm.store.can_store(OLD)) == (OLD, True)
+    assert {entry.schema_of(data) for data in (*swarm.proposer.log, swarm.store.snapshot()())} == {OLD}
 
 
 async def test_a_manager_that_is_away_prevents_nothing_once_all_were_seen_to_be_of_this_release() -> None:
-    swarm = Swarm(h2=2, h3=1)
+    swarm = Swarm(h2=NEW, h3=OLD)
     await add(swarm.store, Cluster(id="c"))
-    noting = asyncio.ensure_future(swarm.formats.record_upgrades(lambda: False))
+    recording = asyncio.ensure_future(swarm.formats.record_upgrade())
     await swarm.clock.advance(2 * UPGRADE_CHECK_S)
-    assert swarm.store.format == 1
-    swarm.reads["h3"] = 2
+    assert (swarm.store.log_format, recording.done()) == (OLD, False)
+    swarm.reads["h3"] = NEW
     await swarm.clock.advance(2 * UPGRADE_CHECK_S)
-    assert swarm.store.format == 2
+    assert (swarm.store.format, recording.done()) == (NEW, True)
     swarm.reads["h3"] = 0
-    await add(swarm.store, TEMPLATED)
-    assert (swarm.store.can_store(2), swarm.store.can_store(3)) == (True, False)
-    swarm.reads.update(h2=3, h3=3)
+    assert swarm.store.can_store(NEW)
+    await swarm.store.update(lambda tx: tx.update(msgspec.structs.replace(tx.view.cluster, unlock_key=b"x")))
+
+
+async def test_an_only_manager_records_the_new_format_and_never_lowers_it() -> None:
+    swarm = Swarm()
+    await add(swarm.store, Cluster(id="c"))
+    recording = asyncio.ensure_future(swarm.formats.record_upgrade())
     await swarm.clock.advance(2 * UPGRADE_CHECK_S)
-    assert (swarm.store.format, noting.done()) == (3, False)
-    swarm.reads.update(h2=NEWEST_FORMAT, h3=NEWEST_FORMAT)
-    await swarm.clock.advance(2 * UPGRADE_CHECK_S)
-    assert noting.done()
-    swarm.reads["h3"] = 0
-    assert swarm.store.can_store(NEWEST_FORMAT)
+    await recording
+    await record_format(swarm.store, OLD)
+    assert swarm.store.view.cluster.manager_format == NEW
 
 
 async def test_optional_fields_can_be_stored_as_soon_as_every_manager_reads_them() -> None:
-    assert Swarm().store.can_store(3)
-    assert Swarm(h2=3, h3=3).store.can_store(3)
-    assert not Swarm(h2=3, h3=2).store.can_store(3)
-    assert not Swarm(h2=3, h3=0).store.can_store(3)
+    assert Swarm().store.can_store(NEW)
+    assert Swarm(h2=NEW, h3=NEW).store.can_store(NEW)
+    assert not Swarm(h2=NEW, h3=OLD).store.can_store(NEW)
+    assert not Swarm(h2=NEW, h3=0).store.can_store(NEW)
 
 
-async def test_an_earlier_release_may_join_a_manager_that_is_alone() -> None:
-    swarm = Swarm()
-    await add(swarm.store, Cluster(id="c"))
-    noting = asyncio.ensure_future(swarm.formats.record_upgrades(lambda: False))
-    await swarm.clock.advance(2 * UPGRADE_CHECK_S)
-    assert swarm.store.log_format == 1
-    noting.cancel()
-
-
-async def test_an_earlier_release_may_join_as_long_as_it_can_read_the_log() -> None:
-    swarm = Swarm(h2=2)
-    with swarm.formats.joining("h9", 1), pytest.raises(FailedPrecondition, match="upgrade h9"):
-        await add(swarm.store, TEMPLATED)
-    await add(swarm.store, TEMPLATED)
-    with pytest.raises(FailedPrecondition, match="upgrade it here"), swarm.formats.joining("h9", 1):
+async def test_the_previous_release_may_join_as_long_as_it_can_read_the_log() -> None:
+    swarm = Swarm(h2=NEW)
+    with swarm.formats.joining("h9", OLD), pytest.raises(FailedPrecondition, match="upgrade h9"):
+        await add(swarm.store, UPGRADED)
+    await add(swarm.store, UPGRADED)
+    with pytest.raises(FailedPrecondition, match="upgrade it here"), swarm.formats.joining("h9", OLD):
         pass
-    await swarm.store.update(lambda tx: tx.delete(TEMPLATED))
-    with pytest.raises(FailedPrecondition, match="upgrade it here"), swarm.formats.joining("h9", 1):
+    await swarm.store.update(lambda tx: tx.delete(UPGRADED))
+    with pytest.raises(FailedPrecondition, match="upgrade it here"), swarm.formats.joining("h9", OLD):
         pass
-    with swarm.formats.joining("h9", 2):
+    with swarm.formats.joining("h9", NEW):
         pass
 
 
-async def test_an_earlier_release_cannot_join_while_a_new_format_is_being_stored() -> None:
-    swarm = Swarm(h2=2)
+async def test_the_previous_release_cannot_join_while_a_new_format_is_being_stored() -> None:
+    swarm = Swarm(h2=NEW)
     swarm.proposer.gate = asyncio.Event()
-    adding = asyncio.ensure_future(add(swarm.store, TEMPLATED))
+    adding = asyncio.ensure_future(add(swarm.store, UPGRADED))
     await eventually(lambda: swarm.formats._being_stored, "it is on its way")
-    with pytest.raises(FailedPrecondition, match="upgrade it here"), swarm.formats.joining("h9", 1):
+    with pytest.raises(FailedPrecondition, match="upgrade it here"), swarm.formats.joining("h9", OLD):
         pass
     swarm.proposer.gate.set()
     await adding
@@ -184,8 +170,8 @@ async def test_an_earlier_release_cannot_join_while_a_new_format_is_being_stored
 async def test_a_node_that_cannot_read_the_log_is_not_promoted() -> None:
     swarm = Swarm()
     engine = EngineDescription(plugins=(PluginDescription(type="Log", name="local"),))
-    earlier = Node(id="w1", description=NodeDescription(hostname="w1", engine=engine))
-    present = Node(id="w2", description=with_format(NodeDescription(hostname="w2", engine=engine), 2))
+    earlier = Node(id="w1", description=with_format(NodeDescription(hostname="w1", engine=engine), OLD))
+    present = Node(id="w2", description=with_format(NodeDescription(hostname="w2", engine=engine), NEW))
     await add(swarm.store, earlier, present)
     nodes = NodeHandlers(swarm.store, swarm.raft, swarm.clock)
 
@@ -197,7 +183,7 @@ async def test_a_node_that_cannot_read_the_log_is_not_promoted() -> None:
 
     await promote("w1")
     await promote("w1", NodeRole.WORKER)
-    await add(swarm.store, TEMPLATED)
+    await add(swarm.store, UPGRADED)
     with pytest.raises(FailedPrecondition, match=r"pyswarm on w1 cannot read .* upgrade it there first"):
         await promote("w1")
     await promote("w2")

@@ -11,22 +11,18 @@ from support.raft_cluster import Network, Sender, eventually
 from support.readable import content_of, readable
 from support.state_objects import add
 
-from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, SwarmLocked, WrongUnlockKey
 from pyswarm.common.nodes.control import InitOptions
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.security.unlock_key import unlock_key_text
 from pyswarm.common.types import NodeAvailability, NodeDescription
-from pyswarm.common.types.backup_store import BackupStores
 from pyswarm.daemon.managerlock import ManagerLock
 from pyswarm.daemon.membership.new_cluster import new_cluster
 from pyswarm.daemon.state import Folders
 from pyswarm.manager.cluster.locking.disklock import DiskLock
 from pyswarm.manager.cluster.locking.hostidentity import HostIdentity
-from pyswarm.manager.cluster.membership.formats import Formats
-from pyswarm.manager.consensus.raft import Keyring, Member, RaftConfig, RaftNode
-from pyswarm.manager.consensus.raft.disk import Disk
+from pyswarm.manager.consensus.raft import Member, RaftConfig, RaftNode
 from pyswarm.manager.consensus.state import Store, Transaction
 from pyswarm.manager.resources.domains.keys import ensure_keys
 
@@ -59,20 +55,6 @@ class Host:
         self.daemon = ManagerLock(self.folders)
         self.daemon.close()
 
-    async def found(self, keys: Keyring) -> None:
-        """Founds a swarm of format 1, so without a recovery key, and writes the disk with these keys."""
-        store, me = Store(SystemClock()), self.membership
-        config = RaftConfig(str(self.folders.raft), me.node_id, me.manager_addr)
-        first = [Member(me.node_id, me.manager_addr)]
-        raft = RaftNode(config, store, Sender(Network(), me.node_id), initial_members=first, keys=keys)
-        store.bind(raft.propose)
-        await raft.start()
-        await eventually(lambda: raft.is_leader)
-        await add(store, replace(self.bootstrap.cluster, backup_stores=BackupStores()), self.bootstrap.node)
-        assert store.log_format == 1
-        await raft.stop()
-        await store.close()
-
     @asynccontextmanager
     async def manager(self) -> AsyncIterator[Store]:
         """The manager process, as far as it concerns the disk."""
@@ -84,8 +66,7 @@ class Host:
         await raft.start()
         files = HostIdentity(self.folders.certs, self.folders.run, self.folders.manager)
         lock = DiskLock(store, raft, keys, self.certificate, files, SystemClock())
-        upgrades = Formats(store, raft, SystemClock(), lambda _: 0, str).record_upgrades(lambda: keys.is_plain)
-        following = [asyncio.create_task(each) for each in (lock.run(), upgrades)]
+        following = asyncio.create_task(lock.run())
         try:
             await eventually(lambda: raft.is_leader)
             if first:
@@ -93,9 +74,8 @@ class Host:
             yield store
             await eventually(lambda: self._follows(lock, store), what="the disk follows")
         finally:
-            for task in following:
-                task.cancel()
-            await asyncio.wait(following)
+            following.cancel()
+            await asyncio.wait([following])
             await raft.stop()
             await store.close()
 
@@ -114,12 +94,6 @@ class Host:
         ring.load()
         cluster = store.view.cluster
         return cluster is not None and lock.as_of == cluster.version.index and not ring.has_old
-
-
-class FirstRelease(Keyring):
-    """Has everything written as the first release does."""
-
-    newest_id = b""
 
 
 @pytest.fixture
@@ -200,16 +174,6 @@ async def test_a_demoted_manager_keeps_its_certificate_on_the_disk(host: Host) -
     assert not (host.folders.certs / "node.crt").is_symlink()
     host.restart()
     assert host.certificate.node_id == host.membership.node_id
-
-
-async def test_the_disk_of_the_first_release_is_encrypted_once_no_manager_needs_to_read_it(host: Host) -> None:
-    ca_key = host.bootstrap.cluster.root_ca_key
-    await host.found(FirstRelease(host.folders.raft, Disk()))
-    assert ca_key in host.on_disk()
-    async with host.manager() as store:
-        await eventually(lambda: ca_key not in host.on_disk(), what="the disk is encrypted")
-        assert store.log_format == NEWEST_FORMAT, "no manager of the first release may join any more"
-    assert ca_key in readable(host.folders.raft)
 
 
 async def test_the_keys_for_https_are_locked_and_unlocked_with_the_rest(host: Host) -> None:

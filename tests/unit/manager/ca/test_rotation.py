@@ -227,12 +227,8 @@ def test_a_node_that_has_just_fallen_silent_is_still_waited_for() -> None:
     assert swarm.step()
 
 
-def test_a_root_is_not_replaced_twice_at_once_or_while_nodes_of_the_first_release_are_there() -> None:
+def test_a_root_is_not_replaced_twice_at_once() -> None:
     swarm = Swarm()
     third, key = create_root("cluster1", serial="third")
     with pytest.raises(FailedPrecondition, match="being replaced already; it waits for m0, m1, m2, w1, w2"):
         begin(swarm.cluster, swarm.nodes.values(), third, key, NOW)
-    before = Cluster(id="cluster1", root_ca_cert=OLD, root_ca_key=OLD_KEY)
-    with pytest.raises(FailedPrecondition, match="upgrade h1"):
-        begin(before, [node("h1", tells=False)], NEW, NEW_KEY, NOW)
-    begin(before, [node("h1", tells=False, state=NodeState.DOWN)], NEW, NEW_KEY, NOW)

@@ -90,14 +90,11 @@ def test_a_locked_folder_opens_with_its_unlock_key_only(tmp_path: Path) -> None:
     assert OLD not in on_disk(tmp_path)
 
 
-def test_what_the_first_release_wrote_opens_whole_before_and_after_it_is_encrypted(tmp_path: Path) -> None:
+def test_what_the_first_release_wrote_opens_whole_and_is_encrypted(tmp_path: Path) -> None:
     """The folder was written by that release: entries up to 7, a snapshot at 5, and a vote."""
     first_release(tmp_path)
-    for encrypts in (False, False, True, True):
-        if encrypts:
-            ring = Keyring(tmp_path, Disk())
-            ring.load()
-            ring.protect(b"", 1)
+    assert b"secret" in on_disk(tmp_path)
+    for _ in range(2):
         storage = opened(tmp_path)
         assert storage.restored == (SnapshotInfo(5, 1, ME), b"state with a secret")
         assert [entry for entry in storage.journal[:] if entry[1] > 5] == [
@@ -106,32 +103,7 @@ def test_what_the_first_release_wrote_opens_whole_before_and_after_it_is_encrypt
         ]
         assert (storage.journal.getCurrentTerm(), storage.journal.getVotedForNodeId()) == (3, "me")
         storage.close()
-        assert (b"secret" in on_disk(tmp_path)) != encrypts
-
-
-def test_a_folder_of_the_first_release_goes_on_as_it_is_until_it_is_encrypted(tmp_path: Path) -> None:
-    first_release(tmp_path)
-    storage = opened(tmp_path)
-    put(storage, b"eight")
-    snapshot(storage, b"another state")
-    put(storage, b"nine")
-    assert storage.journal.key_ids == storage.snapshots.key_ids == {b""}
-    for path in tmp_path.glob("journal-*"):
-        assert path.read_bytes()[8:12] == b"\x01\0\0\0", "that release reads format 1 only"
-    assert next(tmp_path.glob("*.snap")).read_bytes().startswith(b"PSWMSNP1")
-    reader = storage.snapshots.open_current()
-    assert reader is not None
-    assert reader.read(0, reader.size).endswith(b"another state")
-    reader.close()
-    assert storage.keys.protect(b"", 1), "everything has to be encrypted"
-    put(storage, b"ten")
-    snapshot(storage, b"the last state")
-    assert b"state" not in on_disk(tmp_path)
-    storage.close()
-    storage = opened(tmp_path)
-    assert storage.restored is not None
-    assert storage.restored[1] == b"the last state"
-    storage.close()
+        assert b"secret" not in on_disk(tmp_path)
 
 
 def test_a_new_lock_makes_a_new_data_key_as_the_old_one_was_readable(tmp_path: Path) -> None:
