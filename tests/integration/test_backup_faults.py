@@ -86,9 +86,8 @@ async def test_a_failed_backup_says_why_and_leaves_the_last_one_intact(
 ) -> None:
     live, repository = host.volumes.store.paths("data").live, host.repository
     (live / "table").write_bytes(os.urandom(100_000))
-    good = Backup(
-        id="b", snapshot=msgspec.msgpack.decode((await host.back_up()).result, type=BackupResult).snapshot
-    )
+    made = msgspec.msgpack.decode((await host.back_up()).result, type=BackupResult)
+    good = Backup(id="b", snapshot=made.snapshot)
 
     (live / "table").write_bytes(os.urandom(2_000_000))
     host.free_bytes = 1_000_000

@@ -51,7 +51,6 @@ FREE_SHARE = 0.2
 class Cause(enum.Enum):
     """Why the default schedule leaves out large data."""
 
-    NOT_UPGRADED = enum.auto()
     OFF = enum.auto()
     DATABASE = enum.auto()
     NO_ROOM = enum.auto()

@@ -63,8 +63,6 @@ class HostLossFacts(NamedTuple):
     domain_hosts: Mapping[str, str] = {}
     #: The managers that the leader does not reach.
     unreachable: frozenset[str] = frozenset()
-    #: Whether a manager has an earlier release.
-    needs_upgrade: bool = False
     #: The keys of the images that an S3 store was seen to have.
     stored_images: frozenset[str] = frozenset()
     #: The ids of the volumes that nodes have, but not for the swarm.

@@ -22,7 +22,6 @@ class Gap(enum.StrEnum):
     #: The default schedule cannot pause the volume's containers for long enough, or finds no room.
     OBSTACLE = enum.auto()
     NO_OTHER_HOST = enum.auto()
-    NOT_UPGRADED = enum.auto()
     OTHER = enum.auto()
 
 

@@ -11,7 +11,6 @@ from support.simulated.world import World, simulated_swarm
 from support.takeover_model import service
 
 from pyswarm.cli.shared.errors import DaemonError
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types import Cluster, Service, Volume, VolumeSpec
 from pyswarm.common.types.cluster import ReservedNode
 from pyswarm.common.types.service import MoveIn
@@ -123,5 +122,5 @@ def test_the_new_fields_are_stored_in_format_9() -> None:
         Volume(id="v", spec=VolumeSpec(image_mount=ImageMount("db", 1, "/data", "s"))),
     )
     for each, golden in zip(stored, GOLDEN.read_text().split(), strict=True):
-        assert (bytes(entry.encode_object(each)).hex(), format_of(each)) == (golden, 9)
+        assert bytes(entry.encode_object(each)).hex() == golden
         assert entry.decode_object(entry.kind_of(each), msgspec.Raw(bytes.fromhex(golden))) == each

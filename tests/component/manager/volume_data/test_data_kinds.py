@@ -9,7 +9,6 @@ from support.failed_over_database import DATA, MIXED, PATHS, SAVED, UNSENT, WAL,
 from support.simulated.agents import IMAGE_PATH, IMAGE_WITH_VOLUME
 from support.simulated.host import Directory
 
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types import Volume
 from pyswarm.common.types.volume import OutdatedCopy
 from pyswarm.manager.consensus.state import entry
@@ -127,4 +126,4 @@ def test_down_names_a_volume_that_was_there_before_the_project(db: Database, com
 def test_the_disks_of_a_path_are_stored_in_format_8() -> None:
     copy = OutdatedCopy(node_id="n", mount_point="/", inner_disks=("/a/b",))
     volume = Volume(id="v", inner_disks=("/a/b",), absent_inner_disk="/a/b", outdated=(copy,))
-    assert (bytes(entry.encode_object(volume)).hex(), format_of(volume)) == (GOLDEN.read_text().strip(), 8)
+    assert bytes(entry.encode_object(volume)).hex() == GOLDEN.read_text().strip()

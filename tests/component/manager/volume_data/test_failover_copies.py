@@ -8,7 +8,6 @@ import pytest
 from support.simulated.host import Container, Data, Host
 from support.simulated.world import World, simulated_swarm
 
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types import Cluster, Volume
 from pyswarm.common.types.replication import Replication
 from pyswarm.common.types.volume import OutdatedCopy, RemovedVolume
@@ -160,4 +159,3 @@ RECORDS = {
 def test_the_encoding_has_not_changed(kind: str) -> None:
     golden = Path(__file__).parents[3] / "golden" / "state" / f"failover_{kind}_v4.hex"
     assert entry.decode_object(kind, msgspec.Raw(bytes.fromhex(golden.read_text()))) == RECORDS[kind]
-    assert format_of(RECORDS[kind]) == 4

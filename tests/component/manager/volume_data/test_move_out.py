@@ -10,7 +10,6 @@ import pytest
 from support.simulated.host import Container, Data, Host
 from support.simulated.world import PROJECT, World, simulated_swarm
 
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types import Volume, VolumeClaim, VolumeSpec, timestamp
 from pyswarm.common.types.deployment import ProjectLock
 from pyswarm.common.types.volume import ForeignUse, ImageMount
@@ -232,5 +231,5 @@ def test_the_volume_of_an_image_moves_out_only_while_a_container_mounts_it() -> 
 
 def test_the_node_that_last_used_a_volume_is_stored_in_format_6() -> None:
     volume, golden = Volume(id="v", last_used_on="n"), GOLDEN.read_text().strip()
-    assert (bytes(entry.encode_object(volume)).hex(), format_of(volume)) == (golden, 6)
+    assert bytes(entry.encode_object(volume)).hex() == golden
     assert entry.decode_object(entry.kind_of(volume), msgspec.Raw(bytes.fromhex(golden))) == volume

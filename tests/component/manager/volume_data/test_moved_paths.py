@@ -10,7 +10,6 @@ from support.simulated.host import Data, Host
 from support.simulated.path_user import DATA, User
 from support.simulated.world import simulated_swarm
 
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.ids import new_id
 from pyswarm.common.types import TaskState, Volume, timestamp
 from pyswarm.common.types.copies import MovedAway
@@ -156,4 +155,4 @@ def test_a_copy_that_was_adopted_before_the_backup_is_current(user: User) -> Non
 def test_the_mark_of_a_path_is_stored_in_format_9() -> None:
     mark = MovedAway(at=timestamp(1_800_000_060), hostname="h3")
     volume = Volume(id="v", moved_away=mark, first_recorded_at=timestamp(1_800_000_000))
-    assert (bytes(entry.encode_object(volume)).hex(), format_of(volume)) == (GOLDEN.read_text().strip(), 9)
+    assert bytes(entry.encode_object(volume)).hex() == GOLDEN.read_text().strip()

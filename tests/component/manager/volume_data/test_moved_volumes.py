@@ -14,7 +14,6 @@ from support.simulated.world import World, simulated_swarm
 
 from pyswarm.cli.deploy.storage.data_guard import gather
 from pyswarm.cli.deploy.storage.data_guard.image_paths import ImagePaths
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.image_volumes import added_volumes
 from pyswarm.common.types.volume import ImageMount, Volume
 from pyswarm.manager.consensus.state import entry
@@ -265,7 +264,7 @@ def test_a_user_who_can_read_no_image_starts_empty_only_on_request(user: User, i
 
 def test_the_mounts_at_a_volume_line_are_stored_in_format_6() -> None:
     volume = Volume(id="v", declared_at=(ImageMount(service_name="shop_db", target="/a"),))
-    assert (bytes(entry.encode_object(volume)).hex(), format_of(volume)) == (GOLDEN.read_text().strip(), 6)
+    assert bytes(entry.encode_object(volume)).hex() == GOLDEN.read_text().strip()
 
 
 def test_a_rename_is_noticed_with_an_image_that_the_manager_cannot_read(user: User) -> None:

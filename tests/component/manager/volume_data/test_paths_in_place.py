@@ -11,7 +11,6 @@ from support.simulated.host import Directory, Host
 from support.simulated.path_user import DATA, User
 from support.simulated.world import simulated_swarm
 
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.recorded_paths import MAX_PATHS
 from pyswarm.common.types import Volume
 from pyswarm.common.types.backup import Backup, Snapshot
@@ -197,5 +196,5 @@ def test_more_paths_than_the_limit_are_refused_before_any_change(user: User) -> 
 )
 def test_links_and_sizes_on_disk_are_stored_in_format_6(name: str, stored: Volume | Backup) -> None:
     golden = (GOLDEN / f"{name}.hex").read_text().strip()
-    assert (bytes(entry.encode_object(stored)).hex(), format_of(stored)) == (golden, 6)
+    assert bytes(entry.encode_object(stored)).hex() == golden
     assert entry.decode_object(entry.kind_of(stored), msgspec.Raw(bytes.fromhex(golden))) == stored

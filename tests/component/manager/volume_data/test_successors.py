@@ -10,7 +10,6 @@ from support.simulated.host import Data, Directory, Host
 from support.simulated.model import Model
 from support.simulated.world import World, simulated_swarm
 
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.ids import new_id
 from pyswarm.common.types import Cluster, Task, Volume, VolumeClaim, timestamp
 from pyswarm.common.types.volume import RemovedVolume, TaskVolume
@@ -210,4 +209,3 @@ RECORDS = {
 def test_the_encoding_has_not_changed(kind: str) -> None:
     golden = Path(__file__).parents[3] / "golden" / "state" / f"successor_{kind}_v4.hex"
     assert entry.decode_object(kind, msgspec.Raw(bytes.fromhex(golden.read_text()))) == RECORDS[kind]
-    assert format_of(RECORDS[kind]) == 4

@@ -8,7 +8,6 @@ import pytest
 
 from pyswarm.agent.engine.container_info import info_of
 from pyswarm.agent.tasks.traits import traits_of
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL
 from pyswarm.common.types import ContainerSpec, Mount, Task, TaskSpec, TaskStatus
 from pyswarm.common.types.task import ContainerTraits
@@ -35,7 +34,7 @@ def test_a_volume_is_the_images_unless_the_spec_names_it_or_calls_it_a_cache() -
     assert [traits_of(task, container).has_image_volume for task in tasks] == [True, False, False]
 
 
-def test_the_encoding_stays_and_has_format_4() -> None:
+def test_the_encoding_has_not_changed() -> None:
     golden = GOLDEN.read_text().strip()
-    assert (bytes(entry.encode_object(STORED)).hex(), format_of(STORED)) == (golden, 4)
+    assert bytes(entry.encode_object(STORED)).hex() == golden
     assert entry.decode_object(entry.kind_of(STORED), msgspec.Raw(bytes.fromhex(golden))) == STORED

@@ -4,7 +4,6 @@ from pathlib import Path
 
 import msgspec
 
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types.baseline import Baseline
 from pyswarm.manager.consensus.state import entry
 
@@ -14,4 +13,3 @@ BASELINE = Baseline(id="uid", content=b"files")
 
 def test_the_encoding_of_a_baseline_has_not_changed() -> None:
     assert entry.decode_object("baseline", msgspec.Raw(bytes.fromhex(GOLDEN.read_text()))) == BASELINE
-    assert format_of(BASELINE) == 4

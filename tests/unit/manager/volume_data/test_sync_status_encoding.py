@@ -5,7 +5,6 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types import Cluster, Task, Volume
 from pyswarm.common.types.base import EPOCH
 from pyswarm.common.types.replication import Replication
@@ -29,4 +28,3 @@ RECORDS = {
 def test_the_encoding_has_not_changed(kind: str) -> None:
     golden = Path(__file__).parents[3] / "golden" / "state" / f"sync_status_{kind}_v4.hex"
     assert entry.decode_object(kind, msgspec.Raw(bytes.fromhex(golden.read_text()))) == RECORDS[kind]
-    assert format_of(RECORDS[kind]) == 4

@@ -11,7 +11,6 @@ from support.moving_hosts import Hosts
 from support.swarm import service_spec
 
 from pyswarm.common.causes import Stage
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.labels import HOST_LABEL, PROJECT_LABEL
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import (
@@ -254,4 +253,3 @@ def test_a_job_that_completed_under_the_constraint_stays_complete_when_its_node_
 def test_the_awaited_services_are_stored_in_format_4() -> None:
     extras = ServiceExtras(placed_with=("shop_web", "shop_worker"))
     assert msgspec.msgpack.decode(bytes.fromhex(GOLDEN.read_text()), type=ServiceExtras) == extras
-    assert format_of(extras) == 4

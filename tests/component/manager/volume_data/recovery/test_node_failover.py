@@ -14,7 +14,6 @@ from support.job_hosts import JobCluster, running
 from support.managers import eventually
 
 from pyswarm.agent.volumes.jobs import Job
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.errors import FailedPrecondition, UpdateOutOfSequence
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import (
@@ -216,4 +215,3 @@ def test_the_encoding_of_an_outdated_copy_has_not_changed() -> None:
     copy = OutdatedCopy(node_id="n", epoch=2, seen_at=datetime(2026, 1, 1, tzinfo=UTC))
     volume = Volume(id="v", outdated=(copy,))
     assert entry.decode_object("volume", msgspec.Raw(bytes.fromhex(golden.read_text()))) == volume
-    assert format_of(volume) == 4

@@ -12,7 +12,6 @@ from support.virtual_clock import VirtualClock
 
 from pyswarm.common.backupstores.keys import new_recovery_key
 from pyswarm.common.backupstores.record_files import record_name
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types import (
     Cluster,
     Node,
@@ -238,4 +237,3 @@ def test_a_held_backup_gets_a_new_record_in_its_store() -> None:
 def test_the_encodings_have_not_changed() -> None:
     backup, volume = (msgspec.Raw(bytes.fromhex(line)) for line in GOLDEN.read_text().split())
     assert (entry.decode_object("backup", backup), entry.decode_object("volume", volume)) == (HELD, COMPARED)
-    assert format_of(HELD) == format_of(COMPARED) == 8

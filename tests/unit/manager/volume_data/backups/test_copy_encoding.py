@@ -4,19 +4,18 @@ from pathlib import Path
 
 import msgspec
 
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types.backup import Backup, Snapshot
 
 GOLDEN = Path(__file__).parents[4] / "golden" / "state" / "backup_copy_v5.hex"
 
 
-def test_a_copy_has_format_5_and_the_id_of_its_backup() -> None:
+def test_a_copy_has_the_id_of_its_backup() -> None:
     copy = Backup("c", Snapshot(id="a" * 64), is_removed=True, copy_of="b", is_dropped=True)
     assert msgspec.msgpack.decode(bytes.fromhex(GOLDEN.read_text()), type=Backup) == copy
-    assert (format_of(copy), copy.original_id) == (5, "b")
+    assert copy.original_id == "b"
 
 
-def test_the_backup_of_a_deployment_has_format_5() -> None:
+def test_the_backup_of_a_deployment_keeps_its_encoding() -> None:
     backup = Backup("b", Snapshot(id="a" * 64), is_for_deployment=True)
     encoded = bytes.fromhex(GOLDEN.with_name("deployment_backup_v5.hex").read_text())
-    assert (msgspec.msgpack.decode(encoded, type=Backup), format_of(backup)) == (backup, 5)
+    assert msgspec.msgpack.decode(encoded, type=Backup) == backup

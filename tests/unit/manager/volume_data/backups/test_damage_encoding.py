@@ -5,7 +5,6 @@ from pathlib import Path
 
 import msgspec
 
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types.backup import Backup, BackupState, Snapshot
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.manager.consensus.state import entry
@@ -24,4 +23,3 @@ BACKUP = Backup(
 
 def test_the_encoding_of_a_damaged_backup_has_not_changed() -> None:
     assert entry.decode_object("backup", msgspec.Raw(bytes.fromhex(GOLDEN.read_text()))) == BACKUP
-    assert format_of(BACKUP) == 4

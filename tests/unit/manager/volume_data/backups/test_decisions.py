@@ -22,7 +22,7 @@ from pyswarm.common.types import (
     VolumeClaim,
     VolumeSpec,
 )
-from pyswarm.common.types.backup import Backup, Snapshot
+from pyswarm.common.types.backup import Backup, Snapshot, Survey
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.operation import Operation, OperationSpec, OperationState
 from pyswarm.common.types.volume import RestoreState, VolumeSettings
@@ -34,7 +34,7 @@ from pyswarm.manager.resources.volume_records.settings import check_settings
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.keeping import retention, schedule
 from pyswarm.manager.volume_data.backups.keeping.prune import lock_of
-from pyswarm.manager.volume_data.backups.scheduling.due import plan_backups
+from pyswarm.manager.volume_data.backups.scheduling.due import Surveyed, plan_backups
 
 NOW = datetime(2026, 3, 18, 20, tzinfo=UTC)
 HOUR = timedelta(hours=1)
@@ -51,7 +51,8 @@ def _view(*objects: Stored) -> LiveView:
 
 
 def _due(view: LiveView, now: datetime) -> list[Volume]:
-    return [start.volume for start in plan_backups(view, now, {}).starts.values()]
+    surveyed = {volume.id: Surveyed(now, Survey()) for volume in view.volumes.values()}
+    return [start.volume for start in plan_backups(view, now, surveyed).starts.values()]
 
 
 def _backup(hours_ago: int, **fields: object) -> Backup:

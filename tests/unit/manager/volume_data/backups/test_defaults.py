@@ -20,6 +20,7 @@ from pyswarm.common.types import (
 from pyswarm.common.types.backup import Backup, BackupResult, BackupState, Snapshot, Survey
 from pyswarm.common.types.backup_store import BackupStore, BackupStores, Repository
 from pyswarm.common.types.cluster import ClusterExtras
+from pyswarm.common.types.large_data import PendingLargeData
 from pyswarm.common.types.node import VolumeSpace
 from pyswarm.common.types.volume import Obstacle, Replacement, VolumeSettings
 from pyswarm.manager.consensus.state.entry import Stored, kind_of
@@ -102,7 +103,9 @@ def test_an_unchanged_volume_is_skipped_and_counts_as_fresh() -> None:
 
 
 def test_idle_volumes_of_a_node_are_surveyed_together() -> None:
-    others = [replace(VOLUME, id=name, uid=name) for name in ("soon", "later")]
+    others = [
+        replace(VOLUME, id=name, uid=name, claims=(replace(CLAIM, service_id=name),)) for name in ("soon", "later")
+    ]
     made = [
         backup(age, repository=Repository(node_id="h2", volume_id=uid))
         for age, uid in ((40, "soon"), (5, "later"))
@@ -177,6 +180,8 @@ def test_pauses_grow_once_and_then_end() -> None:
 )
 def test_no_backup_begins_that_cannot_end(size_bytes: int, nodes: list[Node], obstacle: Obstacle) -> None:
     survey, marked = Survey(size_bytes=size_bytes), replace(VOLUME, unprotected=obstacle)
+    if obstacle is Obstacle.TOO_LARGE:
+        marked = replace(marked, pending_large=PendingLargeData(size_bytes=size_bytes))
     assert plan(*nodes, survey=survey) == BackupPlan(updates=[marked])
     assert plan(*nodes, marked, survey=survey) == BackupPlan()
     assert [title for title, _ in problems(marked)] == ["Volume data on h1 is unprotected"]

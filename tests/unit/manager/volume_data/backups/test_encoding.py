@@ -5,7 +5,6 @@ from pathlib import Path
 
 import msgspec
 
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types.backup import Backup, BackupSpec, Snapshot
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.cluster import ClusterExtras
@@ -28,7 +27,6 @@ BACKUP = Backup(
 
 def test_the_encoding_of_a_backup_has_not_changed() -> None:
     assert entry.decode_object("backup", msgspec.Raw(bytes.fromhex(GOLDEN.read_text()))) == BACKUP
-    assert format_of(BACKUP) == 3
 
 
 def test_the_encoding_of_default_backups_has_not_changed() -> None:
@@ -41,4 +39,3 @@ def test_the_encoding_of_default_backups_has_not_changed() -> None:
     )
     encoded = bytes.fromhex(GOLDEN.with_name("default_backups_v4.hex").read_text())
     assert msgspec.msgpack.decode(encoded, type=tuple[Backup, Volume, ClusterExtras]) == stored
-    assert set(map(format_of, stored)) == {4}

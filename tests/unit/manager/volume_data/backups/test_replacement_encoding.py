@@ -5,7 +5,6 @@ from pathlib import Path
 
 import msgspec
 
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types.volume import Replacement, Volume
 from pyswarm.manager.consensus.state import entry
 
@@ -15,4 +14,3 @@ VOLUME = Volume(id="v", replacement=Replacement(at=datetime(2026, 1, 1, tzinfo=U
 
 def test_the_encoding_of_a_replacement_has_not_changed() -> None:
     assert entry.decode_object("volume", msgspec.Raw(bytes.fromhex(GOLDEN.read_text()))) == VOLUME
-    assert format_of(VOLUME) == 4

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from pyswarm.common.backupstores.keys import new_recovery_key
 from pyswarm.common.backupstores.record_files import decode_record, encode_record
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types import (
     Cluster,
     ClusterSpec,
@@ -216,5 +215,4 @@ def test_a_full_host_costs_neither_the_newest_set_nor_members_on_other_hosts() -
 def test_a_set_is_stored_and_recorded() -> None:
     made, key = backup("data", 1, wal=2), new_recovery_key()
     assert decode_object("backup", msgspec.Raw(bytes.fromhex(GOLDEN.read_text()))) == made
-    assert format_of(replace(Backup("b", made.snapshot), backup_set=made.backup_set)) == 5
     assert decode_record(key, encode_record(key, made)) == made

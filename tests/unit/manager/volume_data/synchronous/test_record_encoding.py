@@ -5,7 +5,6 @@ from pathlib import Path
 
 import msgspec
 
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types.replication import Replication
 from pyswarm.common.types.synchronous import Intent, Roles, Stage, Synchronous
 from pyswarm.common.types.volume import Volume
@@ -28,4 +27,3 @@ VOLUME = Volume(id="v", replication=Replication(synchronous=RECORD))
 
 def test_the_encoding_of_the_record_has_not_changed() -> None:
     assert entry.decode_object("volume", msgspec.Raw(bytes.fromhex(GOLDEN.read_text()))) == VOLUME
-    assert format_of(VOLUME) == 4
