@@ -57,7 +57,7 @@ class Access(Object, frozen=True):
     formerly_limited: tuple[str, ...] = ()
 
     @property
-    def isolated_stacks(self) -> frozenset[str]:
+    def confined_stacks(self) -> frozenset[str]:
         """The names of the stacks that have a user with the role operator who is limited to certain stacks, or are
         recorded as having had one. The managers guard against name clashes with these stacks, for example of
         volumes. Other stacks share names as they do in Docker.

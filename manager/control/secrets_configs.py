@@ -15,7 +15,7 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types import Config, ConfigSpec, Secret, SecretSpec, Service, ServiceSpec, Version
 from pyswarm.manager.access.users import callers_view, require_caller
-from pyswarm.manager.access.users.isolation import isolated_stacks
+from pyswarm.manager.access.users.confined_stacks import confined_stacks
 from pyswarm.manager.access.users.visibility import stack_of
 from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.consensus.state.references import (
@@ -111,16 +111,16 @@ def _deployed_labels(view: View, found: Secret | Config, labels: dict[str, str],
     is shared by name, as in Docker. It keeps the other stack's label if such a user is or was limited to
     ``stack``.
     """
-    owner, isolated = stack_of(found, view), isolated_stacks(view)
+    owner, confined = stack_of(found, view), confined_stacks(view)
     if not stack or owner in ("", stack):
         return labels
-    if owner in isolated:
+    if owner in confined:
         raise AlreadyExists(
             f"{key_of(found)[0]} {found.spec.name} belongs to the stack {owner}: remove it, choose another name, "
             "or declare it as external"
         )
     # With this stack's label, its operators could change what the other stack's services read.
-    return {**labels, STACK_LABEL: owner} if stack in isolated else labels
+    return {**labels, STACK_LABEL: owner} if stack in confined else labels
 
 
 def add_file(tx: Transaction, spec: SecretSpec | ConfigSpec, file_id: str) -> Secret | Config:

@@ -16,6 +16,7 @@ import of_certificates
 import of_client
 import of_compose_keys
 import of_compose_up
+import of_confined_stacks
 import of_copy_states
 import of_daemon
 import of_data_kinds
@@ -39,7 +40,6 @@ import of_image_updates
 import of_image_volumes
 import of_images
 import of_isolated_networks
-import of_isolation
 import of_large_backups
 import of_limits
 import of_liveness
@@ -124,7 +124,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_users.MUTANTS,
     *of_identity.MUTANTS,
     *of_isolated_networks.MUTANTS,
-    *of_isolation.MUTANTS,
+    *of_confined_stacks.MUTANTS,
     *of_revocation.MUTANTS,
     *of_images.MUTANTS,
     *of_operations.MUTANTS,

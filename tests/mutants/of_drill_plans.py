@@ -11,7 +11,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "_changes_tasks",
         " or check_command(spec) != check_command(before)",
         "",
-        "unit/manager/access/users/test_stack_isolation.py",
+        "unit/manager/access/users/test_confined_stack_rules.py",
     ),
     safeguard(
         "drill-starts-without-data",

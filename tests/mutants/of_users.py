@@ -85,7 +85,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "_check_tasks",
         "for joined in possible_specs(other, view):",
         "for joined in ():",
-        "component/manager/access/users/test_isolation.py"
+        "component/manager/access/users/test_confined_stacks.py"
         "::test_a_sidecar_does_not_lead_an_operator_into_the_network_of_another_stack",
     ),
     safeguard(
@@ -94,7 +94,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "require_no_sidecar_gains_network",
         "if sidecars := _possible_sidecars(view, spec):",
         "if sidecars := []:",
-        "component/manager/access/users/test_isolation.py"
+        "component/manager/access/users/test_confined_stacks.py"
         "::test_an_operators_sidecar_gets_no_network_that_an_admin_gives_its_owner",
     ),
 )

@@ -1,7 +1,7 @@
 """What the overlay's map has to be, worked out from the whole store at once."""
 
 from pyswarm.common.types import Task
-from pyswarm.manager.access.users.isolation import isolated_stacks
+from pyswarm.manager.access.users.confined_stacks import confined_stacks
 from pyswarm.manager.cluster.overlaymap.closed_paths import closed_paths_entry
 from pyswarm.manager.cluster.overlaymap.entries import (
     endpoints_of,
@@ -21,13 +21,13 @@ def overlay_state(view: View) -> OverlayState:
     """Returns the overlay map that the store's content calls for: all nodes, networks and services, and the
     endpoint of every task that may run.
     """
-    isolated, protected = isolated_stacks(view), names_with_protected_path(view)
+    confined, protected = confined_stacks(view), names_with_protected_path(view)
     ports = replicated_ports(view.volumes.values())
     nodes = {n.id: node_entry(n, replicates=ports.get(n.id, ())) for n in view.nodes.values() if n.underlay_addr}
     networks = {n.id: network_entry(n) for n in view.networks.values()}
     has_ipv6 = view.cluster is not None and view.cluster.spec.pyswarm.ipv6_ports
     services = {
-        service.id: service_entry(service, isolated, protected, has_ipv6=has_ipv6)
+        service.id: service_entry(service, confined, protected, has_ipv6=has_ipv6)
         for service in view.services.values()
     }
     if closed := closed_paths_entry(view):
@@ -38,7 +38,7 @@ def overlay_state(view: View) -> OverlayState:
             for task in view.tasks.by_node(node.id):
                 is_spared = node.status.is_suspect and _has_ready_twin(view, task)
                 service = services.get(task.service_id)
-                endpoints |= endpoints_of(task, node, networks, service, isolated, is_spared)
+                endpoints |= endpoints_of(task, node, networks, service, confined, is_spared)
     return OverlayState(nodes=nodes, networks=networks, endpoints=endpoints, services=services)
 
 

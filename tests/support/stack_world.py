@@ -34,7 +34,7 @@ from pyswarm.common.types import (
     TaskState,
     TaskStatus,
 )
-from pyswarm.manager.access.users.isolation import isolated_stacks
+from pyswarm.manager.access.users.confined_stacks import confined_stacks
 from pyswarm.manager.cluster.overlaymap.entries import endpoints_of, network_entry, service_entry
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.consensus.state.references import file_content
@@ -80,7 +80,7 @@ def stack_of(service: Service) -> str:
 
 
 class StackWorld:
-    """A swarm for tests of the isolation of stacks. The method ``operator`` sends API requests as a user who is
+    """A swarm for tests of the confinement of stacks. The method ``operator`` sends API requests as a user who is
     limited to one stack, and ``admin`` sends them as root.
     """
 
@@ -224,18 +224,18 @@ class StackWorld:
         """Returns, by service, the DNS names that lead to it. Each service outside the operator's stack resolves
         its own names and aliases, so an operator's service that appears here would get another stack's requests.
         """
-        view, isolated = self.store.view, isolated_stacks(self.store.view)
+        view, confined = self.store.view, confined_stacks(self.store.view)
         node = replace(view.nodes.find(self._node_id), status=NodeStatus(state=NodeState.READY))
         networks = {network.id: network_entry(network) for network in view.networks.values()}
         state, owners, addrs = OverlayState(networks=networks), {}, {}
         for service in view.services.values():
-            entry = state.services[service.id] = service_entry(service, isolated)
+            entry = state.services[service.id] = service_entry(service, confined)
             owners |= {attached.vip: service for attached in entry.networks}
             for task in view.tasks.by_service(service.id):
                 addr = addrs[service.id] = f"192.0.2.{len(owners)}"
                 owners[addr] = service
                 running = replace(task, networks=tuple(replace(one, addr=addr) for one in task.networks))
-                state.endpoints.update(endpoints_of(running, node, networks, entry, isolated))
+                state.endpoints.update(endpoints_of(running, node, networks, entry, confined))
         resolver, found = ClusterNames(state), defaultdict[str, set[str]](set)
         for client in (service for service in view.services.values() if stack_of(service) != MINE):
             attached = client.spec.task_template.networks

@@ -164,7 +164,7 @@ class UserActions:
         def change(tx: Transaction) -> T:
             cluster = present_cluster(tx.view)
             access, result = build(cluster)
-            if no_longer_limited := cluster.access.isolated_stacks - access.isolated_stacks:
+            if no_longer_limited := cluster.access.confined_stacks - access.confined_stacks:
                 access = replace(access, formerly_limited=(*access.formerly_limited, *sorted(no_longer_limited)))
             tx.update(replace(cluster, access=access))
             return result

@@ -40,8 +40,8 @@ from pyswarm.common.types import (
 from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.access.policy import WORDS, permissions_of
 from pyswarm.manager.access.users.allowance import needs_more_space, require_allowance
+from pyswarm.manager.access.users.confined_stacks import is_named_for_stack
 from pyswarm.manager.access.users.grants import permission_grant
-from pyswarm.manager.access.users.isolation import is_named_for_stack
 from pyswarm.manager.access.users.patterns import reads_labels
 from pyswarm.manager.access.users.visibility import owns, sees, stacks_in_words, view_for
 from pyswarm.manager.access.users.volumes import require_own_volumes
@@ -145,7 +145,7 @@ def require_owner(user: User | None, obj: Stored, view: View) -> None:
 def check_change(user: User, tx: Transaction, kind: str) -> None:
     """Raises an error if the transaction changes an object of ``kind``, such as ``service``, in a way that the
     user may not. A new or changed object is checked by ``check_object``. A deletion is refused only for the record
-    of a takeover from Docker Compose, and only if the user is no admin.
+    of a move-in from Docker Compose, and only if the user is no admin.
 
     Whether the user sees the objects that the transaction replaces or deletes is not checked again, as they were
     looked up among those that the user sees. Objects of other kinds are not checked: they follow from the request,
@@ -170,7 +170,7 @@ def _require_no_move_record(obj: Stored | None) -> None:
 
 def check_object(user: User | None, old: Stored | None, new: Stored, view: View) -> None:
     """Raises PermissionDenied if creating the object ``new``, or changing ``old`` into it, goes beyond the user's
-    stacks, permissions or allowance of disk space, or touches the record of a takeover from Docker Compose. Admins
+    stacks, permissions or allowance of disk space, or touches the record of a move-in from Docker Compose. Admins
     and the user None always pass. The role that a call needs, and the names of a service's domains, are checked
     elsewhere.
 

@@ -38,7 +38,7 @@ from pyswarm.common.types.drill import ProjectDrills, Rehearsal
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.zone import Zone
 from pyswarm.common.volumes.names import is_path
-from pyswarm.manager.access.users.isolation import find_dependency
+from pyswarm.manager.access.users.confined_stacks import find_dependency
 from pyswarm.manager.consensus.state import Stored, View
 from pyswarm.manager.consensus.state.references import file_versions
 from pyswarm.manager.consensus.state.tables import (

@@ -16,7 +16,7 @@ from pyswarm.common.docker.recorded_paths import bound_path, is_within, source_o
 from pyswarm.common.errors import AlreadyExists, PermissionDenied
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Mount, ServiceSpec, TaskSpec, User, Volume, VolumeInfo
-from pyswarm.manager.access.users.isolation import is_named_for_stack, isolated_stacks
+from pyswarm.manager.access.users.confined_stacks import confined_stacks, is_named_for_stack
 from pyswarm.manager.access.users.patterns import Pattern, patterns_of
 from pyswarm.manager.access.users.visibility import callers_view, sees, stacks_in_words
 from pyswarm.manager.consensus.state import View
@@ -124,17 +124,17 @@ def contested_volumes(view: View, spec: ServiceSpec, before: ServiceSpec | None)
     """Returns the volume mounts of ``spec`` that ``before`` lacks, and that could take another stack's volume by
     its name. Each mount comes with the pattern of the names that its source can expand to.
 
-    These are the mounts whose volume's name begins with ``STACK_`` for the spec's stack, if that stack is isolated
-    or the name could also be an isolated stack's. A stack is isolated if a user with the role operator is or was
+    These are the mounts whose volume's name begins with ``STACK_`` for the spec's stack, if that stack is confined
+    or the name could also be a confined stack's. A stack is confined if a user with the role operator is or was
     limited to it.
 
     An admin who names a volume ``shop_data`` in the stack ``backup`` asks for the volume of ``shop``. But
     ``shop_eu_data`` is ambiguous, as it is also what ``stack deploy`` calls the volume ``data`` of ``shop_eu``.
     """
-    isolated = isolated_stacks(view)
-    if not isolated:
+    confined = confined_stacks(view)
+    if not confined:
         return []
-    prefixes = ("",) if spec.labels.get(STACK_LABEL) in isolated else tuple(f"{stack}_" for stack in isolated)
+    prefixes = ("",) if spec.labels.get(STACK_LABEL) in confined else tuple(f"{stack}_" for stack in confined)
     kept = {names for _, names in mounted_volumes(before)} if before is not None else set()
     return [
         (mount, names)
@@ -157,7 +157,7 @@ def require_no_adoption(
     contested = contested_volumes(view, spec, before)
     if not contested:
         return
-    stack, isolated = spec.labels[STACK_LABEL], isolated_stacks(view)
+    stack, confined = spec.labels[STACK_LABEL], confined_stacks(view)
     uses = {use for use in _uses(view, spec, before, on_nodes) if use.rank}
     suspected = _suspected_owners(view, on_nodes, (stack,))
     for mount, names in contested:
@@ -168,7 +168,7 @@ def require_no_adoption(
             if owner.stack == stack or not names.prefix.startswith(f"{owner.stack}_"):
                 continue
             is_outranked = any(use.rank > owner.rank and use.names.overlaps(owner.names) for use in own)
-            if is_outranked or isolated.isdisjoint((stack, owner.stack)):
+            if is_outranked or confined.isdisjoint((stack, owner.stack)):
                 continue
             if not is_external or len(stack) > owner.rank:
                 can_share = owner not in uses or len(stack) < owner.rank
@@ -222,7 +222,7 @@ def _suspected_owners(view: View, on_nodes: Sequence[VolumeInfo], own_stacks: Se
     Callers hold the result only against mounts that have a stack label, as such a mount's own volume would have
     the label too. An admin creates external volumes without it.
     """
-    others = isolated_stacks(view).difference(own_stacks)
+    others = confined_stacks(view).difference(own_stacks)
     unlabelled = {volume.name for volume in on_nodes if not volume.labels.get(STACK_LABEL)}
     # Each part of a name before an underscore may be the name of a stack.
     candidates = ((name[:at], name) for name in unlabelled for at, char in enumerate(name) if char == "_")

@@ -110,7 +110,7 @@ def restricted_ports(
 
 def service_entry(
     service: Service,
-    isolated: Collection[str] = (),
+    confined: Collection[str] = (),
     protected_names: Set[str] = frozenset(),
     *,
     has_ipv6: bool = False,
@@ -118,7 +118,7 @@ def service_entry(
     """Returns a service's entry in the overlay map, with the names, virtual IPs, ports and domains by which the
     service is reached.
 
-    ``isolated`` are the stacks that have or had an operator who is limited to certain stacks. ``protected_names``
+    ``confined`` are the stacks that have or had an operator who is limited to certain stacks. ``protected_names``
     are the host names that have a URL path with restricted access, for example by a password. ``has_ipv6`` says
     whether the swarm publishes ports over IPv6 too.
     """
@@ -138,7 +138,7 @@ def service_entry(
         ports=_ingress(service.endpoint.ports),
         mesh_network_id=service.endpoint.mesh_network_id,
         prefer_local=True if service.spec.labels.get(PREFER_LOCAL_LABEL) == "true" else msgspec.UNSET,
-        isolated_stack=_stack_among(isolated, service.spec.labels),
+        isolated_stack=_stack_among(confined, service.spec.labels),
         domains=service.endpoint.domains or msgspec.UNSET,
         domain_options=service.endpoint.domain_options if has_options else msgspec.UNSET,
         domain_target=service.endpoint.domain_target if has_options else msgspec.UNSET,
@@ -276,7 +276,7 @@ def endpoints_of(
     node: Node,
     networks: dict[str, NetworkEntry],
     service: ServiceEntry | None,
-    isolated: Collection[str] = (),
+    confined: Collection[str] = (),
     is_spared: bool = False,
     open_to_peers: bool = False,
 ) -> dict[tuple[str, str], EndpointEntry]:
@@ -284,7 +284,7 @@ def endpoints_of(
     node and after it has ended.
 
     With ``is_spared``, the endpoints are marked as not ready, so that other replicas get the connections. They are
-    also marked as not ready if the node is away. ``isolated`` are the stacks that have or had an operator who is
+    also marked as not ready if the node is away. ``confined`` are the stacks that have or had an operator who is
     limited to certain stacks.
     """
     if not TaskState.ASSIGNED.rank <= task.status.state.rank <= TaskState.RUNNING.rank:
@@ -311,7 +311,7 @@ def endpoints_of(
             hostnames=hostnames or msgspec.UNSET,
             started=True if not ready and _has_started(task) else msgspec.UNSET,
             open_to_peers=open_to_peers or msgspec.UNSET,
-            isolated_stack=service.isolated_stack if service else _stack_among(isolated, task.service_labels),
+            isolated_stack=service.isolated_stack if service else _stack_among(confined, task.service_labels),
             stack=stack if networks[attached.network_id].isolation else msgspec.UNSET,
         )
         for attached in task.networks

@@ -25,7 +25,7 @@ from typing import Any, TypeVar
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.types import Cluster, Domain, Network, Node, Service, Task, TaskState, Volume
 from pyswarm.common.types.failures import FailedObject
-from pyswarm.manager.access.users.isolation import isolated_stacks
+from pyswarm.manager.access.users.confined_stacks import confined_stacks
 from pyswarm.manager.cluster.overlaymap.closed_paths import CLOSED_PATHS_ID, closed_paths_entry
 from pyswarm.manager.cluster.overlaymap.entries import (
     endpoints_of,
@@ -79,7 +79,7 @@ class OverlayMap:
         self._stale: dict[str, Service] = {}
         self.state = OverlayState()
         self._network_ids: dict[str, set[str]] = {}  # task -> the networks on which it has an endpoint
-        self._isolated: frozenset[str] = frozenset()
+        self._confined: frozenset[str] = frozenset()
         self._protected_names: frozenset[str] = frozenset()
         self._encrypted = False
         self._has_ipv6_ports = False
@@ -110,7 +110,7 @@ class OverlayMap:
         ``follow`` is given those changes afterwards.
         """
         view, state = self._store.view, self.state
-        self._isolated, self._encrypted = isolated_stacks(view), is_encrypted(view)
+        self._confined, self._encrypted = confined_stacks(view), is_encrypted(view)
         self._has_ipv6_ports = _has_ipv6_ports(view)
         self._protected_names = names_with_protected_path(view)
         self._replicated = replicated_ports(view.volumes.values())
@@ -157,8 +157,8 @@ class OverlayMap:
                 others[type(event.obj), event.obj.id] = None
             elif isinstance(event.obj, Volume):
                 has_volumes = True
-            elif isinstance(event.obj, Cluster) and (isolated := isolated_stacks(view)) != self._isolated:
-                affected, self._isolated = isolated ^ self._isolated, isolated
+            elif isinstance(event.obj, Cluster) and (confined := confined_stacks(view)) != self._confined:
+                affected, self._confined = confined ^ self._confined, confined
                 others |= {(Service, s.id): None for s in view.services.values() if _is_in(s, affected)}
                 tasks |= {task.id: None for task in view.tasks.values() if _is_in(task, affected)}
         for failed in retried:
@@ -259,7 +259,7 @@ class OverlayMap:
         if service is not None:
             try:
                 entry = service_entry(
-                    service, self._isolated, self._protected_names, has_ipv6=self._has_ipv6_ports
+                    service, self._confined, self._protected_names, has_ipv6=self._has_ipv6_ports
                 )
             except Exception as exc:  # noqa: BLE001 - the service keeps its entry
                 self._on_error(FailedObject("service", service_id), exc)
@@ -354,7 +354,7 @@ class OverlayMap:
             is_spared |= not any(endpoint is not None and endpoint.ready for endpoint in known)
         stored = view.services.get(task.service_id)
         is_open = stored is not None and not is_spared and is_open_to_peers(task, stored, node)
-        return endpoints_of(task, node, state.networks, service, self._isolated, is_spared, is_open)
+        return endpoints_of(task, node, state.networks, service, self._confined, is_spared, is_open)
 
     def _served_elsewhere(self, service_id: str) -> set[Hashable]:
         """Returns the ways in which clients can reach the service's tasks that may get traffic, counting only

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Node, Resources, ServiceSpec, TaskSpec
-from pyswarm.manager.access.users.isolation import find_dependency
+from pyswarm.manager.access.users.confined_stacks import find_dependency
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.control.validate.placement import idle_preferences, in_words
 from pyswarm.manager.control.validate.sidecars import check_sidecar

@@ -8,7 +8,7 @@ from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.services.sidecars import owner_name, same_stack, why_no_owner
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import ServiceSpec
-from pyswarm.manager.access.users.isolation import is_named_for_stack, isolated_stacks
+from pyswarm.manager.access.users.confined_stacks import confined_stacks, is_named_for_stack
 from pyswarm.manager.access.users.rights import possible_specs
 from pyswarm.manager.consensus.state import View
 
@@ -40,7 +40,7 @@ def require_no_sidecar_gains_network(view: View, spec: ServiceSpec, before: Serv
     that is created afterwards is checked against its own creator's rights.
     """
     stack = spec.labels.get(STACK_LABEL, "")
-    if stack not in isolated_stacks(view):
+    if stack not in confined_stacks(view):
         return
     present = set()
     if before is not None and before.labels.get(STACK_LABEL) == stack:

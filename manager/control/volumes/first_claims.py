@@ -32,7 +32,7 @@ from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.claims import namesakes_in, put_volume, volumes_named
 from pyswarm.manager.resources.volume_records.dataset import Dataset
-from pyswarm.manager.resources.volume_records.groups import Group, Slot, groups_in, next_task, slot_count
+from pyswarm.manager.resources.volume_records.groups import Group, Slot, next_task, slot_count
 from pyswarm.manager.resources.volume_records.index import VolumeIndex, why_closed
 from pyswarm.manager.resources.volume_records.locations import users_of_volume
 from pyswarm.manager.resources.volume_records.mounts import claim_of, named_volumes, volume_id
@@ -41,7 +41,7 @@ from pyswarm.manager.resources.volume_records.ownership import as_found
 from pyswarm.manager.resources.volume_records.presence import is_substitute
 from pyswarm.manager.resources.volume_records.states import state_of
 from pyswarm.manager.tasks.scheduler.constraints import fits, readable
-from pyswarm.manager.tasks.scheduler.group_nodes import GroupNodes
+from pyswarm.manager.tasks.scheduler.group_nodes import GroupNodes, group_nodes_in
 from pyswarm.manager.volume_data.operations.targets import TargetCapacity
 
 #: How many hosts or volumes a warning lists, and how many warnings there are of one kind.
@@ -169,7 +169,7 @@ class FirstClaims:
 
     @cached_property
     def _groups(self) -> GroupNodes:
-        return GroupNodes(groups_in(self._view), self._view.nodes.get)
+        return group_nodes_in(self._view)
 
     @cached_property
     def _capacity(self) -> TargetCapacity:

@@ -23,7 +23,7 @@ from pyswarm.common.types.container import Mount
 from pyswarm.common.volumes.names import on_host
 from pyswarm.common.volumes.settings import engine_options
 from pyswarm.manager.access.users import require_caller
-from pyswarm.manager.access.users.isolation import isolated_stacks
+from pyswarm.manager.access.users.confined_stacks import confined_stacks
 from pyswarm.manager.access.users.rights import may_bind, require_bind
 from pyswarm.manager.access.users.volumes import (
     bound_mount,
@@ -72,7 +72,7 @@ class MountedVolumes:
         the volume is another stack's, or is a host's path that the caller may not mount.
         """
         caller = require_caller(self._store.view, ORIGIN.get())
-        if isolated_stacks(self._store.view) or not may_bind(caller):
+        if confined_stacks(self._store.view) or not may_bind(caller):
             # The names' templates are filled in on the event loop below, so their limit is checked first.
             await run_check(check_new_values, spec, present.spec if present is not None else None)
         if refused := await self.refused([(spec, present)]):

@@ -45,7 +45,7 @@ RESOLVE_FLAPPING_AFTER_S = 3600.0
 #: node, its problems show again only when its first backup or standby there fails.
 RESOLVE_RECOVERED_AFTER_S = 900.0
 #: For how long a new leader resolves nothing. It may take this long to learn of problems that only nodes know.
-TAKEOVER_S = 120.0
+NEW_LEADER_GRACE_S = 120.0
 #: For how long a new leader keeps the age of a problem that it has not seen yet, but that nodes may still report.
 INHERIT_FOR_S = 30.0
 MAX_ALERTS = MAX_PROBLEMS
@@ -77,7 +77,7 @@ class Timers:
     inherited: Mapping[str, float] = field(default_factory=dict)
 
 
-def take_over(stored: Notifications, now: datetime, now_s: float) -> Timers:
+def initial_timers(stored: Notifications, now: datetime, now_s: float) -> Timers:
     """Returns the timers with which a new leader begins. They have the ages of the problems that earlier leaders
     have seen, but not announced. ``now`` and ``now_s`` are the same moment, on the two clocks.
 
@@ -150,7 +150,7 @@ def decide(timers: Timers, stored: Notifications, status: SwarmStatus, view: Vie
             due.append(_announcement(alerts[key], problems[key], now))
     for key, since_s in timers.absent.items():
         alert = alerts.get(key)
-        if alert is None or alert.resolved_at is not None or now_s - timers.began_s < TAKEOVER_S:
+        if alert is None or alert.resolved_at is not None or now_s - timers.began_s < NEW_LEADER_GRACE_S:
             continue
         if now_s - since_s >= _resolve_after_s(alert, view):
             alerts[key] = replace(alert, resolved_at=now)

@@ -173,7 +173,7 @@ class Notifier:
         view = self._store.view
         known = self._unstored.added_to(stored_in(view))
         if self._timers is None or self._term != self._raft.term:
-            self._timers, self._term = alerts.take_over(known, status.time, now_s), self._raft.term
+            self._timers, self._term = alerts.initial_timers(known, status.time, now_s), self._raft.term
         timers = self._timers = alerts.observe(self._timers, known, status, view, now_s)
         self._listed_ids = timers.listed
         self._unstored = Unstored.between(stored_in(view), alerts.decide(timers, known, status, view, now_s))

@@ -57,7 +57,7 @@ from pyswarm.common.types.status import (
 )
 from pyswarm.common.types.usage import NodeUsage
 from pyswarm.common.types.volume import ForeignUse, VolumeUsage
-from pyswarm.manager.access.users.isolation import find_dependency
+from pyswarm.manager.access.users.confined_stacks import find_dependency
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status import nodes, volumes
 from pyswarm.manager.monitoring.status.checks import Check, Checks, unexamined_id

@@ -20,7 +20,7 @@ from pyswarm.common.types import (
     UpdateStatus,
 )
 from pyswarm.common.types.status import Problem, Severity
-from pyswarm.manager.access.users.isolation import find_dependency
+from pyswarm.manager.access.users.confined_stacks import find_dependency
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.consensus.state.statuses import status_of
 from pyswarm.manager.consensus.state.taskhistory import update_despite_pause

@@ -169,7 +169,7 @@ class AcmeClient:
         """Returns whether the CA has an open account for the session's key. No account is created."""
         return self._find_account() is not None
 
-    def take_over(self, former_key: bytes) -> bool:
+    def replace_account_key(self, former_key: bytes) -> bool:
         """Makes the session's key the key of the account that ``former_key`` has (RFC 8555, 7.3.5). A CA that does
         not change keys is asked to close that account instead. Returns False if the key has no open account.
         """

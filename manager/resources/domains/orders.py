@@ -150,7 +150,7 @@ class CertificateOrders:
         # old key since. So the newest key that has an account counts.
         if not await _call(client.has_account):
             for key in reversed(keys.former_account_keys):
-                if await _call(partial(client.take_over, key)):
+                if await _call(partial(client.replace_account_key, key)):
                     break
             else:
                 log.warning(

@@ -151,7 +151,7 @@ class Dispatcher:
             lost_primaries=self._lost_primaries,
             cut_off_s=lambda: self._raft.cut_off_s,
         )
-        silence.take_over(self._takeover_grace_s())
+        silence.begin_leading(self._takeover_grace_s())
         self._check = silence.check
         self._active = True
         try:

@@ -86,7 +86,7 @@ class SilenceWatch:
         self._postponed_at_s = -math.inf
         self._changed = asyncio.Event()
 
-    def take_over(self, grace_s: float) -> None:
+    def begin_leading(self, grace_s: float) -> None:
         """Starts waiting for the heartbeats of all nodes, except those that are already away.
 
         Each node gets at least ``grace_s`` seconds, unless there is evidence that its host is lost, such as a

@@ -35,8 +35,8 @@ from pyswarm.manager.tasks.orchestrator.features.recovery_order import (
 from pyswarm.manager.tasks.orchestrator.features.sidecar import owner_names
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness, overbooked
 from pyswarm.manager.tasks.orchestrator.plan import plan_removed, plan_touched
+from pyswarm.manager.tasks.orchestrator.plan_context import NONE_OMITTED, OmittedSlots
 from pyswarm.manager.tasks.orchestrator.plan_rollback import is_active
-from pyswarm.manager.tasks.orchestrator.plan_slots import NONE_OMITTED, OmittedSlots
 from pyswarm.manager.tasks.orchestrator.timers import PlanTimers
 from pyswarm.manager.tasks.orchestrator.update_progress import GROUP_WAIT_S, UpdateProgress
 from pyswarm.manager.tasks.scheduler.platforms import PlatformNeeds

@@ -8,11 +8,11 @@ from pyswarm.common.types import Node, Service, Task, TaskState
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.actions import Plan, Step
 from pyswarm.manager.tasks.orchestrator.gates import is_gated
+from pyswarm.manager.tasks.orchestrator.plan_context import PlanContext
 from pyswarm.manager.tasks.orchestrator.plan_global import plan_global, plan_nodes_only
 from pyswarm.manager.tasks.orchestrator.plan_jobs import plan_job
 from pyswarm.manager.tasks.orchestrator.plan_replicated import plan_replicated, plan_slots_only
 from pyswarm.manager.tasks.orchestrator.plan_scheduled import plan_scheduled
-from pyswarm.manager.tasks.orchestrator.plan_slots import PlanContext
 from pyswarm.manager.tasks.orchestrator.version_watch import has_new_crash
 
 

@@ -14,8 +14,9 @@ from collections.abc import Iterable, Sequence
 from pyswarm.common.types import Task
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.actions import Plan
+from pyswarm.manager.tasks.orchestrator.plan_context import PlanContext
 from pyswarm.manager.tasks.orchestrator.plan_replicated import is_calm
-from pyswarm.manager.tasks.orchestrator.plan_slots import PlanContext, PlannedSlot, steps_of
+from pyswarm.manager.tasks.orchestrator.plan_slots import PlannedSlot, steps_of
 from pyswarm.manager.tasks.orchestrator.plan_update import begin_update, conclude, hand_over, plan_update
 from pyswarm.manager.tasks.scheduler.routes import waits_for_route
 

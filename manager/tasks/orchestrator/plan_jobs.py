@@ -10,8 +10,9 @@ from collections.abc import Sequence
 from pyswarm.common.types import Service, Task, TaskState
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.actions import Plan, Step
+from pyswarm.manager.tasks.orchestrator.plan_context import PlanContext
 from pyswarm.manager.tasks.orchestrator.plan_global import plan_global_job
-from pyswarm.manager.tasks.orchestrator.plan_slots import PlanContext, PlannedSlot, grouped, steps_of
+from pyswarm.manager.tasks.orchestrator.plan_slots import PlannedSlot, grouped, steps_of
 
 
 def plan_job(planning: PlanContext, tasks: Sequence[Task]) -> Plan:

@@ -20,8 +20,9 @@ from pyswarm.manager.tasks.orchestrator.actions import Plan
 from pyswarm.manager.tasks.orchestrator.capacity import count_room
 from pyswarm.manager.tasks.orchestrator.drain import NOT_REPLACED, POLL_S, replacement_timeout_s
 from pyswarm.manager.tasks.orchestrator.move import MOVED, NOT_MOVED, move_among
+from pyswarm.manager.tasks.orchestrator.plan_context import PlanContext
 from pyswarm.manager.tasks.orchestrator.plan_rollback import config_of, is_active
-from pyswarm.manager.tasks.orchestrator.plan_slots import NO_ROOM, PlanContext, PlannedSlot, grouped, steps_of
+from pyswarm.manager.tasks.orchestrator.plan_slots import NO_ROOM, PlannedSlot, grouped, steps_of
 from pyswarm.manager.tasks.orchestrator.plan_update import (
     begin_update,
     conclude,

@@ -12,8 +12,8 @@ from pyswarm.common.types import JobStatus, Task, TaskState, timestamp
 from pyswarm.common.types.service import ScheduleStatus
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.actions import Plan, Step
+from pyswarm.manager.tasks.orchestrator.plan_context import PlanContext
 from pyswarm.manager.tasks.orchestrator.plan_jobs import by_run, run_steps
-from pyswarm.manager.tasks.orchestrator.plan_slots import PlanContext
 from pyswarm.manager.tasks.orchestrator.schedule import next_iteration, next_run_of
 
 #: The maximum of restarts if the restart policy sets none. Without a limit, a failing run would never end.

@@ -30,7 +30,8 @@ from pyswarm.manager.consensus.state.taskhistory import held_for, takes_room
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
 from pyswarm.manager.tasks.orchestrator.details import changes_of, ended_unasked
-from pyswarm.manager.tasks.orchestrator.plan_slots import PlanContext, PlannedSlot
+from pyswarm.manager.tasks.orchestrator.plan_context import PlanContext
+from pyswarm.manager.tasks.orchestrator.plan_slots import PlannedSlot
 from pyswarm.manager.tasks.orchestrator.version_watch import crashed, has_new_crash
 
 StatusAction = act.SetUpdateStatus | act.RollBack

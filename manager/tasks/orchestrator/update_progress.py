@@ -18,8 +18,8 @@ from collections.abc import Mapping
 
 from pyswarm.common.types import Service
 from pyswarm.manager.tasks.orchestrator.actions import SlotState
+from pyswarm.manager.tasks.orchestrator.plan_context import OmittedSlots
 from pyswarm.manager.tasks.orchestrator.plan_rollback import config_of
-from pyswarm.manager.tasks.orchestrator.plan_slots import OmittedSlots
 
 #: How long a slot waits for others to finish their step. Where the hosts have processor time to spare, each wait
 #: only prolongs the update, so the wait is short.

@@ -15,8 +15,8 @@ from pyswarm.common.types import Service, ServiceSpec, Task, TaskState, timestam
 from pyswarm.manager.resources.fileversions.following import newer_versions, only_brings_versions
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.details import ended_unasked
+from pyswarm.manager.tasks.orchestrator.plan_context import PlanContext
 from pyswarm.manager.tasks.orchestrator.plan_rollback import COMPLETED, UPDATING, only_scales_or_relabels
-from pyswarm.manager.tasks.orchestrator.plan_slots import PlanContext
 
 WATCH_S: Final = 60.0
 

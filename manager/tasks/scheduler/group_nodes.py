@@ -13,8 +13,9 @@ from pyswarm.common.services.sidecars import owner_name
 from pyswarm.common.services.traefik_links import is_proxy
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Node, Service, Task, Volume
+from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.resources.volume_records.dataset import Dataset
-from pyswarm.manager.resources.volume_records.groups import Group, Groups, Slot
+from pyswarm.manager.resources.volume_records.groups import Group, Groups, Slot, groups_in
 from pyswarm.manager.resources.volume_records.index import why_closed
 from pyswarm.manager.tasks.scheduler.filters import Filter, no_suitable_node
 from pyswarm.manager.tasks.scheduler.group_filters import GroupFilters
@@ -230,3 +231,8 @@ def name_for(task: Task, service: Service) -> str:
     """
     is_own = service.spec.labels.get(STACK_LABEL) == task.service_labels.get(STACK_LABEL)
     return service.spec.name if is_own else "another stack"
+
+
+def group_nodes_in(view: View) -> GroupNodes:
+    """Returns a ``GroupNodes`` for the store's groups and nodes, which has not chosen any node yet."""
+    return GroupNodes(groups_in(view), view.nodes.get)

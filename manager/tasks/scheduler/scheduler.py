@@ -24,12 +24,11 @@ from pyswarm.manager.consensus.state.loop import Slices
 from pyswarm.manager.consensus.state.taskhistory import MAX_EVENTS, PLACED, STOPPED, with_history_event
 from pyswarm.manager.resources.volume_records import VolumeIndex, keep
 from pyswarm.manager.resources.volume_records.copies import remedies
-from pyswarm.manager.resources.volume_records.groups import groups_in
 from pyswarm.manager.resources.volume_records.outdated import outdated_paths
 from pyswarm.manager.resources.volume_records.start_gate import StartGate
 from pyswarm.manager.resources.volume_records.stopped import stopped_volumes, why_held
 from pyswarm.manager.tasks.scheduler.filters import facts_of
-from pyswarm.manager.tasks.scheduler.group_nodes import GroupNodes
+from pyswarm.manager.tasks.scheduler.group_nodes import group_nodes_in
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
 from pyswarm.manager.tasks.scheduler.owners import Owners
 from pyswarm.manager.tasks.scheduler.plan import (
@@ -189,7 +188,7 @@ class Scheduler(StoreLoop):
             return
         self._first_s = None
         # An error in these three fails the whole loop. Without them, a task could start apart from its data.
-        self._snapshot.groups = _group_nodes_in(self.store.view)
+        self._snapshot.groups = group_nodes_in(self.store.view)
         self._snapshot.outdated = outdated_paths(self.store.view)
         self._snapshot.owners = Owners(self.store.view.services, self.store.view.tasks)
         waiting, batch = self._split_blocked()
@@ -300,7 +299,7 @@ async def take_snapshot(view: View, visible: View, slices: Slices) -> SchedulerS
         visible=visible.tasks,
         networks=view.networks.values(),
     )
-    snapshot.groups, snapshot.outdated = _group_nodes_in(view), outdated_paths(view)
+    snapshot.groups, snapshot.outdated = group_nodes_in(view), outdated_paths(view)
     return snapshot
 
 
@@ -309,10 +308,6 @@ def _removed_copies(cluster: Cluster) -> tuple[object, ...]:
     that these have left on nodes may keep tasks from being placed.
     """
     return cluster.removed_volumes, cluster.removed_standbys
-
-
-def _group_nodes_in(view: View) -> GroupNodes:
-    return GroupNodes(groups_in(view), view.nodes.get)
 
 
 def templated_in(view: View) -> list[tuple[str, str]]:

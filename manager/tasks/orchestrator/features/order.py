@@ -22,7 +22,7 @@ from functools import partial
 from pyswarm.common.causes import Caused, UpdateCause, UpdateFacts
 from pyswarm.common.services.sidecars import same_stack
 from pyswarm.common.types import Node, Service, Task
-from pyswarm.manager.access.users.isolation import find_dependency
+from pyswarm.manager.access.users.confined_stacks import find_dependency
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.actions import Plan, Step
@@ -34,7 +34,7 @@ from pyswarm.manager.tasks.orchestrator.features.stopped import plan_stopped
 from pyswarm.manager.tasks.orchestrator.features.version_order import dependency_gone_back, waits_for_versions
 from pyswarm.manager.tasks.orchestrator.gates import is_gated, waits_after_recovery
 from pyswarm.manager.tasks.orchestrator.plan import plan_by_mode
-from pyswarm.manager.tasks.orchestrator.plan_slots import NONE_OMITTED, OmittedSlots, PlanContext
+from pyswarm.manager.tasks.orchestrator.plan_context import NONE_OMITTED, OmittedSlots, PlanContext
 
 #: How often a service is planned while a recovery has gated it. It also waits for operations and for indirect
 #: dependencies, whose changes do not have it planned.

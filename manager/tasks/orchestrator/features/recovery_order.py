@@ -22,7 +22,7 @@ from msgspec.structs import replace
 from pyswarm.common.types import Dependency, Service, Task, TaskState, Volume
 from pyswarm.common.types.operation import RECOVERY_KINDS, OperationState
 from pyswarm.common.types.service import ServiceRecovery
-from pyswarm.manager.access.users.isolation import find_dependency
+from pyswarm.manager.access.users.confined_stacks import find_dependency
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.dataset import Dataset, has_current_standby
 from pyswarm.manager.resources.volume_records.mounts import named_volumes

@@ -15,7 +15,7 @@ from pyswarm.common.causes import Caused, UpdateCause
 from pyswarm.common.docker.secret_versions import number_of
 from pyswarm.common.docker.secrets_configs import FileKey
 from pyswarm.common.types import Service
-from pyswarm.manager.access.users.isolation import find_dependency
+from pyswarm.manager.access.users.confined_stacks import find_dependency
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.consensus.state.references import file_content
 from pyswarm.manager.resources.fileversions.following import followed, newer_versions

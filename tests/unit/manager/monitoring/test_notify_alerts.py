@@ -58,7 +58,7 @@ class Leader:
         self.now_s, self.view = 0, LiveView()
 
     def is_replaced(self) -> None:
-        self.timers = alerts.take_over(self.stored, timestamp(self.now_s), self.now_s)
+        self.timers = alerts.initial_timers(self.stored, timestamp(self.now_s), self.now_s)
 
     def sees(self, seconds: int, *problems: Problem, omitted: int = 0, state: str = "ready") -> list[str]:
         node = Node(id="n", description=NodeDescription(hostname="h1"), status=NodeStatus(state=NodeState(state)))
@@ -189,7 +189,7 @@ def test_the_managers_that_each_election_finds_unreachable_for_a_moment_are_not_
 def test_the_time_for_which_the_leaders_host_was_off_does_not_age_a_problem() -> None:
     leader = Leader()
     leader.sees(5, FAILING)
-    timers = alerts.take_over(leader.stored, timestamp(300), now_s=20)
+    timers = alerts.initial_timers(leader.stored, timestamp(300), now_s=20)
 
     queued = []
     for uptime_s in (20, 60):

@@ -380,7 +380,7 @@ async def test_the_swarm_gets_a_new_account_if_the_key_cannot_be_changed(
     url = await account(ca, old)
     if cause == "moved":
         with session(ca, key_pem(new_key())) as other:
-            assert other.take_over(old.acme_account_key)
+            assert other.replace_account_key(old.acme_account_key)
     elif cause == "closed":
         with session(ca, old.acme_account_key) as other:
             other._client.deactivate_registration(other._find_account())

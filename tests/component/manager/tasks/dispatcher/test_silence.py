@@ -78,9 +78,9 @@ class Rig:
         self.watch.check()
         await self.run(4 * self.period_s)
 
-    def take_over(self, grace_s: float = 0.0) -> None:
+    def begin_leading(self, grace_s: float = 0.0) -> None:
         """Begins to lead. Only the second worker opens a session."""
-        self.watch.take_over(grace_s)
+        self.watch.begin_leading(grace_s)
         self.sessions["other"] = AgentSession("other")
 
     async def run(self, seconds: float) -> None:
@@ -274,13 +274,13 @@ async def test_a_new_leader_waits_by_the_same_rule(
     rig: Rig, name: str, answer: TcpProbeResult, course: dict[str, float]
 ) -> None:
     rig.hosts[name] = answer
-    rig.take_over()
+    rig.begin_leading()
     assert await rig.course(name) == course
 
 
 async def test_a_new_leader_gives_up_a_host_that_is_lost_while_its_daemon_is_awaited(rig: Rig) -> None:
     rig.hosts["manager"] = REFUSES
-    rig.take_over()
+    rig.begin_leading()
     await rig.run(5)
     rig.hosts["manager"] = DROPS
     assert (await rig.course("manager"))["down"] <= 3.5
@@ -291,7 +291,7 @@ async def test_a_new_leader_probes_no_node_behind_nat_and_none_whose_daemon_has_
     await rig.add(Node(id="private", underlay_addr="private", description=behind_nat, status=READY))
     hung_up = NodeStatus(state=NodeState.DISCONNECTED, message=HUNG_UP_MESSAGE)
     await rig.add(Node(id="exited", underlay_addr="exited", status=hung_up))
-    rig.take_over()
+    rig.begin_leading()
     assert await rig.course("private") == {"suspect": 3.5, "down": 15}
     assert rig.status("exited").state is NodeState.DOWN
     assert set(rig.probed) <= set(rig.hosts)
@@ -299,7 +299,7 @@ async def test_a_new_leader_probes_no_node_behind_nat_and_none_whose_daemon_has_
 
 async def test_workers_of_a_restored_swarm_are_expected_for_longer(rig: Rig) -> None:
     rig.hosts["worker"] = DROPS
-    rig.take_over(RESTORED_GRACE_S)
+    rig.begin_leading(RESTORED_GRACE_S)
     assert (await rig.course("worker"))["down"] == RESTORED_GRACE_S
 
 

@@ -17,7 +17,7 @@ from pyswarm.common.types import SECOND_NS, NodeAvailability, RestartPolicy, Ser
 from pyswarm.manager.tasks.orchestrator import loop
 from pyswarm.manager.tasks.orchestrator.actions import Plan
 from pyswarm.manager.tasks.orchestrator.features.order import plan_service
-from pyswarm.manager.tasks.orchestrator.plan_slots import NONE_OMITTED
+from pyswarm.manager.tasks.orchestrator.plan_context import NONE_OMITTED
 
 pytestmark = pytest.mark.slow
 

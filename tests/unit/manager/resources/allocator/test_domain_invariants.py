@@ -61,22 +61,19 @@ def test_of_two_changes_at_the_same_moment_the_second_conflicts(
 def test_a_secret_that_just_became_a_certificate_is_not_removed(view: LiveView) -> None:
     secret = Secret(id="tls", spec=SecretSpec(name="tls"))
     view.secrets.put(secret)
-    assert removal_clash_of(view, secret) is None
+    assert removal_clash_of(view, secret, 6) is None
     view.services.put(Service(id="a", endpoint=replace(SHOP, domain_certificate="tls")))
-    assert removal_clash_of(view, secret) is not None
+    assert removal_clash_of(view, secret, 6) is not None
 
 
-def test_a_secret_that_just_became_passwords_is_not_removed(
-    view: LiveView, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_secret_that_just_became_passwords_is_not_removed(view: LiveView) -> None:
     secret = Secret(id="logins", spec=SecretSpec(name="logins"))
     view.secrets.put(secret)
     view.services.put(Service(id="a", endpoint=replace(SHOP, domain_options=DomainOptions(auth="logins"))))
-    assert removal_clash_of(view, secret) is None, "a manager of 0.5 can read this state, and would remove it"
-    monkeypatch.setattr(LiveView, "format", 6)
-    assert removal_clash_of(view, secret) is not None
+    assert removal_clash_of(view, secret, 5) is None, "a journal of release 0.5 is replayed as it was applied"
+    assert removal_clash_of(view, secret, 6) is not None
     view.services.remove("a")
-    assert removal_clash_of(view, secret) is None
+    assert removal_clash_of(view, secret, 6) is None
 
 
 def test_an_automatic_rollback_brings_a_domain_back_unless_it_is_taken(view: LiveView) -> None:

@@ -1,8 +1,8 @@
-"""Says which stacks are isolated, and which services a stack's services can depend on. Pure.
+"""Says which stacks are confined, and which services a stack's services can depend on. Pure.
 
-A stack is isolated if a user with the role operator is limited to it, alone or among other stacks. The stack stays
-isolated when the last such limit ends, unless the managers' releases could not all store that at the time. Stacks
-that are not isolated share volumes and secrets by name, as they do in Docker.
+A stack is confined if a user with the role operator is limited to it, alone or among other stacks. The stack stays
+confined when the last such limit ends. Stacks that are not confined share volumes and secrets by name, as they do
+in Docker.
 """
 
 from pyswarm.common.docker.labels import STACK_LABEL
@@ -10,11 +10,11 @@ from pyswarm.common.types import Service, ServiceSpec
 from pyswarm.manager.consensus.state import View
 
 
-def isolated_stacks(view: View) -> frozenset[str]:
+def confined_stacks(view: View) -> frozenset[str]:
     """Returns the names of the stacks to which a user with the role operator is limited, or is recorded to have
     been limited. Such a stack may hold what that user put there.
     """
-    return view.cluster.access.isolated_stacks if view.cluster is not None else frozenset()
+    return view.cluster.access.confined_stacks if view.cluster is not None else frozenset()
 
 
 def is_named_for_stack(name: str, spec: ServiceSpec) -> bool:

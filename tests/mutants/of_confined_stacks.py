@@ -2,10 +2,10 @@
 
 from safeguard import Mutant, safeguard
 
-_PROPERTY = "test_isolation_property.py::test_other_stacks_make_no_difference_to_an_operator"
+_PROPERTY = "test_confined_stacks_property.py::test_other_stacks_make_no_difference_to_an_operator"
 _EXAMPLES, _RULES = (
-    "component/manager/access/users/test_isolation.py",
-    "unit/manager/access/users/test_stack_isolation.py",
+    "component/manager/access/users/test_confined_stacks.py",
+    "unit/manager/access/users/test_confined_stack_rules.py",
 )
 _RANKS = "unit/overlay/test_name_ranks.py"
 
@@ -70,7 +70,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "secret-adopted",
         "a deployment gives its content to no secret or config of another stack",
         "_deployed_labels",
-        "    if owner in isolated:",
+        "    if owner in confined:",
         "    if False:",
         _PROPERTY,
     ),
@@ -134,7 +134,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "alias-takes-a-name",
         "no alias answers for another stack's service",
         "service_entry",
-        "isolated_stack=_stack_among(isolated, service.spec.labels),",
+        "isolated_stack=_stack_among(confined, service.spec.labels),",
         "",
         _PROPERTY,
     ),
@@ -260,8 +260,8 @@ MUTANTS: tuple[Mutant, ...] = (
     ),
     safeguard(
         "removed-operator",
-        "a stack stays isolated when its last operator is removed",
-        "Access.isolated_stacks",
+        "a stack stays confined when its last operator is removed",
+        "Access.confined_stacks",
         "(*current, *self.formerly_limited)",
         "current",
         _EXAMPLES,
@@ -270,7 +270,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "shared-secret-keeps-its-stack",
         "a secret that is shared by name does not pass to an operator",
         "_deployed_labels",
-        "{**labels, STACK_LABEL: owner} if stack in isolated else labels",
+        "{**labels, STACK_LABEL: owner} if stack in confined else labels",
         "labels",
         _EXAMPLES,
     ),
