@@ -10,7 +10,7 @@ from aiohttp import web
 from pyswarm.common.backupstores.keys import parse_recovery_key
 from pyswarm.common.backupstores.s3_settings import canonical_s3_url
 from pyswarm.common.backupstores.swarm_backups import SwarmBackup, load_newest
-from pyswarm.common.types.backup_store import BackupStore, BackupStoreStatus, S3Credentials
+from pyswarm.common.types.backup_store import BackupStore, S3Credentials
 from pyswarm.common.types.recovery import RecoveryPlan
 from pyswarm.gateway.backend import BACKEND, Route, flag, json_response
 from pyswarm.gateway.docker_json.fields import convert, decode_json
@@ -45,8 +45,7 @@ class _Recovery(msgspec.Struct, rename="pascal"):
 async def listing(request: web.Request) -> web.Response:
     """Lists the backup stores that are S3 buckets, with their state. The default store comes first."""
     control = await request.app[BACKEND].control()
-    reply = await control.call(calls.LIST_BACKUP_STORES, pb.Empty())
-    statuses = [msgspec.msgpack.decode(data, type=BackupStoreStatus) for data in reply.objects]
+    statuses = await control.fetch(calls.LIST_BACKUP_STORES, pb.Empty())
     return json_response(
         [
             {
@@ -116,7 +115,7 @@ async def recovery_plan(request: web.Request) -> web.Response:
         node=request.query.get("node", ""),
         consistent=flag(request, "consistent"),
     )
-    return _plan_response(await control.call(calls.PLAN_RECOVERY, asked))
+    return _plan_response(await control.fetch(calls.PLAN_RECOVERY, asked))
 
 
 async def recover(request: web.Request) -> web.Response:
@@ -124,11 +123,10 @@ async def recover(request: web.Request) -> web.Response:
     given = convert(decode_json(await request.read()), _Recovery, "recovery")
     control = await request.app[BACKEND].control()
     asked = pb.RecoveryRequest(lost=given.lost, node=given.node, consistent=given.consistent)
-    return _plan_response(await control.call(calls.RECOVER_VOLUMES, asked))
+    return _plan_response(await control.fetch(calls.RECOVER_VOLUMES, asked))
 
 
-def _plan_response(reply: pb.ObjectReply) -> web.Response:
-    plan = msgspec.msgpack.decode(reply.object, type=RecoveryPlan)
+def _plan_response(plan: RecoveryPlan) -> web.Response:
     nodes = [{"ID": node.id, "Hostname": node.hostname, "Removed": node.is_removed} for node in plan.nodes]
     volumes = [
         {

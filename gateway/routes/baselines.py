@@ -10,7 +10,6 @@ from aiohttp import web
 
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import is_number
-from pyswarm.common.types.baseline import BaselineInfo
 from pyswarm.common.types.operation import Operation
 from pyswarm.gateway.backend import BACKEND, Route, json_response
 from pyswarm.gateway.routes.operations import operation_json
@@ -29,8 +28,8 @@ async def inspect(request: web.Request) -> web.Response:
     """Returns the baseline of the named volume: the list of the files that ``compose up`` last sent to it from a
     project's directory.
     """
-    reply = await (await request.app[BACKEND].control()).call(calls.GET_BASELINE, await _asked(request))
-    return json_response(msgspec.to_builtins(msgspec.msgpack.decode(reply.object, type=BaselineInfo)))
+    control = await request.app[BACKEND].control()
+    return json_response(await control.fetch(calls.GET_BASELINE, await _asked(request)))
 
 
 async def compare(request: web.Request) -> web.Response:

@@ -8,18 +8,15 @@ from msgspec.structs import replace
 
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.types import Service, VolumeInfo
-from pyswarm.common.types.conversion import VolumeUpdated
 from pyswarm.common.types.hosts import PathsRecord
-from pyswarm.common.types.replication import FailoverPlan
 from pyswarm.common.types.volume import Volume, VolumeClaim
 from pyswarm.common.volumes.names import on_host
 from pyswarm.gateway.backend import BACKEND, Route, flag, json_response
 from pyswarm.gateway.docker_json import filters
 from pyswarm.gateway.docker_json.fields import convert, decode_json
 from pyswarm.gateway.docker_json.volumes import prune_report, volume_json
-from pyswarm.gateway.routes.operations import operation_json, operation_response
+from pyswarm.gateway.routes.operations import operation_json
 from pyswarm.proto.control import calls
-from pyswarm.proto.control.base_client import decode
 from pyswarm.proto.control.client import ControlClient
 from pyswarm.proto.v1 import control_pb2 as pb
 
@@ -109,10 +106,11 @@ async def cluster_update(request: web.Request) -> web.Response:
     settings = convert(decode_json(await request.read()), dict[str, str], "the volume's settings")
     ref = on_host(request.query.get("node", ""), request.match_info["name"])
     control = await request.app[BACKEND].control()
-    reply = await control.call(calls.UPDATE_VOLUME, pb.UpdateVolumeRequest(ref=ref, settings=settings))
-    begun = decode(reply, VolumeUpdated).operation
+    warnings: list[str] = []
+    asked = pb.UpdateVolumeRequest(ref=ref, settings=settings)
+    begun = (await control.fetch(calls.UPDATE_VOLUME, asked, warnings.append)).operation
     operation = operation_json(begun) if begun is not None else None
-    return json_response({"Warnings": list(reply.warnings), "Operation": operation})
+    return json_response({"Warnings": warnings, "Operation": operation})
 
 
 async def cluster_adopt(request: web.Request) -> web.Response:
@@ -161,8 +159,7 @@ async def plan_failover(request: web.Request) -> web.Response:
     are.
     """
     control = await request.app[BACKEND].control()
-    reply = await control.call(calls.PLAN_FAILOVER, _failover_request(request))
-    return json_response(msgspec.to_builtins(decode(reply, FailoverPlan)))
+    return json_response(await control.fetch(calls.PLAN_FAILOVER, _failover_request(request)))
 
 
 async def fail_over(request: web.Request) -> web.Response:
@@ -171,7 +168,7 @@ async def fail_over(request: web.Request) -> web.Response:
     longer holds, for example because the volume or its standby has moved since.
     """
     control = await request.app[BACKEND].control()
-    return operation_response(await control.call(calls.FAILOVER_VOLUME, _failover_request(request)))
+    return json_response(operation_json(await control.fetch(calls.FAILOVER_VOLUME, _failover_request(request))))
 
 
 ROUTES = (

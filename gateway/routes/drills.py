@@ -8,7 +8,7 @@ from aiohttp import web
 from pyswarm.common.compatibility.formats import encode_spec
 from pyswarm.common.services.drill_summary import drill_summary
 from pyswarm.common.services.rehearsal_verdict import update_command, verdict
-from pyswarm.common.types.drill import DrillPlan, DrillRequest, DrillResult, ProjectDrills, RehearsalInfo
+from pyswarm.common.types.drill import DrillRequest, DrillResult
 from pyswarm.gateway.backend import BACKEND, Route, flag, json_response
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -21,23 +21,21 @@ async def drill(request: web.Request) -> web.Response:
     options = encode_spec(DrillRequest(includes_large=flag(request, "all"), is_rehearsal=flag(request, "pull")))
     call = calls.PLAN_DRILL if flag(request, "plan") else calls.DRILL_PROJECT
     control = await request.app[BACKEND].control()
-    reply = await control.call(call, pb.ProjectDataRequest(name=request.match_info["name"], options=options))
-    return json_response(msgspec.to_builtins(msgspec.msgpack.decode(reply.object, type=DrillPlan)))
+    asked = pb.ProjectDataRequest(name=request.match_info["name"], options=options)
+    return json_response(await control.fetch(call, asked))
 
 
 async def listing(request: web.Request) -> web.Response:
     """Lists the last drill of each project."""
     control = await request.app[BACKEND].control()
-    reply = await control.call(calls.LIST_DRILLS, pb.ListDrillsRequest(stale=flag(request, "stale")))
-    found = (msgspec.msgpack.decode(encoded, type=ProjectDrills) for encoded in reply.objects)
+    found = await control.fetch(calls.LIST_DRILLS, pb.ListDrillsRequest(stale=flag(request, "stale")))
     return json_response([_result_json(drills.id, drills.last) for drills in found])
 
 
 async def last_rehearsal(request: web.Request) -> web.Response:
     """Returns a project's last rehearsal of an update."""
     control = await request.app[BACKEND].control()
-    reply = await control.call(calls.GET_REHEARSAL, pb.ProjectDataRequest(name=request.match_info["name"]))
-    info = msgspec.msgpack.decode(reply.object, type=RehearsalInfo)
+    info = await control.fetch(calls.GET_REHEARSAL, pb.ProjectDataRequest(name=request.match_info["name"]))
     last = info.rehearsal
     return json_response(
         {

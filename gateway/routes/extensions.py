@@ -4,15 +4,11 @@ the isolation of networks, domains, the caller's identity, and the readmission a
 
 from aiohttp import web
 
-from pyswarm.common.types import NetworkCheck, Object, ServiceDiagnosis
-from pyswarm.common.types.domain_status import DomainStatus
-from pyswarm.common.types.paths import SwarmPaths
-from pyswarm.common.types.refusals import RefusalReport
+from pyswarm.common.types import Object
 from pyswarm.gateway.auth.rights import USER
 from pyswarm.gateway.backend import BACKEND, Route, flag, json_response
 from pyswarm.gateway.docker_json.fields import convert, decode_json
 from pyswarm.proto.control import calls
-from pyswarm.proto.control.base_client import decode, decode_list
 from pyswarm.proto.v1 import control_pb2 as pb
 
 
@@ -31,7 +27,7 @@ async def why(request: web.Request) -> web.Response:
     """
     control = await request.app[BACKEND].control()
     asked = pb.WhyRequest(ref=request.match_info["ref"], slot=request.query.get("task", ""))
-    return json_response(decode(await control.call(calls.WHY, asked), ServiceDiagnosis))
+    return json_response(await control.fetch(calls.WHY, asked))
 
 
 async def network_check(request: web.Request) -> web.Response:
@@ -40,14 +36,13 @@ async def network_check(request: web.Request) -> web.Response:
     """
     control = await request.app[BACKEND].control()
     asked = pb.CheckNetworksRequest(networks=request.query.getall("network", []))
-    return json_response(decode(await control.call(calls.CHECK_NETWORKS, asked), NetworkCheck))
+    return json_response(await control.fetch(calls.CHECK_NETWORKS, asked))
 
 
 async def network_paths(request: web.Request) -> web.Response:
     """Returns the results of the hosts' last periodic probes of the network paths between them."""
     control = await request.app[BACKEND].control()
-    reply = await control.call(calls.GET_NETWORK_PATHS, pb.Empty())
-    return json_response(decode(reply, SwarmPaths))
+    return json_response(await control.fetch(calls.GET_NETWORK_PATHS, pb.Empty()))
 
 
 async def update_network(request: web.Request) -> web.Response:
@@ -72,7 +67,7 @@ async def network_refusals(request: web.Request) -> web.Response:
     """
     control = await request.app[BACKEND].control()
     asked = pb.CheckNetworksRequest(networks=request.query.getall("network", []))
-    return json_response(decode(await control.call(calls.LIST_REFUSALS, asked), RefusalReport))
+    return json_response(await control.fetch(calls.LIST_REFUSALS, asked))
 
 
 async def network_map(request: web.Request) -> web.Response:
@@ -110,8 +105,8 @@ async def whoami(request: web.Request) -> web.Response:
 async def list_domains(request: web.Request) -> web.Response:
     """Lists the domains with their state."""
     control = await request.app[BACKEND].control()
-    reply = await control.call(calls.LIST_DOMAINS, pb.ListDomainsRequest(stale=flag(request, "stale")))
-    return json_response(decode_list(reply, DomainStatus))
+    asked = pb.ListDomainsRequest(stale=flag(request, "stale"))
+    return json_response(await control.fetch(calls.LIST_DOMAINS, asked))
 
 
 async def domains_ca(request: web.Request) -> web.Response:

@@ -10,15 +10,14 @@ import msgspec
 from aiohttp import web
 
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.types import ImageArrival, ImageFilter, ImageInfo, ImagesPruned
+from pyswarm.common.types import ImageArrival, ImageFilter, ImageInfo
 from pyswarm.common.types.base import Object
-from pyswarm.common.types.image_checks import OutdatedImages
 from pyswarm.gateway.backend import BACKEND, Backend, Route, error_response, flag, json_response
 from pyswarm.gateway.docker_json import filters
 from pyswarm.gateway.docker_json.fields import convert, decode_json
 from pyswarm.gateway.docker_json.specs import EXTRAS
 from pyswarm.proto.control import calls
-from pyswarm.proto.control.base_client import decode_list, filter_values
+from pyswarm.proto.control.base_client import filter_values
 from pyswarm.proto.v1 import control_pb2 as pb
 
 
@@ -89,7 +88,7 @@ async def prune(request: web.Request) -> web.Response:
     wanted = filters.parse(request.query.get("filters"), filters.IMAGES_PRUNE)
     warnings: list[str] = []
     asked = pb.ImagesRequest(node=request.query.get("node", ""), filters=filter_values(wanted))
-    pruned = decode_list(await control.call(calls.PRUNE_IMAGES, asked), ImagesPruned, warnings.append)
+    pruned = await control.fetch(calls.PRUNE_IMAGES, asked, warnings.append)
     return json_response(
         {
             "ImagesDeleted": [f"{report.hostname}: {text}" for report in pruned for text in report.removed],
@@ -133,8 +132,7 @@ async def copies(request: web.Request) -> web.Response:
     """
     control = await request.app[BACKEND].control()
     wanted = convert(decode_json(await request.read()), _CopiesRequest, "request")
-    reply = await control.call(calls.COPY_IMAGES, pb.CopyImagesRequest(services=wanted.services))
-    arrivals = decode_list(reply, ImageArrival)
+    arrivals = await control.fetch(calls.COPY_IMAGES, pb.CopyImagesRequest(services=wanted.services))
     return json_response({"Copies": [{"Name": arrival.name, **_arrival(arrival)} for arrival in arrivals]})
 
 
@@ -155,8 +153,8 @@ async def outdated(request: web.Request) -> web.Response:
     """
     control = await request.app[BACKEND].control()
     asked = pb.NewerImagesRequest(name=request.query.get("project", ""), resume=request.query.get("resume", ""))
-    reply = await control.call(calls.CHECK_IMAGES if request.method == "POST" else calls.LIST_NEWER_IMAGES, asked)
-    return json_response(msgspec.to_builtins(msgspec.msgpack.decode(reply.object, type=OutdatedImages)))
+    call = calls.CHECK_IMAGES if request.method == "POST" else calls.LIST_NEWER_IMAGES
+    return json_response(await control.fetch(call, asked))
 
 
 async def prune_here(request: web.Request) -> web.StreamResponse:

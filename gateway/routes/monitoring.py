@@ -4,14 +4,10 @@ trail, and a host's part of a bug report.
 
 import asyncio
 
-import msgspec
 from aiohttp import web
 
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.nodes.host_report import collect_report
-from pyswarm.common.types.host_loss import HostLossPlan
-from pyswarm.common.types.status import SwarmStatus
-from pyswarm.common.types.usage import Usage, UsageHistory
 from pyswarm.gateway.backend import BACKEND, Route, flag, json_response
 from pyswarm.gateway.docker_json import filters
 from pyswarm.gateway.docker_json.query_times import moment_of, nanoseconds
@@ -25,8 +21,7 @@ _FILTERS = frozenset({"event", "from", "id", "manager", "name", "result", "type"
 async def swarm_status(request: web.Request) -> web.Response:
     """Returns the swarm's problems with their causes and remedies. It also works without a leader."""
     control = await request.app[BACKEND].control()
-    reply = await control.call(calls.GET_STATUS, pb.Empty())
-    return json_response(msgspec.msgpack.decode(reply.object, type=SwarmStatus))
+    return json_response(await control.fetch(calls.GET_STATUS, pb.Empty()))
 
 
 async def host_loss(request: web.Request) -> web.Response:
@@ -35,23 +30,20 @@ async def host_loss(request: web.Request) -> web.Response:
     """
     control = await request.app[BACKEND].control()
     asked = pb.HostLossRequest(node=request.query.get("node"), consistent=flag(request, "consistent"))
-    reply = await control.call(calls.PLAN_HOST_LOSS, asked)
-    return json_response([msgspec.msgpack.decode(encoded, type=HostLossPlan) for encoded in reply.objects])
+    return json_response(await control.fetch(calls.PLAN_HOST_LOSS, asked))
 
 
 async def usage(request: web.Request) -> web.Response:
     """Returns the current resource usage of each service and node."""
     control = await request.app[BACKEND].control()
-    reply = await control.call(calls.GET_USAGE, pb.Empty())
-    return json_response(msgspec.msgpack.decode(reply.object, type=Usage))
+    return json_response(await control.fetch(calls.GET_USAGE, pb.Empty()))
 
 
 async def usage_history(request: web.Request) -> web.Response:
     """Returns the resource usage in the last hour of the ``service``, ``stack`` or ``node`` in the query."""
     control, query = await request.app[BACKEND].control(), request.query
     wanted = pb.UsageHistoryRequest(service=query.get("service"), stack=query.get("stack"), node=query.get("node"))
-    reply = await control.call(calls.GET_USAGE_HISTORY, wanted)
-    return json_response(msgspec.msgpack.decode(reply.object, type=UsageHistory))
+    return json_response(await control.fetch(calls.GET_USAGE_HISTORY, wanted))
 
 
 async def metrics(request: web.Request) -> web.Response:

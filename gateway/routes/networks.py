@@ -38,7 +38,6 @@ from pyswarm.gateway.docker_json.network_inspect import address_status, network_
 from pyswarm.gateway.docker_json.specs import network_spec
 from pyswarm.gateway.engine_networks import cluster_network_id, local_networks
 from pyswarm.proto.control import calls
-from pyswarm.proto.control.base_client import decode
 from pyswarm.proto.control.client import ControlClient
 from pyswarm.proto.v1 import control_pb2 as pb
 
@@ -133,7 +132,7 @@ async def create(request: web.Request) -> web.StreamResponse:
     spec = network_spec(raw)
     if await conflicts_with_engine_network(backend, spec):
         raise name_taken_error(name)
-    network = decode(await control.call(calls.CREATE_NETWORK, pb.CreateRequest(spec=encode_spec(spec))), Network)
+    network = await control.fetch(calls.CREATE_NETWORK, pb.CreateRequest(spec=encode_spec(spec)))
     return json_response({"Id": network.id, "Warning": ""}, 201)
 
 

@@ -8,7 +8,7 @@ import msgspec
 from aiohttp import web
 
 from pyswarm.common.types import EPOCH
-from pyswarm.common.types.notify import Notifications, check_name, check_url
+from pyswarm.common.types.notify import check_name, check_url
 from pyswarm.gateway.backend import BACKEND, Route, flag, json_response
 from pyswarm.gateway.docker_json.fields import convert, decode_json
 from pyswarm.proto.control import calls
@@ -27,8 +27,7 @@ class _Silence(msgspec.Struct, rename="pascal"):
 async def listing(request: web.Request) -> web.Response:
     """Lists the notification targets without their URLs, and says until when notifications are silenced."""
     control = await request.app[BACKEND].control()
-    reply = await control.call(calls.LIST_NOTIFIERS, pb.ListNotifiersRequest(stale=flag(request, "stale")))
-    found = msgspec.msgpack.decode(reply.object, type=Notifications)
+    found = await control.fetch(calls.LIST_NOTIFIERS, pb.ListNotifiersRequest(stale=flag(request, "stale")))
     targets = [
         {"Name": target.name, "Scheme": target.scheme, "FailingSince": target.failing_since, "Error": target.error}
         for target in found.targets

@@ -41,13 +41,6 @@ def operation_json(op: Operation, progress: OperationProgress | None = None) -> 
     }
 
 
-def operation_response(reply: pb.ObjectReply) -> web.Response:
-    """Returns a JSON response with the operation on volumes, such as a backup or a move, that a manager's reply
-    holds.
-    """
-    return json_response(operation_json(msgspec.msgpack.decode(reply.object, type=Operation)))
-
-
 def _status_json(status: OperationStatus) -> dict[str, Any]:
     found = operation_json(status.operation, status.progress)
     return found if status.display_name in ("", found["Name"]) else found | {"DisplayName": status.display_name}
@@ -55,8 +48,7 @@ def _status_json(status: OperationStatus) -> dict[str, Any]:
 
 async def _listed(request: web.Request, ref: str) -> list[dict[str, Any]]:
     control = await request.app[BACKEND].control()
-    reply = await control.call(calls.LIST_OPERATIONS, pb.OperationRequest(ref=ref, stale=flag(request, "stale")))
-    found = (msgspec.msgpack.decode(encoded, type=OperationStatus) for encoded in reply.objects)
+    found = await control.fetch(calls.LIST_OPERATIONS, pb.OperationRequest(ref=ref, stale=flag(request, "stale")))
     return [_status_json(status) for status in found]
 
 
@@ -74,7 +66,7 @@ async def cancel(request: web.Request) -> web.Response:
     """Cancels an operation on volumes, and returns it. The operation ends only once the nodes have cleaned up."""
     control = await request.app[BACKEND].control()
     wanted = pb.OperationRequest(ref=request.match_info["ref"])
-    return operation_response(await control.call(calls.CANCEL_OPERATION, wanted))
+    return json_response(operation_json(await control.fetch(calls.CANCEL_OPERATION, wanted)))
 
 
 async def move_volume(request: web.Request) -> web.Response:
@@ -84,7 +76,7 @@ async def move_volume(request: web.Request) -> web.Response:
     control = await request.app[BACKEND].control()
     ref = on_host(request.query.get("node", ""), request.match_info["name"])
     wanted = pb.MoveVolumeRequest(ref=ref, target=request.query.get("to", ""))
-    return operation_response(await control.call(calls.MOVE_VOLUME, wanted))
+    return json_response(operation_json(await control.fetch(calls.MOVE_VOLUME, wanted)))
 
 
 async def drain_node(request: web.Request) -> web.Response:
@@ -93,7 +85,7 @@ async def drain_node(request: web.Request) -> web.Response:
     """
     control = await request.app[BACKEND].control()
     wanted = pb.OperationRequest(ref=request.match_info["ref"])
-    return operation_response(await control.call(calls.DRAIN_NODE, wanted))
+    return json_response(operation_json(await control.fetch(calls.DRAIN_NODE, wanted)))
 
 
 async def fail_over_node(request: web.Request) -> web.Response:
@@ -105,7 +97,7 @@ async def fail_over_node(request: web.Request) -> web.Response:
     wanted = pb.FailoverRequest(
         ref=request.match_info["ref"], token=request.query.get("token", ""), consistent=flag(request, "consistent")
     )
-    return operation_response(await control.call(calls.FAILOVER_NODE, wanted))
+    return json_response(operation_json(await control.fetch(calls.FAILOVER_NODE, wanted)))
 
 
 ROUTES = (

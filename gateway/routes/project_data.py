@@ -2,7 +2,6 @@
 ``common/types/project_data.py``.
 """
 
-import msgspec
 from aiohttp import web
 
 from pyswarm.common.compatibility.formats import encode_spec
@@ -26,11 +25,11 @@ async def _options(request: web.Request, of: type[Object]) -> Object:
 
 
 async def _answer(
-    request: web.Request, call: calls.Call[pb.ProjectDataRequest, pb.ObjectReply], options: Object
+    request: web.Request, call: calls.ObjectCall[pb.ProjectDataRequest, ProjectData], options: Object
 ) -> web.Response:
     asked = pb.ProjectDataRequest(name=request.match_info.get("name", ""), options=encode_spec(options))
-    reply = await (await request.app[BACKEND].control()).call(call, asked)
-    return json_response(msgspec.to_builtins(msgspec.msgpack.decode(reply.object, type=ProjectData)))
+    control = await request.app[BACKEND].control()
+    return json_response(await control.fetch(call, asked))
 
 
 async def back_up(request: web.Request) -> web.Response:

@@ -9,7 +9,7 @@ from pyswarm.common.compatibility.formats import encode_spec
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import excerpt, is_number
 from pyswarm.common.types import Object
-from pyswarm.common.types.deployment import DeploymentInfo, DeploymentNote, RollbackPlan
+from pyswarm.common.types.deployment import DeploymentNote
 from pyswarm.gateway.backend import BACKEND, Route, flag, json_response
 from pyswarm.gateway.docker_json.fields import convert, decode_json
 from pyswarm.proto.control import calls
@@ -60,8 +60,7 @@ async def unlock(request: web.Request) -> web.Response:
 async def history(request: web.Request) -> web.Response:
     """Lists a Compose project's deployments, the oldest first."""
     control = await request.app[BACKEND].control()
-    reply = await control.call(calls.LIST_DEPLOYMENTS, pb.DeploymentRequest(name=request.match_info["name"]))
-    found = (msgspec.msgpack.decode(encoded, type=DeploymentInfo) for encoded in reply.objects)
+    found = await control.fetch(calls.LIST_DEPLOYMENTS, pb.DeploymentRequest(name=request.match_info["name"]))
     return json_response([_in_full(info) | {"Note": _in_full(info.note)} for info in found])
 
 
@@ -110,8 +109,8 @@ def _rollback(request: web.Request) -> pb.RollbackRequest:
 
 async def plan(request: web.Request) -> web.Response:
     """Returns what rolling a project back to an earlier deployment would change."""
-    reply = await (await request.app[BACKEND].control()).call(calls.PLAN_ROLLBACK, _rollback(request))
-    return json_response(msgspec.msgpack.decode(reply.object, type=RollbackPlan))
+    control = await request.app[BACKEND].control()
+    return json_response(await control.fetch(calls.PLAN_ROLLBACK, _rollback(request)))
 
 
 async def roll_back(request: web.Request) -> web.Response:

@@ -16,7 +16,6 @@ from pyswarm.gateway.docker_json import filters, views
 from pyswarm.gateway.docker_json.fields import decode_json
 from pyswarm.gateway.docker_json.specs import config_spec, secret_spec
 from pyswarm.proto.control import calls
-from pyswarm.proto.control.base_client import decode
 from pyswarm.proto.v1 import control_pb2 as pb
 
 
@@ -65,7 +64,7 @@ async def create_secret(request: web.Request) -> web.Response:
     """Creates a secret."""
     control = await request.app[BACKEND].control()
     asked = pb.CreateRequest(spec=encode_spec(secret_spec(await _body(request, "secret"))))
-    secret = decode(await control.call(calls.CREATE_SECRET, asked), Secret)
+    secret = await control.fetch(calls.CREATE_SECRET, asked)
     return json_response({"ID": secret.id}, 201)
 
 
@@ -102,7 +101,7 @@ async def create_config(request: web.Request) -> web.Response:
     """Creates a config."""
     control = await request.app[BACKEND].control()
     asked = pb.CreateRequest(spec=encode_spec(config_spec(await _body(request, "config"))))
-    config = decode(await control.call(calls.CREATE_CONFIG, asked), Config)
+    config = await control.fetch(calls.CREATE_CONFIG, asked)
     return json_response({"ID": config.id}, 201)
 
 

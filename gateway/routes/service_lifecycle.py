@@ -2,13 +2,10 @@
 signal, pull, and the move of a task. One more endpoint plans a rebalancing of the swarm's tasks.
 """
 
-import msgspec
 from aiohttp import web
 
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import excerpt, is_number
-from pyswarm.common.types import Task
-from pyswarm.common.types.rebalance import TaskMove
 from pyswarm.gateway.backend import BACKEND, Route, json_response
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -51,8 +48,8 @@ async def pull(request: web.Request) -> web.Response:
 
 async def plan_rebalance(request: web.Request) -> web.Response:
     """Returns the moves of tasks that would spread them evenly over the nodes, without moving anything."""
-    reply = await (await request.app[BACKEND].control()).call(calls.PLAN_REBALANCE, pb.Empty())
-    return json_response([msgspec.msgpack.decode(move, type=TaskMove) for move in reply.objects])
+    control = await request.app[BACKEND].control()
+    return json_response(await control.fetch(calls.PLAN_REBALANCE, pb.Empty()))
 
 
 async def move(request: web.Request) -> web.Response:
@@ -61,8 +58,9 @@ async def move(request: web.Request) -> web.Response:
     """
     slot, node = _number(request, "slot"), request.query.get("node", "")
     asked = pb.MoveTaskRequest(ref=request.match_info["ref"], slot=slot, node=node)
-    reply = await (await request.app[BACKEND].control()).call(calls.MOVE_TASK, asked)
-    return json_response({"ID": msgspec.msgpack.decode(reply.object, type=Task).id})
+    control = await request.app[BACKEND].control()
+    task = await control.fetch(calls.MOVE_TASK, asked)
+    return json_response({"ID": task.id})
 
 
 def _number(request: web.Request, name: str) -> int:

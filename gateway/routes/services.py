@@ -22,7 +22,7 @@ from pyswarm.gateway.docker_json.kept_options import completed_spec, known_api, 
 from pyswarm.gateway.docker_json.specs import EXTRAS, needs_present, service_spec
 from pyswarm.gateway.docker_json.views import Json
 from pyswarm.proto.control import calls
-from pyswarm.proto.control.base_client import Filters, decode
+from pyswarm.proto.control.base_client import Filters
 from pyswarm.proto.control.client import ControlClient
 from pyswarm.proto.v1 import control_pb2 as pb
 
@@ -97,9 +97,7 @@ async def create(request: web.Request) -> web.Response:
 
     async def store(spec: ServiceSpec) -> Service:
         asked = pb.CreateRequest(spec=encode_spec(spec), registry_auth=request.headers.get(AUTH_HEADER, ""))
-        reply = await control.call(calls.CREATE_SERVICE, asked)
-        warnings.extend(reply.warnings)
-        return decode(reply, Service)
+        return await control.fetch(calls.CREATE_SERVICE, asked, warnings.append)
 
     service = await on_engine_networks(backend, given, store)
     return json_response({"ID": service.id, "Warnings": warnings or None, **_about_image(service)}, 201)
@@ -159,9 +157,7 @@ async def update(request: web.Request) -> web.Response:
             resolve_image=resolve_image,
             restart=flag(request, "restart"),
         )
-        reply = await control.call(calls.UPDATE_SERVICE, asked)
-        warnings.extend(reply.warnings)
-        return decode(reply, Service)
+        return await control.fetch(calls.UPDATE_SERVICE, asked, warnings.append)
 
     service = await on_engine_networks(backend, given, store)
     return json_response({"Warnings": warnings or None, **_about_image(service)})

@@ -12,7 +12,7 @@ from aiohttp import web
 from pyswarm.common.compatibility.formats import encode_spec
 from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError
 from pyswarm.common.types import ServiceSpec
-from pyswarm.common.types.hosts import HostAnswer, HostsQuery, PathsRecord
+from pyswarm.common.types.hosts import HostsQuery, PathsRecord
 from pyswarm.common.volumes.names import on_host
 from pyswarm.gateway.backend import BACKEND, Backend, Route, json_response
 from pyswarm.gateway.docker_json.fields import convert, decode_json
@@ -184,9 +184,8 @@ async def hosts(request: web.Request) -> web.Response:
     """
     query = convert(decode_json(await request.read()), HostsQuery, "the query")
     control = await request.app[BACKEND].control()
-    reply = await control.call(calls.FIND_HOSTS, pb.FindHostsRequest(query=msgspec.msgpack.encode(query)))
-    found = (msgspec.msgpack.decode(host, type=HostAnswer) for host in reply.objects)
-    return json_response([msgspec.to_builtins(host) for host in found])
+    found = await control.fetch(calls.FIND_HOSTS, pb.FindHostsRequest(query=msgspec.msgpack.encode(query)))
+    return json_response(found)
 
 
 ROUTES = (

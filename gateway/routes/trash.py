@@ -1,17 +1,15 @@
 """The endpoints for the trash, in which hosts keep deleted volumes."""
 
-import msgspec
 from aiohttp import web
 
 from pyswarm.common.compatibility.formats import encode_spec
-from pyswarm.common.types.copies import TrashEntry
-from pyswarm.common.types.undelete import Undeleted, UndeleteRequest
+from pyswarm.common.types.undelete import UndeleteRequest
 from pyswarm.gateway.backend import BACKEND, Route, flag, json_response
 from pyswarm.gateway.docker_json import filters
 from pyswarm.gateway.docker_json.fields import convert, decode_json
 from pyswarm.gateway.docker_json.volumes import trash_json
 from pyswarm.proto.control import calls
-from pyswarm.proto.control.base_client import decode, decode_list, filter_values
+from pyswarm.proto.control.base_client import filter_values
 from pyswarm.proto.v1 import control_pb2 as pb
 
 
@@ -19,9 +17,10 @@ async def listing(request: web.Request) -> web.Response:
     """Lists the deleted volumes of all nodes that pass the query's ``filters``."""
     control = await request.app[BACKEND].control()
     wanted = filters.parse(request.query.get("filters"), filters.VOLUMES)
-    reply = await control.call(calls.LIST_TRASH, pb.VolumesRequest(filters=filter_values(wanted)))
-    entries = [trash_json(entry) for entry in decode_list(reply, TrashEntry)]
-    return json_response({"Entries": entries, "Warnings": list(reply.warnings)})
+    warnings: list[str] = []
+    asked = pb.VolumesRequest(filters=filter_values(wanted))
+    entries = await control.fetch(calls.LIST_TRASH, asked, warnings.append)
+    return json_response({"Entries": [trash_json(entry) for entry in entries], "Warnings": warnings})
 
 
 def _removal(request: web.Request) -> pb.VolumesRequest:
@@ -54,7 +53,7 @@ async def undelete(request: web.Request) -> web.Response:
     wanted = convert(decode_json(await request.read()), UndeleteRequest, "the request")
     control = await request.app[BACKEND].control()
     asked = pb.UndeleteVolumesRequest(name=" ".join(wanted.volumes), options=encode_spec(wanted))
-    return json_response(msgspec.to_builtins(decode(await control.call(calls.UNDELETE_VOLUMES, asked), Undeleted)))
+    return json_response(await control.fetch(calls.UNDELETE_VOLUMES, asked))
 
 
 ROUTES = (

@@ -13,7 +13,6 @@ from pyswarm.common.types import User, UserCertificate
 from pyswarm.gateway.backend import BACKEND, Route, flag, json_response
 from pyswarm.gateway.docker_json.fields import convert, decode_json
 from pyswarm.proto.control import calls
-from pyswarm.proto.control.base_client import decode
 from pyswarm.proto.v1 import control_pb2 as pb
 
 
@@ -40,8 +39,8 @@ async def create(request: web.Request) -> web.Response:
     wanted = convert(decode_json(await request.read()), User, "user")
     key_pem, csr_pem = new_key_and_request()
     control = await request.app[BACKEND].control()
-    reply = await control.call(calls.CREATE_USER, pb.UserRequest(spec=encode_spec(wanted), csr_pem=csr_pem))
-    return _bundle(request, decode(reply, UserCertificate), key_pem, 201)
+    made = await control.fetch(calls.CREATE_USER, pb.UserRequest(spec=encode_spec(wanted), csr_pem=csr_pem))
+    return _bundle(request, made, key_pem, 201)
 
 
 async def update(request: web.Request) -> web.Response:
@@ -60,8 +59,8 @@ async def update(request: web.Request) -> web.Response:
         await control.call(calls.UPDATE_USER, pb.UserRequest(spec=encode_spec(changed)))
         return web.Response(status=200)
     key_pem, csr_pem = new_key_and_request()
-    reply = await control.call(calls.UPDATE_USER, pb.UserRequest(spec=encode_spec(changed), csr_pem=csr_pem))
-    return _bundle(request, decode(reply, UserCertificate), key_pem, 200)
+    made = await control.fetch(calls.UPDATE_USER, pb.UserRequest(spec=encode_spec(changed), csr_pem=csr_pem))
+    return _bundle(request, made, key_pem, 200)
 
 
 async def remove(request: web.Request) -> web.Response:

@@ -12,7 +12,7 @@ from aiohttp import web
 from pyswarm.common.errors import PyswarmError, Unavailable
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types.backup import Backup
-from pyswarm.common.types.operation import Operation, OperationStatus, StreamEnd
+from pyswarm.common.types.operation import Operation, StreamEnd
 from pyswarm.common.volumes.names import on_host
 from pyswarm.gateway.backend import BACKEND, Route, flag, json_response
 from pyswarm.gateway.docker_json.fields import convert, decode_json
@@ -114,8 +114,8 @@ async def _operation(request: web.Request) -> Operation:
     NotFound if the caller may not see it, as for another stack's operation.
     """
     control = await request.app[BACKEND].control()
-    reply = await control.call(calls.LIST_OPERATIONS, pb.OperationRequest(ref=request.match_info["ref"]))
-    return msgspec.msgpack.decode(reply.objects[0], type=OperationStatus).operation
+    found = await control.fetch(calls.LIST_OPERATIONS, pb.OperationRequest(ref=request.match_info["ref"]))
+    return found[0].operation
 
 
 async def _stream(request: web.Request, operation: Operation) -> AbstractAsyncContextManager[ByteStream]:

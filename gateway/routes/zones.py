@@ -3,7 +3,6 @@
 import msgspec
 from aiohttp import web
 
-from pyswarm.common.types.zone import ZoneStatus
 from pyswarm.gateway.backend import BACKEND, Route, flag, json_response
 from pyswarm.gateway.docker_json.fields import convert, decode_json
 from pyswarm.proto.control import calls
@@ -20,8 +19,8 @@ class _NewZone(msgspec.Struct, rename="pascal"):
 async def listing(request: web.Request) -> web.Response:
     """Lists the DNS zones that the swarm manages, each with the hosts that its records point to."""
     control = await request.app[BACKEND].control()
-    reply = await control.call(calls.LIST_ZONES, pb.ListDomainsRequest(stale=flag(request, "stale")))
-    return json_response([msgspec.msgpack.decode(data, type=ZoneStatus) for data in reply.objects])
+    asked = pb.ListDomainsRequest(stale=flag(request, "stale"))
+    return json_response(await control.fetch(calls.LIST_ZONES, asked))
 
 
 async def add(request: web.Request) -> web.Response:

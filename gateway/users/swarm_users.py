@@ -13,10 +13,8 @@ from pyswarm.common.nodes.public_addrs import public_addrs
 from pyswarm.common.security.csr import new_key_and_request
 from pyswarm.common.security.origin import Origin
 from pyswarm.common.security.tls import load_certificate
-from pyswarm.common.types import UserCertificate
 from pyswarm.gateway.backend import Backend
 from pyswarm.proto.control import calls
-from pyswarm.proto.control.base_client import decode
 from pyswarm.proto.v1 import control_pb2 as pb
 
 #: How long this host uses the same server certificate, which is much shorter than the certificate's lifetime.
@@ -77,7 +75,7 @@ class SwarmUsers:
         key_pem, csr_pem = new_key_and_request()
         control = await self._backend.control()
         asked = pb.CertifyServerRequest(csr_pem=csr_pem, served_at=[socket.gethostname(), *addrs])
-        made = decode(await control.call(calls.CERTIFY_SERVER, asked), UserCertificate)
+        made = await control.fetch(calls.CERTIFY_SERVER, asked)
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.minimum_version = ssl.TLSVersion.TLSv1_2
         context.verify_mode = ssl.CERT_REQUIRED

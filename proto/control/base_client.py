@@ -5,7 +5,7 @@ the table in ``calls.py``, reads paged lists, and opens the streams of logs, eve
 import copy
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import aclosing
-from typing import Self, TypeVar
+from typing import Self, TypeVar, overload
 
 import msgspec
 
@@ -17,7 +17,7 @@ from pyswarm.common.types import (
     Object,
 )
 from pyswarm.proto.control import calls
-from pyswarm.proto.control.calls import Call, Reply, Request
+from pyswarm.proto.control.calls import Call, ListCall, ObjectCall, Reply, Request
 from pyswarm.proto.control.failover import RESTART_TIMEOUT_S, ManagerCalls
 from pyswarm.proto.control.streams import messages_of
 from pyswarm.proto.v1 import (
@@ -79,6 +79,22 @@ class BaseClient:
         """
         return await self._managers.call(call, request, timeout_s or self._timeout_s or call.timeout_s)
 
+    @overload
+    async def fetch(self, call: ObjectCall[Request, T], request: Request, warn: Warn = ...) -> T: ...
+
+    @overload
+    async def fetch(self, call: ListCall[Request, T], request: Request, warn: Warn = ...) -> list[T]: ...
+
+    async def fetch(
+        self, call: ObjectCall[Request, T] | ListCall[Request, T], request: Request, warn: Warn = ignore_warning
+    ) -> T | list[T]:
+        """Makes a call, and returns the object or the list in its reply, decoded as the type that the call
+        declares. Calls ``warn`` with each of the reply's warnings. Raises PyswarmError.
+        """
+        if isinstance(call, ListCall):
+            return _decode_list(await self.call(call, request), call.returns, warn)
+        return _decode(await self.call(call, request), call.returns, warn)
+
     def read_logs(self, request: logs_pb2.ReadLogsRequest) -> AsyncGenerator[logs_pb2.ReadLogsMessage, None]:
         """Returns the stream of log messages of a service or a task, from the manager at this client's first
         address. A stream that breaks is not reopened.
@@ -117,9 +133,9 @@ class BaseClient:
             async for message in messages:
                 yield message.data
 
-    async def _get(self, kind: str, ref: str, of: type[T]) -> T:
-        reply = await self.call(calls.GET, pb.GetRequest(kind=kind, ref=ref, stale=self._stale))
-        return decode(reply, of)
+    async def _get(self, kind: str, ref: str, of: type[T], *, stale: bool = False) -> T:
+        reply = await self.call(calls.GET, pb.GetRequest(kind=kind, ref=ref, stale=stale or self._stale))
+        return _decode(reply, of)
 
     async def _list(self, kind: str, filters: Filters | None, of: type[T]) -> list[T]:
         async with aclosing(self._parts(kind, filters, of)) as parts:
@@ -130,7 +146,7 @@ class BaseClient:
         request = pb.ListRequest(kind=kind, filters=filter_values(filters), stale=self._stale)
         while True:
             reply = await self.call(calls.LIST, request)
-            yield decode_list(reply, of)
+            yield _decode_list(reply, of)
             if not reply.next:
                 return
             request.after = reply.next
@@ -141,7 +157,7 @@ def filter_values(filters: Filters | None) -> dict[str, pb.Values]:
     return {name: pb.Values(values=values) for name, values in (filters or {}).items()}
 
 
-def decode_list(reply: pb.ListReply, of: type[T], warn: Warn = ignore_warning) -> list[T]:
+def _decode_list(reply: pb.ListReply, of: type[T], warn: Warn = ignore_warning) -> list[T]:
     """Returns the objects in a list reply, decoded as the type ``of``. Calls ``warn`` with each of the reply's
     warnings.
     """
@@ -150,6 +166,10 @@ def decode_list(reply: pb.ListReply, of: type[T], warn: Warn = ignore_warning) -
     return [msgspec.msgpack.decode(data, type=of) for data in reply.objects]
 
 
-def decode(reply: pb.ObjectReply, of: type[T]) -> T:
-    """Returns the object in a reply, decoded as the type ``of``."""
+def _decode(reply: pb.ObjectReply, of: type[T], warn: Warn = ignore_warning) -> T:
+    """Returns the object in a reply, decoded as the type ``of``. Calls ``warn`` with each of the reply's
+    warnings.
+    """
+    for warning in reply.warnings:
+        warn(warning)
     return msgspec.msgpack.decode(reply.object, type=of)

@@ -1,16 +1,56 @@
 """The table of the calls of Control, the managers' gRPC service for users' requests.
 
-The server's methods, the client's timeouts and retries, the checks of roles and the audit trail are all derived
-from this table. ``proto/v1/control.proto`` describes the messages.
+The server's methods, the client's timeouts, retries and decoding, the checks of roles and the audit trail are all
+derived from this table. ``proto/v1/control.proto`` describes the messages.
 """
 
 import enum
-from dataclasses import KW_ONLY, dataclass
+from dataclasses import KW_ONLY, dataclass, field
 from typing import TYPE_CHECKING, Generic, Literal, TypeVar
 
 from google.protobuf.message import Message
 
 from pyswarm.common.election_times import LONGEST_ELECTION_S
+from pyswarm.common.types import (
+    Cluster,
+    Config,
+    ImageArrival,
+    ImageCopy,
+    ImageInfo,
+    ImagesPruned,
+    Network,
+    NetworkCheck,
+    Node,
+    Object,
+    Secret,
+    Service,
+    ServiceDiagnosis,
+    Task,
+    UserCertificate,
+    VolumeInfo,
+)
+from pyswarm.common.types.backup_store import BackupStoreStatus
+from pyswarm.common.types.baseline import BaselineInfo
+from pyswarm.common.types.conversion import VolumeUpdated
+from pyswarm.common.types.copies import TrashEntry
+from pyswarm.common.types.deployment import DeploymentInfo, RollbackPlan
+from pyswarm.common.types.domain_status import DomainStatus
+from pyswarm.common.types.drill import DrillPlan, ProjectDrills, RehearsalInfo
+from pyswarm.common.types.host_loss import HostLossPlan
+from pyswarm.common.types.hosts import HostAnswer
+from pyswarm.common.types.image_checks import OutdatedImages
+from pyswarm.common.types.notify import Notifications
+from pyswarm.common.types.operation import Operation, OperationStatus
+from pyswarm.common.types.paths import SwarmPaths
+from pyswarm.common.types.project_data import ProjectData
+from pyswarm.common.types.rebalance import TaskMove
+from pyswarm.common.types.recovery import RecoveryPlan
+from pyswarm.common.types.refusals import RefusalReport
+from pyswarm.common.types.replication import FailoverPlan
+from pyswarm.common.types.status import SwarmStatus
+from pyswarm.common.types.undelete import Undeleted
+from pyswarm.common.types.usage import Usage, UsageHistory
+from pyswarm.common.types.zone import ZoneStatus
 from pyswarm.proto.v1 import control_pb2 as pb
 
 if TYPE_CHECKING:
@@ -18,6 +58,7 @@ if TYPE_CHECKING:
 
 Request = TypeVar("Request", bound=Message)
 Reply = TypeVar("Reply", bound=Message)
+Result = TypeVar("Result", bound=Object)
 
 SERVICE = pb.DESCRIPTOR.services_by_name["Control"]
 
@@ -103,12 +144,28 @@ class Call(Generic[Request, Reply]):
         return channel.unary_unary(self.path, self.request.SerializeToString, self.reply.FromString)
 
 
+@dataclass(frozen=True)
+class ObjectCall(Call[Request, pb.ObjectReply], Generic[Request, Result]):
+    """Declares a call whose reply has one encoded object of the type ``returns``."""
+
+    reply: type[pb.ObjectReply] = field(default=pb.ObjectReply, init=False)
+    returns: type[Result] = field(kw_only=True)
+
+
+@dataclass(frozen=True)
+class ListCall(Call[Request, pb.ListReply], Generic[Request, Result]):
+    """Declares a call whose reply has a list of encoded objects of the type ``returns``."""
+
+    reply: type[pb.ListReply] = field(default=pb.ListReply, init=False)
+    returns: type[Result] = field(kw_only=True)
+
+
 READ, IDEMPOTENT, WRITE = Effect.READ, Effect.IDEMPOTENT, Effect.WRITE
 
 GET = Call("Get", pb.GetRequest, pb.ObjectReply, READ, None)
 LIST = Call("List", pb.ListRequest, pb.ListReply, READ, None, large_reply=True)
-CREATE_SERVICE = Call("CreateService", pb.CreateRequest, pb.ObjectReply, WRITE, "operator")
-UPDATE_SERVICE = Call("UpdateService", pb.UpdateRequest, pb.ObjectReply, WRITE, "operator")
+CREATE_SERVICE = ObjectCall("CreateService", pb.CreateRequest, WRITE, "operator", returns=Service)
+UPDATE_SERVICE = ObjectCall("UpdateService", pb.UpdateRequest, WRITE, "operator", returns=Service)
 REMOVE_SERVICE = Call("RemoveService", pb.RemoveRequest, pb.WarningsReply, WRITE, "operator")
 STOP_SERVICE = Call(
     "StopService", pb.StopServiceRequest, pb.WarningsReply, IDEMPOTENT, "operator", _ALL_NODES_TIMEOUT_S
@@ -118,38 +175,40 @@ SIGNAL_SERVICE = Call(
     "SignalService", pb.SignalServiceRequest, pb.Empty, WRITE, "operator", _ALL_NODES_TIMEOUT_S, permission="exec"
 )
 PULL_SERVICE = Call("PullService", pb.PullServiceRequest, pb.Empty, IDEMPOTENT, "operator")
-PLAN_REBALANCE = Call("PlanRebalance", pb.Empty, pb.ListReply, READ, "admin", large_reply=True)
-MOVE_TASK = Call("MoveTask", pb.MoveTaskRequest, pb.ObjectReply, WRITE, "admin")
-CREATE_NETWORK = Call("CreateNetwork", pb.CreateRequest, pb.ObjectReply, WRITE, "operator")
+PLAN_REBALANCE = ListCall("PlanRebalance", pb.Empty, READ, "admin", returns=TaskMove, large_reply=True)
+MOVE_TASK = ObjectCall("MoveTask", pb.MoveTaskRequest, WRITE, "admin", returns=Task)
+CREATE_NETWORK = ObjectCall("CreateNetwork", pb.CreateRequest, WRITE, "operator", returns=Network)
 UPDATE_NETWORK = Call(
     "UpdateNetwork", pb.UpdateNetworkRequest, pb.WarningsReply, WRITE, "operator", _ALL_NODES_TIMEOUT_S
 )
 REMOVE_NETWORK = Call("RemoveNetwork", pb.RemoveRequest, pb.Empty, WRITE, "operator", _REMOVE_TIMEOUT_S)
-UPDATE_NODE = Call("UpdateNode", pb.UpdateRequest, pb.ObjectReply, IDEMPOTENT, "admin")
+UPDATE_NODE = ObjectCall("UpdateNode", pb.UpdateRequest, IDEMPOTENT, "admin", returns=Node)
 REMOVE_NODE = Call("RemoveNode", pb.RemoveRequest, pb.WarningsReply, WRITE, "admin")
-READMIT_NODE = Call("ReadmitNode", pb.ReadmitRequest, pb.ObjectReply, IDEMPOTENT, "admin")
-UPDATE_CLUSTER = Call("UpdateCluster", pb.UpdateClusterRequest, pb.ObjectReply, WRITE, "admin")
-CREATE_SECRET = Call("CreateSecret", pb.CreateRequest, pb.ObjectReply, WRITE, "operator")
-UPDATE_SECRET = Call("UpdateSecret", pb.UpdateRequest, pb.ObjectReply, WRITE, "operator")
+READMIT_NODE = ObjectCall("ReadmitNode", pb.ReadmitRequest, IDEMPOTENT, "admin", returns=Node)
+UPDATE_CLUSTER = ObjectCall("UpdateCluster", pb.UpdateClusterRequest, WRITE, "admin", returns=Cluster)
+CREATE_SECRET = ObjectCall("CreateSecret", pb.CreateRequest, WRITE, "operator", returns=Secret)
+UPDATE_SECRET = ObjectCall("UpdateSecret", pb.UpdateRequest, WRITE, "operator", returns=Secret)
 REMOVE_SECRET = Call("RemoveSecret", pb.RemoveRequest, pb.Empty, WRITE, "operator", _REMOVE_TIMEOUT_S)
-CREATE_CONFIG = Call("CreateConfig", pb.CreateRequest, pb.ObjectReply, WRITE, "operator")
-UPDATE_CONFIG = Call("UpdateConfig", pb.UpdateRequest, pb.ObjectReply, WRITE, "operator")
+CREATE_CONFIG = ObjectCall("CreateConfig", pb.CreateRequest, WRITE, "operator", returns=Config)
+UPDATE_CONFIG = ObjectCall("UpdateConfig", pb.UpdateRequest, WRITE, "operator", returns=Config)
 REMOVE_CONFIG = Call("RemoveConfig", pb.RemoveRequest, pb.Empty, WRITE, "operator", _REMOVE_TIMEOUT_S)
-WHY = Call("Why", pb.WhyRequest, pb.ObjectReply, READ, None)
-GET_STATUS = Call("GetStatus", pb.Empty, pb.ObjectReply, READ, None, large_reply=True)
-PLAN_HOST_LOSS = Call(
-    "PlanHostLoss", pb.HostLossRequest, pb.ListReply, READ, None, _ALL_NODES_TIMEOUT_S, large_reply=True
+WHY = ObjectCall("Why", pb.WhyRequest, READ, None, returns=ServiceDiagnosis)
+GET_STATUS = ObjectCall("GetStatus", pb.Empty, READ, None, returns=SwarmStatus, large_reply=True)
+PLAN_HOST_LOSS = ListCall(
+    "PlanHostLoss", pb.HostLossRequest, READ, None, _ALL_NODES_TIMEOUT_S, returns=HostLossPlan, large_reply=True
 )
-LIST_VOLUMES = Call("ListVolumes", pb.VolumesRequest, pb.ListReply, READ, None, _ALL_NODES_TIMEOUT_S)
+LIST_VOLUMES = ListCall("ListVolumes", pb.VolumesRequest, READ, None, _ALL_NODES_TIMEOUT_S, returns=VolumeInfo)
 REMOVE_VOLUME = Call("RemoveVolume", pb.VolumesRequest, pb.WarningsReply, WRITE, "admin", _ALL_NODES_TIMEOUT_S)
 PURGE_VOLUME = Call("PurgeVolume", pb.VolumesRequest, pb.WarningsReply, WRITE, "admin", _ALL_NODES_TIMEOUT_S)
-LIST_TRASH = Call("ListTrash", pb.VolumesRequest, pb.ListReply, READ, None, _ALL_NODES_TIMEOUT_S, large_reply=True)
-PURGE_TRASH = Call("PurgeTrash", pb.VolumesRequest, pb.Empty, WRITE, "admin", _ALL_NODES_TIMEOUT_S)
-UNDELETE_VOLUMES = Call(
-    "UndeleteVolumes", pb.UndeleteVolumesRequest, pb.ObjectReply, WRITE, "admin", _PROJECT_TIMEOUT_S
+LIST_TRASH = ListCall(
+    "ListTrash", pb.VolumesRequest, READ, None, _ALL_NODES_TIMEOUT_S, returns=TrashEntry, large_reply=True
 )
-UPDATE_VOLUME = Call(
-    "UpdateVolume", pb.UpdateVolumeRequest, pb.ObjectReply, WRITE, "operator", _ALL_NODES_TIMEOUT_S
+PURGE_TRASH = Call("PurgeTrash", pb.VolumesRequest, pb.Empty, WRITE, "admin", _ALL_NODES_TIMEOUT_S)
+UNDELETE_VOLUMES = ObjectCall(
+    "UndeleteVolumes", pb.UndeleteVolumesRequest, WRITE, "admin", _PROJECT_TIMEOUT_S, returns=Undeleted
+)
+UPDATE_VOLUME = ObjectCall(
+    "UpdateVolume", pb.UpdateVolumeRequest, WRITE, "operator", _ALL_NODES_TIMEOUT_S, returns=VolumeUpdated
 )
 BACKUP_VOLUME = Call(
     "BackupVolume", pb.BackupVolumeRequest, pb.BackupOperation, WRITE, "operator", _ALL_NODES_TIMEOUT_S
@@ -157,22 +216,24 @@ BACKUP_VOLUME = Call(
 RESTORE_VOLUME = Call(
     "RestoreVolume", pb.RestoreVolumeRequest, pb.BackupOperation, WRITE, "operator", _ALL_NODES_TIMEOUT_S
 )
-BACKUP_PROJECT = Call("BackupProject", pb.ProjectDataRequest, pb.ObjectReply, WRITE, "operator")
-PLAN_RESTORE = Call("PlanRestore", pb.ProjectDataRequest, pb.ObjectReply, READ, "operator", _ALL_NODES_TIMEOUT_S)
-RESTORE_PROJECT = Call(
-    "RestoreProject", pb.ProjectDataRequest, pb.ObjectReply, WRITE, "operator", _ALL_NODES_TIMEOUT_S
+BACKUP_PROJECT = ObjectCall("BackupProject", pb.ProjectDataRequest, WRITE, "operator", returns=ProjectData)
+PLAN_RESTORE = ObjectCall(
+    "PlanRestore", pb.ProjectDataRequest, READ, "operator", _ALL_NODES_TIMEOUT_S, returns=ProjectData
 )
-PLAN_DRILL = Call("PlanDrill", pb.ProjectDataRequest, pb.ObjectReply, READ, "operator")
-DRILL_PROJECT = Call("DrillProject", pb.ProjectDataRequest, pb.ObjectReply, WRITE, "operator")
-LIST_DRILLS = Call("ListDrills", pb.ListDrillsRequest, pb.ListReply, READ, None)
-GET_REHEARSAL = Call("GetRehearsal", pb.ProjectDataRequest, pb.ObjectReply, READ, None)
-PLAN_UNSENT_RESTORE = Call(
-    "PlanUnsentRestore", pb.ProjectDataRequest, pb.ObjectReply, READ, "operator", _ALL_NODES_TIMEOUT_S
+RESTORE_PROJECT = ObjectCall(
+    "RestoreProject", pb.ProjectDataRequest, WRITE, "operator", _ALL_NODES_TIMEOUT_S, returns=ProjectData
 )
-RESTORE_UNSENT = Call(
-    "RestoreUnsent", pb.ProjectDataRequest, pb.ObjectReply, WRITE, "operator", _ALL_NODES_TIMEOUT_S
+PLAN_DRILL = ObjectCall("PlanDrill", pb.ProjectDataRequest, READ, "operator", returns=DrillPlan)
+DRILL_PROJECT = ObjectCall("DrillProject", pb.ProjectDataRequest, WRITE, "operator", returns=DrillPlan)
+LIST_DRILLS = ListCall("ListDrills", pb.ListDrillsRequest, READ, None, returns=ProjectDrills)
+GET_REHEARSAL = ObjectCall("GetRehearsal", pb.ProjectDataRequest, READ, None, returns=RehearsalInfo)
+PLAN_UNSENT_RESTORE = ObjectCall(
+    "PlanUnsentRestore", pb.ProjectDataRequest, READ, "operator", _ALL_NODES_TIMEOUT_S, returns=ProjectData
 )
-GET_BASELINE = Call("GetBaseline", pb.BaselineRequest, pb.ObjectReply, READ, None, large_reply=True)
+RESTORE_UNSENT = ObjectCall(
+    "RestoreUnsent", pb.ProjectDataRequest, WRITE, "operator", _ALL_NODES_TIMEOUT_S, returns=ProjectData
+)
+GET_BASELINE = ObjectCall("GetBaseline", pb.BaselineRequest, READ, None, returns=BaselineInfo, large_reply=True)
 COMPARE_FILES = Call(
     "CompareFiles", pb.BaselineRequest, pb.ObjectReply, READ, None, _COMPARE_TIMEOUT_S, large_reply=True
 )
@@ -181,35 +242,51 @@ SYNC_VOLUME = Call("SyncVolume", pb.BaselineRequest, pb.BackupOperation, WRITE, 
 VERIFY_BACKUP = Call("VerifyBackup", pb.ReadVolumeBackupRequest, pb.BackupOperation, WRITE, "operator")
 DOWNLOAD_BACKUP = Call("DownloadBackup", pb.ReadVolumeBackupRequest, pb.BackupOperation, WRITE, "operator")
 REMOVE_BACKUP = Call("RemoveBackup", pb.RemoveRequest, pb.WarningsReply, WRITE, "operator")
-PLAN_FAILOVER = Call("PlanFailover", pb.FailoverRequest, pb.ObjectReply, READ, "operator", _ALL_NODES_TIMEOUT_S)
-FAILOVER_VOLUME = Call(
-    "FailoverVolume", pb.FailoverRequest, pb.ObjectReply, WRITE, "operator", _ALL_NODES_TIMEOUT_S
+PLAN_FAILOVER = ObjectCall(
+    "PlanFailover", pb.FailoverRequest, READ, "operator", _ALL_NODES_TIMEOUT_S, returns=FailoverPlan
 )
-FAILOVER_NODE = Call("FailoverNode", pb.FailoverRequest, pb.ObjectReply, IDEMPOTENT, "admin", _SILENCE_TIMEOUT_S)
-PRUNE_VOLUMES = Call("PruneVolumes", pb.VolumesRequest, pb.ListReply, WRITE, "admin", _ALL_NODES_TIMEOUT_S)
+FAILOVER_VOLUME = ObjectCall(
+    "FailoverVolume", pb.FailoverRequest, WRITE, "operator", _ALL_NODES_TIMEOUT_S, returns=Operation
+)
+FAILOVER_NODE = ObjectCall(
+    "FailoverNode", pb.FailoverRequest, IDEMPOTENT, "admin", _SILENCE_TIMEOUT_S, returns=Operation
+)
+PRUNE_VOLUMES = ListCall(
+    "PruneVolumes", pb.VolumesRequest, WRITE, "admin", _ALL_NODES_TIMEOUT_S, returns=VolumeInfo
+)
 ADOPT_VOLUME = Call(
     "AdoptVolume", pb.AdoptVolumeRequest, pb.WarningsReply, IDEMPOTENT, "admin", _ALL_NODES_TIMEOUT_S
 )
-LIST_OPERATIONS = Call("ListOperations", pb.OperationRequest, pb.ListReply, READ, None)
-CANCEL_OPERATION = Call("CancelOperation", pb.OperationRequest, pb.ObjectReply, IDEMPOTENT, "operator")
-MOVE_VOLUME = Call("MoveVolume", pb.MoveVolumeRequest, pb.ObjectReply, WRITE, "admin", _ALL_NODES_TIMEOUT_S)
-DRAIN_NODE = Call("DrainNode", pb.OperationRequest, pb.ObjectReply, WRITE, "admin")
-CHECK_NETWORKS = Call("CheckNetworks", pb.CheckNetworksRequest, pb.ObjectReply, READ, None, _ALL_NODES_TIMEOUT_S)
-LIST_REFUSALS = Call(
-    "ListRefusals", pb.CheckNetworksRequest, pb.ObjectReply, READ, None, _ALL_NODES_TIMEOUT_S, large_reply=True
+LIST_OPERATIONS = ListCall("ListOperations", pb.OperationRequest, READ, None, returns=OperationStatus)
+CANCEL_OPERATION = ObjectCall("CancelOperation", pb.OperationRequest, IDEMPOTENT, "operator", returns=Operation)
+MOVE_VOLUME = ObjectCall(
+    "MoveVolume", pb.MoveVolumeRequest, WRITE, "admin", _ALL_NODES_TIMEOUT_S, returns=Operation
 )
-GET_USAGE = Call("GetUsage", pb.Empty, pb.ObjectReply, READ, None, large_reply=True)
-GET_USAGE_HISTORY = Call("GetUsageHistory", pb.UsageHistoryRequest, pb.ObjectReply, READ, None)
+DRAIN_NODE = ObjectCall("DrainNode", pb.OperationRequest, WRITE, "admin", returns=Operation)
+CHECK_NETWORKS = ObjectCall(
+    "CheckNetworks", pb.CheckNetworksRequest, READ, None, _ALL_NODES_TIMEOUT_S, returns=NetworkCheck
+)
+LIST_REFUSALS = ObjectCall(
+    "ListRefusals",
+    pb.CheckNetworksRequest,
+    READ,
+    None,
+    _ALL_NODES_TIMEOUT_S,
+    returns=RefusalReport,
+    large_reply=True,
+)
+GET_USAGE = ObjectCall("GetUsage", pb.Empty, READ, None, returns=Usage, large_reply=True)
+GET_USAGE_HISTORY = ObjectCall("GetUsageHistory", pb.UsageHistoryRequest, READ, None, returns=UsageHistory)
 GET_METRICS = Call("GetMetrics", pb.Empty, pb.MetricsReply, READ, None, large_reply=True)
-GET_NETWORK_PATHS = Call(
-    "GetNetworkPaths", pb.Empty, pb.ObjectReply, READ, None, _ALL_NODES_TIMEOUT_S, large_reply=True
+GET_NETWORK_PATHS = ObjectCall(
+    "GetNetworkPaths", pb.Empty, READ, None, _ALL_NODES_TIMEOUT_S, returns=SwarmPaths, large_reply=True
 )
 GET_HOST_REPORT = Call(
     "GetHostReport", pb.HostReportRequest, pb.HostReport, READ, None, _REPORT_TIMEOUT_S, large_reply=True
 )
 CHECK_STACK = Call("CheckStack", pb.CheckStackRequest, pb.CheckStackReply, READ, None)
 STAGE_STACK = Call("StageStack", pb.StageStackRequest, pb.Empty, READ, None)
-FIND_HOSTS = Call("FindHosts", pb.FindHostsRequest, pb.ListReply, READ, None, _ALL_NODES_TIMEOUT_S)
+FIND_HOSTS = ListCall("FindHosts", pb.FindHostsRequest, READ, None, _ALL_NODES_TIMEOUT_S, returns=HostAnswer)
 RECORD_PATHS = Call(
     "RecordPaths", pb.RecordPathsRequest, pb.WarningsReply, WRITE, "operator", _ALL_NODES_TIMEOUT_S
 )
@@ -221,7 +298,7 @@ COMPARE_STACK = Call(
 )
 LOCK_PROJECT = Call("LockProject", pb.LockProjectRequest, pb.LockProjectReply, IDEMPOTENT, None)
 UNLOCK_PROJECT = Call("UnlockProject", pb.LockProjectRequest, pb.Empty, IDEMPOTENT, None)
-LIST_DEPLOYMENTS = Call("ListDeployments", pb.DeploymentRequest, pb.ListReply, READ, None)
+LIST_DEPLOYMENTS = ListCall("ListDeployments", pb.DeploymentRequest, READ, None, returns=DeploymentInfo)
 CREATE_DEPLOYMENT = Call(
     "CreateDeployment", pb.DeploymentRequest, pb.Empty, IDEMPOTENT, "operator", _PROJECT_TIMEOUT_S
 )
@@ -229,23 +306,23 @@ UPDATE_DEPLOYMENT = Call(
     "UpdateDeployment", pb.DeploymentRequest, pb.Empty, IDEMPOTENT, "operator", _PROJECT_TIMEOUT_S
 )
 REMOVE_DEPLOYMENT = Call("RemoveDeployment", pb.DeploymentRequest, pb.Empty, IDEMPOTENT, "admin")
-PLAN_ROLLBACK = Call(
-    "PlanRollback", pb.RollbackRequest, pb.ObjectReply, READ, None, _PROJECT_TIMEOUT_S, large_reply=True
+PLAN_ROLLBACK = ObjectCall(
+    "PlanRollback", pb.RollbackRequest, READ, None, _PROJECT_TIMEOUT_S, returns=RollbackPlan, large_reply=True
 )
 ROLLBACK_PROJECT = Call(
     "RollbackProject", pb.RollbackRequest, pb.WarningsReply, IDEMPOTENT, "operator", _PROJECT_TIMEOUT_S
 )
-CREATE_USER = Call("CreateUser", pb.UserRequest, pb.ObjectReply, WRITE, "admin")
-UPDATE_USER = Call("UpdateUser", pb.UserRequest, pb.ObjectReply, WRITE, "admin")
+CREATE_USER = ObjectCall("CreateUser", pb.UserRequest, WRITE, "admin", returns=UserCertificate)
+UPDATE_USER = ObjectCall("UpdateUser", pb.UserRequest, WRITE, "admin", returns=UserCertificate)
 REMOVE_USER = Call("RemoveUser", pb.RemoveRequest, pb.Empty, WRITE, "admin")
 ROTATE_USER_CA = Call("RotateUserCA", pb.Empty, pb.Empty, WRITE, "admin")
 AUDIT_REFUSAL = Call("AuditRefusal", pb.AuditRefusalRequest, pb.Empty, WRITE, None)
-CERTIFY_SERVER = Call("CertifyServer", pb.CertifyServerRequest, pb.ObjectReply, READ, None)
+CERTIFY_SERVER = ObjectCall("CertifyServer", pb.CertifyServerRequest, READ, None, returns=UserCertificate)
 LOGIN_REGISTRY = Call(
     "LoginRegistry", pb.LoginRegistryRequest, pb.Empty, IDEMPOTENT, "admin", always_fail_over=True
 )
 LOGOUT_REGISTRY = Call("LogoutRegistry", pb.RemoveRequest, pb.Empty, WRITE, "admin")
-LIST_NOTIFIERS = Call("ListNotifiers", pb.ListNotifiersRequest, pb.ObjectReply, READ, None)
+LIST_NOTIFIERS = ObjectCall("ListNotifiers", pb.ListNotifiersRequest, READ, None, returns=Notifications)
 ADD_NOTIFIER = Call("AddNotifier", pb.NotifierRequest, pb.Empty, IDEMPOTENT, "admin", _NOTIFY_TIMEOUT_S)
 REMOVE_NOTIFIER = Call("RemoveNotifier", pb.NotifierRequest, pb.Empty, WRITE, "admin")
 TEST_NOTIFIER = Call("TestNotifier", pb.NotifierRequest, pb.Empty, WRITE, "admin", _NOTIFY_TIMEOUT_S)
@@ -253,38 +330,44 @@ SILENCE_NOTIFIERS = Call("SilenceNotifiers", pb.SilenceRequest, pb.Empty, IDEMPO
 REACH_ENGINE = Call("ReachEngine", pb.ReachEngineRequest, pb.ReachEngineReply, READ, None)
 CREATE_EXEC = Call("CreateExec", pb.CreateExecRequest, pb.Empty, READ, "operator", permission="exec")
 SIGNAL_EXEC = Call("SignalExec", pb.SignalExecRequest, pb.Empty, WRITE, "operator", permission="exec")
-LIST_IMAGES = Call("ListImages", pb.ImagesRequest, pb.ListReply, READ, None, _ALL_NODES_TIMEOUT_S)
-PRUNE_IMAGES = Call("PruneImages", pb.ImagesRequest, pb.ListReply, WRITE, "admin", _ALL_NODES_TIMEOUT_S)
-LIST_NEWER_IMAGES = Call("ListNewerImages", pb.NewerImagesRequest, pb.ObjectReply, READ, None, large_reply=True)
-CHECK_IMAGES = Call(
+LIST_IMAGES = ListCall("ListImages", pb.ImagesRequest, READ, None, _ALL_NODES_TIMEOUT_S, returns=ImageInfo)
+PRUNE_IMAGES = ListCall(
+    "PruneImages", pb.ImagesRequest, WRITE, "admin", _ALL_NODES_TIMEOUT_S, returns=ImagesPruned
+)
+LIST_NEWER_IMAGES = ObjectCall(
+    "ListNewerImages", pb.NewerImagesRequest, READ, None, returns=OutdatedImages, large_reply=True
+)
+CHECK_IMAGES = ObjectCall(
     "CheckImages",
     pb.NewerImagesRequest,
-    pb.ObjectReply,
     IDEMPOTENT,
     "operator",
     _REGISTRY_TIMEOUT_S,
+    returns=OutdatedImages,
     large_reply=True,
 )
 PUSH_IMAGE = Call("PushImage", pb.PushImageRequest, pb.PushImageReply, WRITE, "admin")
 FOLLOW_IMAGE = Call("FollowImage", pb.PushImageRequest, pb.PushImageReply, READ, None)
-COPY_IMAGES = Call("CopyImages", pb.CopyImagesRequest, pb.ListReply, READ, None, _ALL_NODES_TIMEOUT_S)
-FIND_IMAGE = Call("FindImage", pb.FindImageRequest, pb.ListReply, READ, None)
+COPY_IMAGES = ListCall("CopyImages", pb.CopyImagesRequest, READ, None, _ALL_NODES_TIMEOUT_S, returns=ImageArrival)
+FIND_IMAGE = ListCall("FindImage", pb.FindImageRequest, READ, None, returns=ImageCopy)
 GIVE_IMAGE = Call("GiveImage", pb.GiveImageRequest, pb.Empty, WRITE, None)
 ADD_BACKUP_STORE = Call(
     "AddBackupStore", pb.AddBackupStoreRequest, pb.RecoveryKey, IDEMPOTENT, "admin", _STORE_TIMEOUT_S
 )
-LIST_BACKUP_STORES = Call("ListBackupStores", pb.Empty, pb.ListReply, READ, None)
+LIST_BACKUP_STORES = ListCall("ListBackupStores", pb.Empty, READ, None, returns=BackupStoreStatus)
 REMOVE_BACKUP_STORE = Call("RemoveBackupStore", pb.RemoveRequest, pb.Empty, WRITE, "admin")
-PLAN_RECOVERY = Call("PlanRecovery", pb.RecoveryRequest, pb.ObjectReply, READ, None)
-RECOVER_VOLUMES = Call("RecoverVolumes", pb.RecoveryRequest, pb.ObjectReply, WRITE, "admin", _REMOVE_TIMEOUT_S)
+PLAN_RECOVERY = ObjectCall("PlanRecovery", pb.RecoveryRequest, READ, None, returns=RecoveryPlan)
+RECOVER_VOLUMES = ObjectCall(
+    "RecoverVolumes", pb.RecoveryRequest, WRITE, "admin", _REMOVE_TIMEOUT_S, returns=RecoveryPlan
+)
 READ_RECOVERY_KEY = Call("ReadRecoveryKey", pb.Empty, pb.RecoveryKey, IDEMPOTENT, "admin")
-LIST_DOMAINS = Call("ListDomains", pb.ListDomainsRequest, pb.ListReply, READ, None, large_reply=True)
+LIST_DOMAINS = ListCall("ListDomains", pb.ListDomainsRequest, READ, None, returns=DomainStatus, large_reply=True)
 GET_DOMAIN_CA = Call("GetDomainCA", pb.Empty, pb.DomainCA, IDEMPOTENT, None, always_fail_over=True)
 RENEW_DOMAIN = Call("RenewDomain", pb.RenewDomainRequest, pb.WarningsReply, WRITE, "operator")
 REVOKE_DOMAIN = Call("RevokeDomain", pb.RevocationRequest, pb.Empty, WRITE, "admin")
 GET_REVOCATION = Call("GetRevocation", pb.RevocationRequest, pb.Revocation, READ, None)
 RELEASE_DOMAIN = Call("ReleaseDomain", pb.ReleaseDomainRequest, pb.Empty, WRITE, "operator")
-LIST_ZONES = Call("ListZones", pb.ListDomainsRequest, pb.ListReply, READ, None, large_reply=True)
+LIST_ZONES = ListCall("ListZones", pb.ListDomainsRequest, READ, None, returns=ZoneStatus, large_reply=True)
 ADD_ZONE = Call("AddZone", pb.AddZoneRequest, pb.Empty, IDEMPOTENT, "admin", _STORE_TIMEOUT_S)
 REMOVE_ZONE = Call("RemoveZone", pb.RemoveRequest, pb.Empty, WRITE, "admin")
 

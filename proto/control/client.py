@@ -20,7 +20,6 @@ from pyswarm.common.types import (
     ServiceStatus,
     Task,
     User,
-    UserCertificate,
     Volume,
     VolumeInfo,
 )
@@ -30,8 +29,6 @@ from pyswarm.proto.control.base_client import (
     BaseClient,
     Filters,
     Warn,
-    decode,
-    decode_list,
     filter_values,
     ignore_warning,
 )
@@ -41,8 +38,8 @@ from pyswarm.proto.v1 import control_pb2 as pb
 class ControlClient(BaseClient):
     """A client of Control, the managers' gRPC service for users' requests.
 
-    A call is made with ``call``, by the module that needs it. Methods exist only for reading the swarm's state
-    with ``Get`` and ``List``, and for the calls that several modules make.
+    A call is made with ``call`` or ``fetch``, by the module that needs it. Methods exist only for reading the
+    swarm's state with ``Get`` and ``List``, and for the calls that several modules make.
     """
 
     async def get_service(self, ref: str) -> Service:
@@ -79,8 +76,7 @@ class ControlClient(BaseClient):
         answer.
         """
         request = pb.ImagesRequest(node=node, filters=filter_values(filters))
-        reply = await self.call(calls.LIST_IMAGES, request)
-        return decode_list(reply, ImageInfo, warn)
+        return await self.fetch(calls.LIST_IMAGES, request, warn)
 
     async def list_volumes(
         self, filters: Filters | None = None, node: str = "", name: str = "", warn: Warn = ignore_warning
@@ -89,8 +85,7 @@ class ControlClient(BaseClient):
         answer.
         """
         request = pb.VolumesRequest(name=name, node=node, filters=filter_values(filters))
-        reply = await self.call(calls.LIST_VOLUMES, request)
-        return decode_list(reply, VolumeInfo, warn)
+        return await self.fetch(calls.LIST_VOLUMES, request, warn)
 
     async def remove_volume(
         self,
@@ -124,7 +119,7 @@ class ControlClient(BaseClient):
         ``must_keep`` is as for ``remove_volume``.
         """
         request = pb.VolumesRequest(node=node, filters=filter_values(filters), must_keep=must_keep)
-        return decode_list(await self.call(calls.PRUNE_VOLUMES, request), VolumeInfo, warn)
+        return await self.fetch(calls.PRUNE_VOLUMES, request, warn)
 
     async def list_backups(self) -> list[Backup]:
         """Returns the backups of volumes."""
@@ -201,8 +196,7 @@ class ControlClient(BaseClient):
         swarm's state. Raises PermissionDenied if the user was removed or the certificate was replaced, and
         InvalidArgument if the request did not come with a user's certificate.
         """
-        request = pb.GetRequest(kind="caller", stale=True)
-        return decode(await self.call(calls.GET, request), User)
+        return await self._get("caller", "", User, stale=True)
 
     async def list_users(self) -> list[User]:
         """Returns the users who may use the API over TCP."""
@@ -212,7 +206,7 @@ class ControlClient(BaseClient):
         """Returns the certificate, in PEM, of the CA that signs the certificates of API users. It comes from the
         manager's own copy of the swarm's state.
         """
-        return decode(await self.call(calls.CERTIFY_SERVER, pb.CertifyServerRequest()), UserCertificate).ca
+        return (await self.fetch(calls.CERTIFY_SERVER, pb.CertifyServerRequest())).ca
 
     async def list_registries(self) -> list[RegistryLogin]:
         """Returns the registries that the swarm is logged in to, without their credentials."""

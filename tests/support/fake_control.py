@@ -35,7 +35,7 @@ from pyswarm.common.types import (
     User,
 )
 from pyswarm.proto.control import calls
-from pyswarm.proto.control.base_client import Filters
+from pyswarm.proto.control.base_client import BaseClient, Filters, Warn, ignore_warning
 from pyswarm.proto.v1 import control_pb2 as pb
 from pyswarm.proto.v1 import logs_pb2
 from support.fake_files import NOW, find, matches
@@ -113,6 +113,11 @@ class FakeControl(FakeServices, FakeVolumes):
         if isinstance(reply, pb.ObjectReply):
             reply.object = msgspec.msgpack.encode(result)
         return reply
+
+    async def fetch(self, call: Any, asked: Any, warn: Warn = ignore_warning) -> Any:
+        """Decodes the reply of ``call`` as the real client does."""
+        client: Any = self
+        return await BaseClient.fetch(client, call, asked, warn)
 
     async def _carry_out(self, call: Any, asked: Any, reply: Any) -> Any:
         """Carries out a call, and returns the object for its reply. Sets the reply's other fields."""

@@ -32,8 +32,6 @@ from pyswarm.proto.control import calls
 from pyswarm.proto.control.base_client import (
     Filters,
     Warn,
-    decode,
-    decode_list,
     filter_values,
     ignore_warning,
 )
@@ -50,7 +48,7 @@ class ShorthandClient(ControlClient):
         self, spec: ServiceSpec, registry_auth: str = "", warn: Warn = ignore_warning
     ) -> Service:
         request = pb.CreateRequest(spec=encode_spec(spec), registry_auth=registry_auth)
-        return _service(await self.call(calls.CREATE_SERVICE, request), warn)
+        return await self.fetch(calls.CREATE_SERVICE, request, warn)
 
     async def update_service(
         self,
@@ -74,14 +72,14 @@ class ShorthandClient(ControlClient):
             resolve_image=resolve_image,
             restart=restart,
         )
-        return _service(await self.call(calls.UPDATE_SERVICE, request), warn)
+        return await self.fetch(calls.UPDATE_SERVICE, request, warn)
 
     async def remove_service(self, ref: str) -> list[str]:
         return list((await self.call(calls.REMOVE_SERVICE, pb.RemoveRequest(ref=ref))).warnings)
 
     async def why(self, ref: str, slot: str = "") -> ServiceDiagnosis:
         request = pb.WhyRequest(ref=ref, slot=slot)
-        return decode(await self.call(calls.WHY, request), ServiceDiagnosis)
+        return await self.fetch(calls.WHY, request)
 
     async def check_stack(
         self, removed: Sequence[str], networks: Sequence[NetworkSpec], services: Sequence[ServiceSpec]
@@ -96,8 +94,7 @@ class ShorthandClient(ControlClient):
 
     async def check_networks(self, refs: Sequence[str] = ()) -> NetworkCheck:
         request = pb.CheckNetworksRequest(networks=refs)
-        reply = await self.call(calls.CHECK_NETWORKS, request)
-        return decode(reply, NetworkCheck)
+        return await self.fetch(calls.CHECK_NETWORKS, request)
 
     async def signal_exec(self, node_id: str, exec_id: str, number: int) -> None:
         request = pb.SignalExecRequest(node_id=node_id, exec_id=exec_id, signal=number)
@@ -107,8 +104,7 @@ class ShorthandClient(ControlClient):
         self, filters: Filters | None = None, node: str = "", warn: Warn = ignore_warning
     ) -> list[ImagesPruned]:
         request = pb.ImagesRequest(node=node, filters=filter_values(filters))
-        reply = await self.call(calls.PRUNE_IMAGES, request)
-        return decode_list(reply, ImagesPruned, warn)
+        return await self.fetch(calls.PRUNE_IMAGES, request, warn)
 
     async def push_image(self, name: str, node: str = "", key: str = "", push_id: str = "") -> ImagePush:
         request = pb.PushImageRequest(name=name, node=node, key=key, push_id=push_id)
@@ -118,41 +114,37 @@ class ShorthandClient(ControlClient):
 
     async def find_image(self, name: str, key: str) -> list[ImageCopy]:
         request = pb.FindImageRequest(name=name, key=key)
-        reply = await self.call(calls.FIND_IMAGE, request)
-        return decode_list(reply, ImageCopy)
+        return await self.fetch(calls.FIND_IMAGE, request)
 
     async def adopt_volume(self, name: str, node: str, slot: str) -> list[str]:
         request = pb.AdoptVolumeRequest(name=name, node=node, slot=slot)
         return list((await self.call(calls.ADOPT_VOLUME, request)).warnings)
 
     async def create_network(self, spec: NetworkSpec) -> Network:
-        return decode(await self.call(calls.CREATE_NETWORK, _create(spec)), Network)
+        return await self.fetch(calls.CREATE_NETWORK, _create(spec))
 
     async def update_node(self, ref: str, version: int, spec: NodeSpec) -> Node:
-        return decode(await self.call(calls.UPDATE_NODE, _update(ref, version, spec)), Node)
+        return await self.fetch(calls.UPDATE_NODE, _update(ref, version, spec))
 
     async def remove_node(self, ref: str, force: bool = False) -> list[str]:
         return list((await self.call(calls.REMOVE_NODE, pb.RemoveRequest(ref=ref, force=force))).warnings)
 
     async def create_secret(self, spec: SecretSpec) -> Secret:
-        return decode(await self.call(calls.CREATE_SECRET, _create(spec)), Secret)
+        return await self.fetch(calls.CREATE_SECRET, _create(spec))
 
     async def update_secret(
         self, ref: str, version: int, spec: SecretSpec, stack: str = "", warn: Warn = ignore_warning
     ) -> Secret:
-        reply = await self.call(calls.UPDATE_SECRET, _update(ref, version, spec, stack))
-        for warning in reply.warnings:
-            warn(warning)
-        return decode(reply, Secret)
+        return await self.fetch(calls.UPDATE_SECRET, _update(ref, version, spec, stack), warn)
 
     async def remove_secret(self, ref: str) -> None:
         await self.call(calls.REMOVE_SECRET, pb.RemoveRequest(ref=ref))
 
     async def create_config(self, spec: ConfigSpec) -> Config:
-        return decode(await self.call(calls.CREATE_CONFIG, _create(spec)), Config)
+        return await self.fetch(calls.CREATE_CONFIG, _create(spec))
 
     async def update_config(self, ref: str, version: int, spec: ConfigSpec, stack: str = "") -> Config:
-        return decode(await self.call(calls.UPDATE_CONFIG, _update(ref, version, spec, stack)), Config)
+        return await self.fetch(calls.UPDATE_CONFIG, _update(ref, version, spec, stack))
 
     async def remove_config(self, ref: str) -> None:
         await self.call(calls.REMOVE_CONFIG, pb.RemoveRequest(ref=ref))
@@ -176,20 +168,14 @@ class ShorthandClient(ControlClient):
             ca_cert=ca_cert,
             ca_key=ca_key,
         )
-        return decode(await self.call(calls.UPDATE_CLUSTER, request), Cluster)
+        return await self.fetch(calls.UPDATE_CLUSTER, request)
 
     async def create_user(self, user: User, csr_pem: bytes) -> UserCertificate:
         request = pb.UserRequest(spec=encode_spec(user), csr_pem=csr_pem)
-        return decode(await self.call(calls.CREATE_USER, request), UserCertificate)
+        return await self.fetch(calls.CREATE_USER, request)
 
     async def remove_user(self, name: str) -> None:
         await self.call(calls.REMOVE_USER, pb.RemoveRequest(ref=name))
-
-
-def _service(reply: pb.ObjectReply, warn: Warn) -> Service:
-    for warning in reply.warnings:
-        warn(warning)
-    return decode(reply, Service)
 
 
 def _create(spec: Object) -> pb.CreateRequest:

@@ -17,7 +17,7 @@ from pyswarm.common.text import one_line
 from pyswarm.common.types import ImageCopy
 from pyswarm.manager.tasks.images.layer_cache import CachedImage, LayerCache
 from pyswarm.proto.control import calls
-from pyswarm.proto.control.base_client import BaseClient, decode_list
+from pyswarm.proto.control.base_client import BaseClient
 from pyswarm.proto.errors import SessionInvalid
 from pyswarm.proto.v1 import control_pb2
 from pyswarm.proto.v1 import images_pb2 as pb
@@ -84,8 +84,8 @@ class ImageSupply:
         node has the image and its content hash ``key`` is given, it is looked for in the backups.
         """
         try:
-            reply = await self._leader.call(calls.FIND_IMAGE, control_pb2.FindImageRequest(name=name, key=key))
-            copies = sources(name, key, decode_list(reply, ImageCopy), self._node_id)
+            listed = await self._leader.fetch(calls.FIND_IMAGE, control_pb2.FindImageRequest(name=name, key=key))
+            copies = sources(name, key, listed, self._node_id)
         except NotFound:
             if key and self.fallback is not None and (stored := await self.fallback(key)):
                 return stored
