@@ -99,7 +99,7 @@ class Parts:
             etcd_info=self.etcd.info_for,
             collectors=collectors,
             withdrawals=withdrawals,
-            takeover_grace_s=lambda: rescue.grace_left_s(restored, clock.now()),
+            initial_grace_s=lambda: rescue.grace_left_s(restored, clock.now()),
             lost_primaries=lambda: self.synchronous.reports.lost_primaries(store.view),
             queries=queries,
         )

@@ -8,16 +8,14 @@ The rules:
   the task without the options that it does not know.
 """
 
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Iterable
 
 from msgspec.structs import replace
 
 from pyswarm.common.causes import ErrorCause
-from pyswarm.common.compatibility import features
-from pyswarm.common.docker.secrets_configs import FileKey, file_keys, key_of
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.text import abridged, is_number
-from pyswarm.common.types import Config, Node, NodeDescription, NodeState, PluginDescription, Secret, TaskSpec
+from pyswarm.common.types import Node, NodeDescription, NodeState, PluginDescription
 
 PLUGIN_TYPE = "Pyswarm"
 _PREFIX = "format-"
@@ -55,22 +53,3 @@ def require_format(nodes: Iterable[Node], number: int, feature: str) -> None:
             f"{feature} needs a newer release of pyswarm on every node: upgrade or remove {abridged(old)}",
             ErrorCause.RELEASE_TOO_OLD,
         )
-
-
-def format_for(spec: TaskSpec, templated: Container[FileKey]) -> int:
-    """Returns the lowest format that a node's agent must understand to run tasks of ``spec``. The parts that count
-    are the container's spec, the resource limits, the host options and the networks, but not, for example, the
-    reservations.
-
-    ``templated`` has the kind and ID of each secret and config that contains templates. Using one of these also
-    needs a later format than the first.
-    """
-    fills_in = templated and any(key in templated for key in file_keys(spec.container_spec))
-    return features.TEMPLATED_FILES if fills_in else 1
-
-
-def templated(files: Iterable[Secret | Config]) -> Iterator[FileKey]:
-    """Yields the kind and ID, such as ``("secret", ID)``, of each secret and config that has a template driver, so
-    that a node has to fill in its templates.
-    """
-    return (key_of(file) for file in files if file.spec.templating is not None)

@@ -5,7 +5,6 @@ from safeguard import Edit, Mutant, safeguard
 _CLAIMS, _CLI = "component/manager/control/test_domain_claims.py", "component/cli/specs/test_domain_options.py"
 _READABLE = f"{_CLAIMS}::test_passwords_must_be_readable_for_as_long_as_they_are_named"
 _USELESS = f"{_CLAIMS}::test_a_label_that_would_not_protect_is_refused_or_reported"
-_RELEASES = f"{_CLAIMS}::test_options_need_release_0_4_on_every_node_even_if_it_is_down"
 _ROLLBACK = f"{_CLI}::test_no_rollback_removes_the_protection"
 _PROXY = "integration/test_domain_options.py"
 _PASSWORD = f"{_PROXY}::test_only_users_with_their_password_are_served"
@@ -98,22 +97,6 @@ MUTANTS: tuple[Mutant, ...] = (
         'Domain("!")',
         'Domain("x")',
         "unit/overlay/test_mesh_proxy.py::test_release_0_3_leaves_out_a_service_with_options",
-    ),
-    safeguard(
-        "options-beside-an-old-host",
-        "no service gets options while a proxy of release 0.3 may run",
-        "allocate_domains",
-        "if endpoint.has_domain_options and not before.has_domain_options:",
-        "if False:",
-        _RELEASES,
-    ),
-    safeguard(
-        "old-host-joins-despite-options",
-        "no host of release 0.3 joins a swarm with options",
-        "refuse_host_without_proxy",
-        "elif reads < features.DOMAIN_OPTIONS and",
-        "elif False and",
-        _RELEASES,
     ),
     safeguard(
         "old-leader-stores-protection",

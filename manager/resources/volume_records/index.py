@@ -105,12 +105,6 @@ class VolumeIndex:
         for spec in named_volumes(task):
             _drop(self._planned, spec.name, node_id)
 
-    def has_settings(self, task: Task) -> bool:
-        """Returns whether the task mounts a volume with options that pyswarm acts on, such as ``size`` or
-        ``standby``, which its node's agent has to support.
-        """
-        return bool(self._managed(task))
-
     def _managed(self, task: Task) -> tuple[VolumeSpec, ...]:
         """Returns the specs of the task's volumes that have options which pyswarm acts on, such as ``size`` or
         ``standby``.

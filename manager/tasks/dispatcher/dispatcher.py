@@ -97,7 +97,7 @@ class Dispatcher:
         withdrawals: Withdrawals,
         jitter_s: float = JITTER_S,
         restart_grace_s: float = RESTART_GRACE_S,
-        takeover_grace_s: Callable[[], float] = lambda: 0.0,
+        initial_grace_s: Callable[[], float] = lambda: 0.0,
         probe: HostProbe = tcp_probe,
         lost_primaries: Callable[[], Collection[str]] = tuple,
         queries: QueryBroker | None = None,
@@ -108,7 +108,7 @@ class Dispatcher:
         self._etcd_info = etcd_info
         self._jitter_s = jitter_s
         self._restart_grace_s = restart_grace_s
-        self._takeover_grace_s = takeover_grace_s
+        self._initial_grace_s = initial_grace_s
         self._probe = probe
         self._lost_primaries = lost_primaries
         self.conflicts = Conflicts(queries, clock)
@@ -151,7 +151,7 @@ class Dispatcher:
             lost_primaries=self._lost_primaries,
             cut_off_s=lambda: self._raft.cut_off_s,
         )
-        silence.begin_leading(self._takeover_grace_s())
+        silence.begin_leading(self._initial_grace_s())
         self._check = silence.check
         self._active = True
         try:

@@ -3,8 +3,6 @@
 from collections.abc import Iterable
 from ipaddress import AddressValueError, IPv4Address
 
-from pyswarm.common.compatibility import previous_release
-from pyswarm.common.compatibility.node_formats import require_format
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.text import one_line
 from pyswarm.common.types import Node, NodeState
@@ -72,8 +70,3 @@ def check_data_path_free(nodes: Iterable[Node], node_id: str, addr: str) -> None
                 f"the data-path address {addr} is that of node {other.id} ({other.description.hostname}); "
                 "every node needs one of its own"
             )
-
-
-def require_data_path_support(nodes: Iterable[Node]) -> None:
-    """Raises FailedPrecondition if any of ``nodes`` runs a release that does not support ``--data-path-addr``."""
-    require_format(nodes, previous_release.FORMAT, "--data-path-addr")

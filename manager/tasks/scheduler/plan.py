@@ -73,7 +73,6 @@ class SchedulerSnapshot:
         cluster: ClusterLoad,
         policy: Policy = Policy(),  # noqa: B008 - immutable
         volumes: VolumeIndex | None = None,
-        templated: Iterable[tuple[str, str]] = (),
         visible: Container[str] | None = None,
         networks: Iterable[Network] = (),
     ) -> None:
@@ -81,7 +80,6 @@ class SchedulerSnapshot:
         self.volumes = volumes if volumes is not None else VolumeIndex()
         self.policy = policy
         self.index = NodeIndex(cluster, policy)
-        self.templated = set(templated)
         #: The ids of the tasks that an explanation may name; None for all.
         self.visible = visible
         self.networks = {network.id: network for network in networks}

@@ -9,7 +9,6 @@ from itertools import groupby
 from msgspec.structs import replace
 
 from pyswarm.common.causes import Caused, DecisionCause, TaskCause
-from pyswarm.common.compatibility.node_formats import templated
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.services.sidecars import has_network
 from pyswarm.common.types import Cluster, Network, Node, Service, Task, TaskState, Volume
@@ -308,11 +307,6 @@ def _removed_copies(cluster: Cluster) -> tuple[object, ...]:
     that these have left on nodes may keep tasks from being placed.
     """
     return cluster.removed_volumes, cluster.removed_standbys
-
-
-def templated_in(view: View) -> list[tuple[str, str]]:
-    """Returns the kind and ID of each secret and config in the store that is a template."""
-    return list(templated([*view.secrets.values(), *view.configs.values()]))
 
 
 def policy_of(cluster: Cluster | None) -> Policy:

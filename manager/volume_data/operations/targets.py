@@ -23,7 +23,7 @@ from pyswarm.manager.tasks.scheduler.group_filters import wanted_tasks
 from pyswarm.manager.tasks.scheduler.group_nodes import GroupNodes
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
 from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot, TaskPlacement, plan_placements
-from pyswarm.manager.tasks.scheduler.scheduler import policy_of, templated_in
+from pyswarm.manager.tasks.scheduler.scheduler import policy_of
 from pyswarm.manager.volume_data.operations.restorability import require_paths
 from pyswarm.manager.volume_data.operations.steps import require_reported, running_on
 
@@ -39,9 +39,7 @@ class TargetCapacity:
         for node_id in cluster.loads:
             for task in view.tasks.by_node(node_id):
                 cluster.observe_task(None, task)
-        self._snapshot = SchedulerSnapshot(
-            cluster, policy_of(view.cluster), templated=templated_in(view), networks=view.networks.values()
-        )
+        self._snapshot = SchedulerSnapshot(cluster, policy_of(view.cluster), networks=view.networks.values())
         self._taken: list[tuple[Task, str]] = []
 
     def obstacle(self, group: Group, node_id: str) -> str:
