@@ -27,6 +27,8 @@ from pyswarm.agent.metrics import AgentMetrics
 from pyswarm.agent.queryhandlers import QueryHandlers
 from pyswarm.agent.tasks.assignments import Assignment
 from pyswarm.agent.tasks.reports import StatusReports
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, until_first_ends
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.runtime.log import configure_logging
@@ -149,7 +151,9 @@ class Agents:
         worker, queries = self.worker_and_queries(reports)
         folder = Path(self._folder.name) / str(number)
         identity.save(folder / "certs")
-        description = with_credentials(NodeDescription(hostname=_hostname(number)), credentials_in(identity))
+        description = with_credentials(
+            with_format(NodeDescription(hostname=_hostname(number)), NEWEST_FORMAT), credentials_in(identity)
+        )
 
         async def alongside(identity: TLSIdentity, leader: str) -> None:
             self._opened += 1
@@ -157,7 +161,9 @@ class Agents:
 
         def renewed(identity: TLSIdentity) -> None:
             nonlocal description
-            description = with_credentials(NodeDescription(hostname=_hostname(number)), credentials_in(identity))
+            description = with_credentials(
+                with_format(NodeDescription(hostname=_hostname(number)), NEWEST_FORMAT), credentials_in(identity)
+            )
             session.set_identity(identity)
 
         def heard(message: dispatcher_pb2.SessionMessage) -> None:

@@ -69,4 +69,13 @@ MUTANTS: tuple[Mutant, ...] = (
         "",
         "component/manager/tasks/dispatcher/test_conflicts.py",
     ),
+    safeguard(
+        "old-agent-gets-a-session",
+        "no agent that is older than the previous release gets a session",
+        "Dispatcher._register",
+        "        previous_release.require_supported_node(given)\n",
+        "",
+        "component/manager/tasks/dispatcher/test_sessions.py"
+        "::test_only_an_agent_older_than_the_previous_release_is_refused",
+    ),
 )

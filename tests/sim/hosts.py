@@ -18,6 +18,8 @@ from support.fake_agents import FakeAgents
 from support.store import LocalProposer
 from support.swarm import SoleLeader, service_spec
 
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.errors import PyswarmError, Unavailable
 from pyswarm.common.runtime.tcp_probe import TcpProbeResult
 from pyswarm.common.security.tls import PeerIdentity
@@ -158,7 +160,7 @@ class Hosts:
             await asyncio.sleep(self._rng.uniform(0.1, 2.0))
 
     async def _open(self, host: Host) -> str:
-        description = msgspec.msgpack.encode(NodeDescription(hostname=host.node_id))
+        description = msgspec.msgpack.encode(with_format(NodeDescription(hostname=host.node_id), NEWEST_FORMAT))
         request = pb.SessionRequest(description=description, underlay_addr=host.addr)
         messages = self._dispatcher.session(PeerIdentity(host.node_id, "worker", "cluster"), request, host.addr)
         first = await anext(messages)

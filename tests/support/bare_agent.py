@@ -13,6 +13,8 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.ids import new_id
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import (
@@ -44,7 +46,7 @@ class BareAgent:
     def __init__(self, cluster: TestCluster, identity: TLSIdentity, manager: int = 0) -> None:
         self.node_id = identity.node_id
         self.addr = f"192.0.2.{next(_HOSTS)}"
-        #: Empty, as from an earlier release. With others than loopback's, the agent seems to be behind NAT.
+        #: With other addresses than loopback's, the agent seems to be behind NAT.
         self.local_addrs: list[str] = []
         self.channel = identity.channel(cluster.managers[manager].addr)
         self.stub: Any = dispatcher_pb2_grpc.DispatcherStub(self.channel)
@@ -60,8 +62,8 @@ class BareAgent:
         except grpc.aio.AioRpcError as exc:
             raise error_from_rpc(exc) from exc
 
-    async def open(self, hostname: str = "w1") -> pb.SessionMessage:
-        description = msgspec.msgpack.encode(NodeDescription(hostname=hostname))
+    async def open(self, hostname: str = "w1", reads: int = NEWEST_FORMAT) -> pb.SessionMessage:
+        description = msgspec.msgpack.encode(with_format(NodeDescription(hostname=hostname), reads))
         request = pb.SessionRequest(description=description, underlay_addr=self.addr, local_addrs=self.local_addrs)
         self.session = self.stub.Session(request)
         message = await self.message()

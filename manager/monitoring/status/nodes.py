@@ -6,6 +6,9 @@ from typing import NamedTuple
 
 from pyswarm.common.causes import NodeCause
 from pyswarm.common.command_lines import command_line, quoted_command
+from pyswarm.common.compatibility import previous_release
+from pyswarm.common.compatibility.node_formats import reported_format
+from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.nodes.disk_space import has_no_inodes, is_full, is_nearly_full, lacks_inodes
 from pyswarm.common.nodes.reboots import is_rebooting
 from pyswarm.common.security.credentials import is_locked
@@ -157,6 +160,11 @@ def outage(view: View, node: Node, stranded: Sequence[Volume], plan: HostLossPla
     cause = "The managers get no heartbeats from it." if status.cause is NodeCause.SILENT else ""
     if has_left:
         cause, remedy = "It has left the swarm.", "Join the host again."
+    elif reads := reported_format(node.description):
+        try:
+            previous_release.require_supported(name, reads)
+        except FailedPrecondition as refusal:
+            cause, remedy = "The managers refuse the release that it last reported.", f"{refusal}."
     cause = cause or sentence(status.message)
     advice, commands = _advice_if_gone(view, ref, stranded, plan, is_manager=is_manager)
     since, last_resort = down_since(view, node), f"Only if the host is gone for good, {advice}."

@@ -16,6 +16,7 @@ import msgspec
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
+from pyswarm.common.compatibility import previous_release
 from pyswarm.common.errors import NodeRemoved, PermissionDenied, PyswarmError
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends
@@ -200,7 +201,7 @@ class Dispatcher:
 
     async def _register(self, caller: PeerIdentity, request: pb.SessionRequest, peer_host: str) -> AgentSession:
         """Checks and stores the node's addresses and description, and opens a session that replaces its earlier
-        session.
+        session. An agent that is older than the previous release is refused.
         """
         self._require_active()
         node_id, underlay_addr, data_path_addr = caller.node_id, request.underlay_addr, request.data_path_addr
@@ -212,6 +213,8 @@ class Dispatcher:
             check_underlay_addr(data_path_addr, "data-path")
         if self._store.view.nodes.get(node_id) is None:
             raise PermissionDenied(f"node {node_id} is not a member of this swarm")
+        # This comes before the node counts as heard, so that a refused node is shown as down.
+        previous_release.require_supported_node(given)
         self._heard(node_id)
         if node_id in self._sessions and not self._is_leader_at(node_id, underlay_addr):
             await self.conflicts.require_vacant(node_id, given)

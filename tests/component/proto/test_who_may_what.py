@@ -32,6 +32,8 @@ from support.whole_manager import WholeManager, whole_manager
 from yarl import URL
 
 from pyswarm.common.compatibility import previous_release
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.errors import PermissionDenied
 from pyswarm.common.security import joining
 from pyswarm.common.security.csr import new_key_and_request
@@ -249,7 +251,7 @@ async def test_a_worker_cannot_act_in_the_session_of_another(manager: WholeManag
     ``test_logs_service`` and ``test_node_queries`` have what one with a session tries."""
     victim, other = [await manager.join("worker") for _ in range(2)]
     async with channel(manager, victim) as own, channel(manager, other) as connection:
-        description = msgspec.msgpack.encode(NodeDescription(hostname="h2"))
+        description = msgspec.msgpack.encode(with_format(NodeDescription(hostname="h2"), NEWEST_FORMAT))
         wanted = dispatcher_pb2.SessionRequest(description=description, underlay_addr="192.0.2.2")
         session = own.unary_stream("/pyswarm.v1.Dispatcher/Session")(wanted.SerializeToString())
         opened = dispatcher_pb2.SessionMessage.FromString(await session.read())

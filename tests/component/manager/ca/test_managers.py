@@ -14,6 +14,8 @@ from pyswarm.agent.leader.applied import AppliedFence
 from pyswarm.agent.leader.session import LeaderSession
 from pyswarm.agent.metrics import AgentMetrics
 from pyswarm.agent.tasks.reports import StatusReports
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.nodes.control import InitOptions
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
@@ -117,7 +119,9 @@ class Host:
             underlay_addr=self.addr,
             manager_port=self.port,
             etcd_version=no_etcd,
-            describe=lambda: with_credentials(NodeDescription(hostname=self.name), credentials_in(self.shown)),
+            describe=lambda: with_credentials(
+                with_format(NodeDescription(hostname=self.name), NEWEST_FORMAT), credentials_in(self.shown)
+            ),
             worker=IdleWorker(),
             reports=StatusReports(),
             applied=AppliedFence(),

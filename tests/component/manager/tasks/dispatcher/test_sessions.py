@@ -182,6 +182,17 @@ async def test_a_node_whose_engine_is_lost_is_down_even_if_its_agent_sends_heart
     assert node(cluster, agent).status.state is NodeState.READY
 
 
+async def test_only_an_agent_older_than_the_previous_release_is_refused(
+    cluster: TestCluster, agent: BareAgent
+) -> None:
+    before = node(cluster, agent)
+    with pytest.raises(FailedPrecondition, match=r"w1 runs pyswarm 0\.8: upgrade it to 0\.9 first"):
+        await agent.open(reads=8)
+    assert node(cluster, agent) == before
+    await agent.open(reads=9)
+    assert node(cluster, agent).status.state is NodeState.READY
+
+
 async def test_strangers_and_removed_nodes_are_refused(cluster: TestCluster, agent: BareAgent) -> None:
     stranger = BareAgent(cluster, cluster.pki.identity("worker"))
     with pytest.raises(PermissionDenied, match="is not a member of this swarm"):

@@ -21,6 +21,7 @@ from support.status_world import (
     volume,
 )
 
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.security.credentials import as_reported, credentials_in, with_credentials
 from pyswarm.common.types import Cluster, Node, NodeAvailability, NodeRole, NodeSpec, NodeState, NodeStatus, User
 from pyswarm.common.types.node import VolumeSpace
@@ -200,6 +201,14 @@ def test_a_full_disk_is_an_error_that_names_its_file_system(usage: NodeUsage) ->
     status = status_of(node_usage={"h1": usage})
     assert (status.healthy, [*titles(status)]) == (False, ["The disk of node h1 is full"])
     assert "The file system with /var/lib/containerd has 0" in status.problems[0].cause
+
+
+@pytest.mark.parametrize(
+    ("reads", "remedy"), [(5, "h3 runs pyswarm 0.5: upgrade it to 0.9"), (9, "Start the host")]
+)
+def test_a_node_that_is_down_is_to_be_upgraded_if_its_release_is_refused(reads: int, remedy: str) -> None:
+    (problem,) = status_in(view_of(replace(LOST, description=with_format(LOST.description, reads)))).problems
+    assert problem.remedy.startswith(remedy)
 
 
 def test_a_leader_that_gives_no_status_is_an_error() -> None:
