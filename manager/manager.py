@@ -48,6 +48,7 @@ from pyswarm.manager.consensus.raft.disk import Disk
 from pyswarm.manager.consensus.state import Store
 from pyswarm.manager.consensus.state.metrics import StoreMetrics
 from pyswarm.manager.control.backup_stores import BackupStoreControl
+from pyswarm.manager.control.context import ControlContext
 from pyswarm.manager.control.servicer import ControlServicer
 from pyswarm.manager.control.swarm_backups import BackupsServicer
 from pyswarm.manager.monitoring.events import EventsServicer
@@ -386,20 +387,18 @@ class Manager:
         self._owner.keep(notifier.run, "notify")
         self._collectors.register(HostLossMetrics(status.losses))
         DomainMetrics(self._store, self._clock, self._collectors, lambda: status.domains.availability)
+        shared = ControlContext(self._store, raft, self._clock, parts.queries)
         self._control = ControlServicer(
-            self._store,
-            raft,
+            shared,
             self._identity,
             admit=interceptor.check,
-            clock=self._clock,
             collectors=self._collectors,
             managers=parts.group,
             status=status,
-            queries=parts.queries,
             usage=parts.usage,
             engines=self._engines,
             progress=parts.operations.progress,
-            backup_stores=BackupStoreControl(self._store, raft, parts.buckets, parts.store_sync.statuses),
+            backup_stores=BackupStoreControl(shared, parts.buckets, parts.store_sync.statuses),
             stores_read=parts.catalog.wait_until_read,
             surveys=parts.surveys,
             has_replayed=lambda: raft.has_replayed,

@@ -18,8 +18,8 @@ from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.backup_store import BackupStore, BackupStoreStatus
 from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.access.users.actions import present_cluster
-from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import MAX_CHANGES, Store, Transaction, View
+from pyswarm.manager.consensus.state import MAX_CHANGES, Transaction, View
+from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import list_reply
 from pyswarm.manager.resources.fileversions.present import find_file
@@ -37,7 +37,7 @@ PROBE_TIMEOUT_S = 20.0
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,62}")
 
 
-class BackupStoreControl:
+class BackupStoreControl(ControlHandlers):
     """Handles the calls that add, list and remove S3 backup stores, and the call that reads the recovery key. Runs
     on the leader only.
 
@@ -45,14 +45,9 @@ class BackupStoreControl:
     """
 
     def __init__(
-        self,
-        store: Store,
-        raft: RaftLeadership,
-        buckets: Buckets,
-        statuses: Callable[[], Sequence[BackupStoreStatus]],
+        self, shared: ControlContext, buckets: Buckets, statuses: Callable[[], Sequence[BackupStoreStatus]]
     ) -> None:
-        self._store = store
-        self._raft = raft
+        super().__init__(shared)
         self._buckets = buckets
         self._statuses = statuses
 

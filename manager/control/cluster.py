@@ -8,8 +8,8 @@ from pyswarm.common.security.join_token import new_join_token
 from pyswarm.common.security.unlock_key import new_unlock_key
 from pyswarm.common.types import Cluster, ClusterSpec, JoinTokens, Network, NetworkTransport
 from pyswarm.manager.ca.changes import CAChanges
-from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store, Transaction, View
+from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.nodes import cluster_of, require_version
 from pyswarm.manager.control.replies import object_reply
@@ -25,12 +25,11 @@ from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
 
-class ClusterControl:
+class ClusterControl(ControlHandlers):
     """Handles the call that updates the swarm's settings. Runs on the leader only."""
 
-    def __init__(self, store: Store, raft: RaftLeadership, ca: CAChanges) -> None:
-        self._store = store
-        self._raft = raft
+    def __init__(self, shared: ControlContext, ca: CAChanges) -> None:
+        super().__init__(shared)
         self._ca = ca
 
     @handles(calls.UPDATE_CLUSTER)

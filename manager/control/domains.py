@@ -11,20 +11,18 @@ from msgspec.structs import replace
 
 from pyswarm.common.domains.labels import names_of, parse_domain, parse_name
 from pyswarm.common.errors import FailedPrecondition, NotFound, PyswarmError
-from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types import Service, Task, timestamp
 from pyswarm.common.types.domain_certificate import DomainCertificate
 from pyswarm.common.types.domain_status import DomainProblem, DomainStatus, ListeningPort
 from pyswarm.manager.access.users import callers_view, require_caller
-from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store, Transaction
+from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.consensus.state.loop import Slices
+from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.reads import wait_until_readable
 from pyswarm.manager.control.replies import list_reply
 from pyswarm.manager.monitoring.status.domain_observer import DomainObserver
-from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.domains import local_ca, revocation
 from pyswarm.manager.resources.domains.availability import Availability, still_valid
 from pyswarm.manager.resources.domains.closed_paths import closed_paths, release_path
@@ -44,19 +42,14 @@ from pyswarm.proto.v1 import control_pb2 as pb
 _LISTENERS_TIMEOUT_S = 2.0
 
 
-class DomainControl:
+class DomainControl(ControlHandlers):
     """Handles the calls about domains and their certificates. A user who is limited to stacks sees only the
     domains of those stacks.
     """
 
-    def __init__(
-        self, store: Store, raft: RaftLeadership, clock: Clock, queries: QueryBroker, observer: DomainObserver
-    ) -> None:
+    def __init__(self, shared: ControlContext, observer: DomainObserver) -> None:
+        super().__init__(shared)
         self._observer = observer
-        self._store = store
-        self._raft = raft
-        self._clock = clock
-        self._queries = queries
 
     @handles(calls.LIST_DOMAINS, local=lambda request: request.stale)
     async def statuses(self, request: pb.ListDomainsRequest, _context: HandlerContext) -> pb.ListReply:

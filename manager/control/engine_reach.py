@@ -14,19 +14,19 @@ from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types import EndpointSpec, ExecSignal, Task
 from pyswarm.manager.access.users import check_exec, require_caller, view_for
 from pyswarm.manager.consensus.leading.forward import LeaderCalls
-from pyswarm.manager.consensus.state import Store, View
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.nodes import cluster_of
 from pyswarm.manager.control.task_names import find_task
 from pyswarm.manager.control.validate.specs import check_policy
 from pyswarm.manager.nodes.enginelinks import EngineSockets
-from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.proto.control import calls
 from pyswarm.proto.queries import LINK_ENGINE, SIGNAL_EXEC
 from pyswarm.proto.v1 import control_pb2 as pb
 
 
-class EngineReach:
+class EngineReach(ControlHandlers):
     """Handles the calls that connect a manager with a node's engine, authorise an exec, and signal an exec's
     process.
 
@@ -34,13 +34,10 @@ class EngineReach:
     listens to the leader's queries.
     """
 
-    def __init__(
-        self, store: Store, queries: QueryBroker, engines: EngineSockets, leader: LeaderCalls, node_id: str
-    ) -> None:
+    def __init__(self, shared: ControlContext, engines: EngineSockets, leader: LeaderCalls, node_id: str) -> None:
+        super().__init__(shared)
         self._leader = leader
         self._node_id = node_id
-        self._store = store
-        self._queries = queries
         self._engines = engines
         self._linking: dict[str, asyncio.Future[Any]] = {}
 

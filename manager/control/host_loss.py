@@ -6,8 +6,8 @@ from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.access.users.advice import advice_for_user
-from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store, View
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import list_reply
 from pyswarm.manager.control.unread_stores import unread_for_caller
@@ -18,12 +18,11 @@ from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
 
-class HostLossControl:
+class HostLossControl(ControlHandlers):
     """Handles the call that plans what would happen if a host were lost. Runs on the leader only."""
 
-    def __init__(self, store: Store, raft: RaftLeadership, losses: HostLosses, stores_read: StoresRead) -> None:
-        self._store = store
-        self._raft = raft
+    def __init__(self, shared: ControlContext, losses: HostLosses, stores_read: StoresRead) -> None:
+        super().__init__(shared)
         self._losses = losses
         self._stores_read = stores_read
 

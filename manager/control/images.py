@@ -21,13 +21,13 @@ from pyswarm.common.types import (
     Node,
 )
 from pyswarm.common.types.image import FAILED
-from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store, View
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.control.asked_nodes import asked_nodes, left_out
+from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.filters import decode_filters
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import encoded, list_reply
-from pyswarm.manager.nodes.queries import Answers, QueryBroker
+from pyswarm.manager.nodes.queries import Answers
 from pyswarm.manager.nodes.queries.broker import InvalidReply
 from pyswarm.manager.tasks.images import ImageCopies, ImageUpkeep
 from pyswarm.manager.tasks.images.choice import difference
@@ -47,15 +47,13 @@ _PRUNED = frozenset({"dangling", "label", "label!", "until"})
 LIST_EXTRA_S, PRUNE_EXTRA_S = 5.0, 15.0
 
 
-class ImageControl:
+class ImageControl(ControlHandlers):
     """Handles the calls that list, prune, find and copy the nodes' images. Runs on the leader only."""
 
-    def __init__(self, store: Store, raft: RaftLeadership, queries: QueryBroker, copies: ImageCopies) -> None:
-        self._store = store
-        self._raft = raft
-        self._queries = queries
+    def __init__(self, shared: ControlContext, copies: ImageCopies) -> None:
+        super().__init__(shared)
         self._copies = copies
-        self._upkeep = ImageUpkeep(store, queries)
+        self._upkeep = ImageUpkeep(shared.store, shared.queries)
 
     @handles(calls.LIST_IMAGES)
     async def listed(self, request: pb.ImagesRequest, _context: HandlerContext) -> pb.ListReply:

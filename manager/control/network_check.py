@@ -16,11 +16,10 @@ from pyswarm.common.types import (
     NodeReport,
     UnreachableContainer,
 )
-from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store
+from pyswarm.manager.control.context import ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import object_reply
-from pyswarm.manager.nodes.queries import Answers, QueryBroker
+from pyswarm.manager.nodes.queries import Answers
 from pyswarm.proto.control import calls
 from pyswarm.proto.queries import CHECK_NETWORKS
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -32,15 +31,10 @@ EXTRA_S = 5.0
 MAX_NAMED = 20
 
 
-class NetworkCheckControl:
+class NetworkCheckControl(ControlHandlers):
     """Handles ``network check``: has every host check its networks, and merges the reports. Runs on the leader
     only.
     """
-
-    def __init__(self, store: Store, raft: RaftLeadership, queries: QueryBroker) -> None:
-        self._store = store
-        self._raft = raft
-        self._queries = queries
 
     @handles(calls.CHECK_NETWORKS)
     async def check(self, request: pb.CheckNetworksRequest, _context: HandlerContext) -> pb.ObjectReply:

@@ -9,18 +9,16 @@ from pyswarm.common.docker.isolation_options import parse_mode, parse_shared
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.network.isolation import IsolationMode
 from pyswarm.common.nodes.isolation_support import why_no_isolation
-from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Network, User, timestamp
 from pyswarm.common.types.network import Party
 from pyswarm.common.types.refusals import HostRefusal, HostRefusals, IsolationOrder, Refusal, RefusalReport
 from pyswarm.manager.access.users import callers_view, require_caller, require_owner
-from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store, Transaction, View
+from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.control.context import ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import object_reply
-from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.allocator.isolation import find_party, with_isolation
 from pyswarm.proto.control import calls
 from pyswarm.proto.queries import ISOLATE_NETWORK, LIST_REFUSALS
@@ -30,14 +28,8 @@ from pyswarm.proto.v1 import control_pb2 as pb
 EXTRA_S = 10.0
 
 
-class NetworkIsolationControl:
+class NetworkIsolationControl(ControlHandlers):
     """Handles the calls that change a network's isolation and list its refusals. Runs on the leader only."""
-
-    def __init__(self, store: Store, raft: RaftLeadership, queries: QueryBroker, clock: Clock) -> None:
-        self._store = store
-        self._raft = raft
-        self._queries = queries
-        self._clock = clock
 
     @handles(calls.UPDATE_NETWORK)
     async def update(self, request: pb.UpdateNetworkRequest, _context: HandlerContext) -> pb.WarningsReply:

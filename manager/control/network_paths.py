@@ -6,7 +6,6 @@ import asyncio
 import math
 from collections.abc import Iterable
 
-from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Node
 from pyswarm.common.types.paths import (
     MAX_KINDS,
@@ -16,11 +15,10 @@ from pyswarm.common.types.paths import (
     SwarmPaths,
     kind_number,
 )
-from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store
+from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import object_reply
-from pyswarm.manager.nodes.queries import Answers, QueryBroker
+from pyswarm.manager.nodes.queries import Answers
 from pyswarm.proto.control import calls
 from pyswarm.proto.queries import NETWORK_PATHS
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -30,16 +28,13 @@ from pyswarm.proto.v1 import control_pb2 as pb
 CACHE_S = 10.0
 
 
-class NetworkPaths:
+class NetworkPaths(ControlHandlers):
     """Handles the call that shows the state of the network paths between hosts, and caches the hosts' answers.
     Runs on the leader only.
     """
 
-    def __init__(self, store: Store, raft: RaftLeadership, queries: QueryBroker, clock: Clock) -> None:
-        self._store = store
-        self._raft = raft
-        self._queries = queries
-        self._clock = clock
+    def __init__(self, shared: ControlContext) -> None:
+        super().__init__(shared)
         self._lock = asyncio.Lock()
         self._cached = SwarmPaths()
         self._expires_s = -math.inf

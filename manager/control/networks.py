@@ -5,12 +5,11 @@ from collections.abc import Sequence
 from pyswarm.common.docker.isolation_options import asked_mode, asked_shared
 from pyswarm.common.errors import AlreadyExists, InUse, StillStopping
 from pyswarm.common.ids import new_id
-from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types import Network, NetworkSpec, NodeState, Service, Task, TaskState
 from pyswarm.manager.access.users import callers_view, require_caller, require_owner
-from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store, Transaction, View
+from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.control.context import ControlHandlers
 from pyswarm.manager.control.handler_table import COMMIT_RESERVE_S, HandlerContext, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.requests import decoded
@@ -49,13 +48,8 @@ def add_network(tx: Transaction, spec: NetworkSpec, network_id: str) -> Network:
     return network
 
 
-class NetworkControl:
+class NetworkControl(ControlHandlers):
     """Handles the calls that create and remove networks. Runs on the leader only."""
-
-    def __init__(self, store: Store, raft: RaftLeadership, clock: Clock) -> None:
-        self._store = store
-        self._raft = raft
-        self._clock = clock
 
     @handles(calls.CREATE_NETWORK)
     async def create(self, request: pb.CreateRequest, _context: HandlerContext) -> pb.ObjectReply:

@@ -4,16 +4,13 @@ from datetime import datetime
 
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import EPOCH, Service, timestamp
 from pyswarm.common.types.image_checks import OutdatedImages
 from pyswarm.manager.access.users import callers_view
-from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store
+from pyswarm.manager.control.context import ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import object_reply
-from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.tasks.image_checks.loop import check_tag
 from pyswarm.manager.tasks.image_checks.schedule import next_for_user, unchecked_tags
 from pyswarm.manager.tasks.image_checks.tags import newer_images, tag_uses
@@ -24,14 +21,8 @@ from pyswarm.proto.v1 import control_pb2 as pb
 _CALL_S = 10.0
 
 
-class NewerImageControl:
+class NewerImageControl(ControlHandlers):
     """Handles the calls about newer images, for the services that the caller sees. Runs on the leader only."""
-
-    def __init__(self, store: Store, raft: RaftLeadership, clock: Clock, queries: QueryBroker) -> None:
-        self._store = store
-        self._raft = raft
-        self._clock = clock
-        self._queries = queries
 
     @handles(calls.LIST_NEWER_IMAGES)
     async def listed(self, request: pb.NewerImagesRequest, _context: HandlerContext) -> pb.ObjectReply:

@@ -1,15 +1,13 @@
 """Begins the failover of a lost node: its services continue on other nodes, from copies of their volumes."""
 
 from pyswarm.common.errors import FailedPrecondition
-from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types.operation import Operation
-from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store, Transaction
+from pyswarm.manager.consensus.state import Transaction
+from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.host_loss import find_node_id
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.monitoring.status.host_losses import HostLosses
-from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.volume_data.backups.keeping.catalog import StoresRead
 from pyswarm.manager.volume_data.recovery import node_failover
@@ -25,22 +23,11 @@ _MAX_SILENT_S = 45.0
 _POLL_S = 0.2
 
 
-class NodeFailoverControl:
+class NodeFailoverControl(ControlHandlers):
     """Handles the call that starts the failover of a lost node. Runs on the leader only."""
 
-    def __init__(
-        self,
-        store: Store,
-        raft: RaftLeadership,
-        clock: Clock,
-        queries: QueryBroker,
-        losses: HostLosses,
-        stores_read: StoresRead,
-    ) -> None:
-        self._store = store
-        self._raft = raft
-        self._clock = clock
-        self._queries = queries
+    def __init__(self, shared: ControlContext, losses: HostLosses, stores_read: StoresRead) -> None:
+        super().__init__(shared)
         self._losses = losses
         self._stores_read = stores_read
 

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.errors import FailedPrecondition, NotFound, UpdateOutOfSequence
-from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import (
     SECOND_NS,
     Cluster,
@@ -25,9 +24,9 @@ from pyswarm.common.types import (
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.volume import RemovedNode
 from pyswarm.manager.ca.returning import READMISSION
-from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store, Transaction, View
+from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.control.asked_nodes import has_reported
+from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.requests import decoded
@@ -100,23 +99,19 @@ class _DataOnNode(NamedTuple):
     backups: Sequence[Backup]
 
 
-class NodeHandlers:
+class NodeHandlers(ControlHandlers):
     """Handles the calls that update and remove nodes, and that let a node return whose certificate is no longer
     accepted. Runs on the leader only, except for ``shown``.
     """
 
     def __init__(
         self,
-        store: Store,
-        raft: RaftLeadership,
-        clock: Clock,
+        shared: ControlContext,
         managers: RaftMembers | None = None,
         facts: Callable[[], HostLossFacts] = HostLossFacts,
     ) -> None:
+        super().__init__(shared)
         self._facts = facts
-        self._store = store
-        self._raft = raft
-        self._clock = clock
         self._managers = managers
 
     def shown(self, node: Node) -> Node:

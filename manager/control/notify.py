@@ -7,7 +7,6 @@ from datetime import timedelta
 from msgspec.structs import replace
 
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound
-from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import timestamp
 from pyswarm.common.types.notify import (
     MAX_SILENCE_S,
@@ -19,8 +18,7 @@ from pyswarm.common.types.notify import (
     check_url,
 )
 from pyswarm.common.types.status import Severity
-from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store
+from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.reads import wait_until_readable
 from pyswarm.manager.control.replies import object_reply
@@ -33,17 +31,15 @@ from pyswarm.proto.v1 import control_pb2 as pb
 MAX_TARGETS = 10
 
 
-class NotifyControl:
+class NotifyControl(ControlHandlers):
     """Handles the calls that manage the targets of notifications about the swarm's problems, and that silence
     those notifications for a time. Runs on the leader, except for a list request that accepts stale data.
 
     ``node_id`` is this manager's node.
     """
 
-    def __init__(self, store: Store, raft: RaftLeadership, clock: Clock, node_id: str) -> None:
-        self._store = store
-        self._raft = raft
-        self._clock = clock
+    def __init__(self, shared: ControlContext, node_id: str) -> None:
+        super().__init__(shared)
         self._node_id = node_id
 
     @handles(calls.LIST_NOTIFIERS, local=lambda request: request.stale)

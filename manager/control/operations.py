@@ -7,14 +7,13 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from pyswarm.common.errors import InvalidArgument, PermissionDenied
-from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types import Volume, timestamp
 from pyswarm.common.types.operation import Operation, OperationProgress, OperationState
 from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.access.users.rights import require_own_group
-from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store, Transaction
+from pyswarm.manager.consensus.state import Transaction
+from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.reads import wait_until_readable
 from pyswarm.manager.control.replies import list_reply, object_reply
@@ -29,22 +28,15 @@ from pyswarm.proto.v1 import control_pb2 as pb
 _FOR_ADMINS = frozenset({"move", "drain", "failover", "node-failover"})
 
 
-class OperationControl:
+class OperationControl(ControlHandlers):
     """Handles the calls that list and cancel operations and that begin moves, drains and failovers of volumes.
     Runs on the leader, except for a list request that accepts stale data.
     """
 
     def __init__(
-        self,
-        store: Store,
-        raft: RaftLeadership,
-        clock: Clock,
-        volumes: VolumeControl,
-        progress: Callable[[str], OperationProgress],
+        self, shared: ControlContext, volumes: VolumeControl, progress: Callable[[str], OperationProgress]
     ) -> None:
-        self._store = store
-        self._raft = raft
-        self._clock = clock
+        super().__init__(shared)
         self._volumes = volumes
         self._progress = progress
 

@@ -18,6 +18,7 @@ from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Stored, View
 from pyswarm.manager.consensus.state.statuses import status_of
 from pyswarm.manager.control import filters
+from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.filters import decode_filters
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.nodes import NodeHandlers, cluster_of
@@ -43,22 +44,20 @@ _FIND: Mapping[str, Callable[[View, str], Object]] = {
 }
 
 
-class Reads:
+class Reads(ControlHandlers):
     """Handles the calls that get and list the swarm's objects, such as services and nodes. Runs on the leader,
     except for requests that accept stale data, which any manager answers.
     """
 
     def __init__(
         self,
-        store: Store,
-        raft: RaftLeadership,
+        shared: ControlContext,
         nodes: NodeHandlers,
         trail: AuditTrail,
         users: UserActions,
         registries: RegistryControl,
     ) -> None:
-        self._store = store
-        self._raft = raft
+        super().__init__(shared)
         self._nodes = nodes
         self._trail = trail
         #: The functions that list the kinds which are kept in the cluster object. These lists are short, and have

@@ -1,10 +1,9 @@
 """Answers ``pyswarm swarm rebalance``, which moves tasks so that they are spread evenly over the nodes."""
 
-from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Task
-from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store, Transaction
+from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.consensus.state.loop import Slices
+from pyswarm.manager.control.context import ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import list_reply, object_reply
 from pyswarm.manager.tasks.rebalance.moves import planned_moves, start_move
@@ -12,13 +11,8 @@ from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
 
-class RebalanceControl:
+class RebalanceControl(ControlHandlers):
     """Handles the calls that plan a rebalancing of tasks and move one task. Runs on the leader only."""
-
-    def __init__(self, store: Store, raft: RaftLeadership, clock: Clock) -> None:
-        self._store = store
-        self._raft = raft
-        self._clock = clock
 
     @handles(calls.PLAN_REBALANCE)
     async def plan(self, _request: pb.Empty, _context: HandlerContext) -> pb.ListReply:

@@ -7,8 +7,8 @@ from msgspec.structs import replace
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, LimitReached, NotFound
 from pyswarm.common.types import Volume
 from pyswarm.common.types.recovery import PlannedRestore, RecoveryPlan
-from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store, Transaction
+from pyswarm.manager.consensus.state import Transaction
+from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.nodes import NodeHandlers
 from pyswarm.manager.control.replies import object_reply
@@ -20,18 +20,17 @@ from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
 
-class RecoveryControl:
+class RecoveryControl(ControlHandlers):
     """Handles the calls that plan and begin the recovery of lost nodes' volumes from backups. Runs on the leader
     only.
     """
 
     def __init__(
-        self, store: Store, raft: RaftLeadership, nodes: NodeHandlers, losses: HostLosses, stores_read: StoresRead
+        self, shared: ControlContext, nodes: NodeHandlers, losses: HostLosses, stores_read: StoresRead
     ) -> None:
+        super().__init__(shared)
         self._losses = losses
         self._stores_read = stores_read
-        self._store = store
-        self._raft = raft
         self._nodes = nodes
 
     @handles(calls.PLAN_RECOVERY)

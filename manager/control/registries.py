@@ -7,7 +7,8 @@ from msgspec.structs import replace
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound
 from pyswarm.common.types import RegistryAuth, RegistryLogin
 from pyswarm.manager.access.users.actions import present_cluster
-from pyswarm.manager.consensus.state import Store, Transaction
+from pyswarm.manager.consensus.state import Transaction
+from pyswarm.manager.control.context import ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -18,15 +19,12 @@ MAX_AUTH_CHARS = 16 * 1024
 MAX_NAME_CHARS = 256
 
 
-class RegistryControl:
+class RegistryControl(ControlHandlers):
     """Stores, lists and removes the swarm's own credentials for registries.
 
     Changes run on the leader only. The credentials are not checked with the registry here, as that was done before
     the call.
     """
-
-    def __init__(self, store: Store) -> None:
-        self._store = store
 
     def list(self) -> Sequence[RegistryLogin]:
         """Returns the swarm's logins, sorted by registry and without their passwords or tokens."""

@@ -11,13 +11,12 @@ from pyswarm.common.docker.secrets_configs import FileKind, file_keys, key_of, k
 from pyswarm.common.domains.labels import labels_of, names_of
 from pyswarm.common.errors import AlreadyExists, InUse, InvalidArgument, NotFound, UpdateOutOfSequence
 from pyswarm.common.ids import new_id
-from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types import Config, ConfigSpec, Secret, SecretSpec, Service, ServiceSpec, Version
 from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.access.users.confined_stacks import confined_stacks
 from pyswarm.manager.access.users.visibility import stack_of
-from pyswarm.manager.consensus.state import Store, Transaction, View
+from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.consensus.state.references import (
     certificate_users,
     file_object,
@@ -26,6 +25,7 @@ from pyswarm.manager.consensus.state.references import (
     protected_by,
     users_of,
 )
+from pyswarm.manager.control.context import ControlHandlers
 from pyswarm.manager.control.handler_table import COMMIT_RESERVE_S, HandlerContext, handles
 from pyswarm.manager.control.replies import encoded, object_reply
 from pyswarm.manager.control.requests import decoded
@@ -182,12 +182,8 @@ def _keeping_deployed(tx: Transaction, kind: FileKind, file_id: str) -> Iterator
         tx.update(replace(file_versions(tx.view, kind, file_id)[-1], deployed_digest=digest))
 
 
-class FileControl:
+class FileControl(ControlHandlers):
     """Handles the calls that create, update and remove secrets and configs. Runs on the leader only."""
-
-    def __init__(self, store: Store, clock: Clock) -> None:
-        self._store = store
-        self._clock = clock
 
     @handles(calls.CREATE_SECRET)
     async def _create_secret(self, request: pb.CreateRequest, _context: HandlerContext) -> pb.ObjectReply:

@@ -8,19 +8,18 @@ from msgspec.structs import replace
 
 from pyswarm.common.docker.image import is_image_reference
 from pyswarm.common.errors import InvalidArgument, Unavailable
-from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import SECOND_NS, Service, Task
 from pyswarm.common.types.execs import ContainerSignal
 from pyswarm.common.types.service import ServiceStop
 from pyswarm.manager.access.users import callers_view, check_object, require_caller, require_owner
-from pyswarm.manager.consensus.state import Store, Transaction, View
+from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.consensus.state.statuses import is_on_live_node
+from pyswarm.manager.control.context import ControlHandlers
 from pyswarm.manager.control.engine_reach import require_rights_of
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.volumes.started_empty import empty_start_warnings
-from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.tasks.orchestrator.commit import commit_steps
 from pyswarm.manager.tasks.orchestrator.features.stopped import restart_steps, started
 from pyswarm.manager.tasks.orchestrator.schedule import resumed
@@ -29,15 +28,10 @@ from pyswarm.proto.queries import SIGNAL_CONTAINER
 from pyswarm.proto.v1 import control_pb2 as pb
 
 
-class ServiceLifecycle:
+class ServiceLifecycle(ControlHandlers):
     """Handles the calls that stop, start and signal a service, and that record a pulled image. Runs on the leader
     only.
     """
-
-    def __init__(self, store: Store, clock: Clock, queries: QueryBroker) -> None:
-        self._clock = clock
-        self._store = store
-        self._queries = queries
 
     @handles(calls.STOP_SERVICE)
     async def stop(self, request: pb.StopServiceRequest, _context: HandlerContext) -> pb.WarningsReply:

@@ -14,7 +14,6 @@ from prometheus_client import CollectorRegistry, Counter, Histogram
 
 from pyswarm.common.election_times import LONGEST_ELECTION_S
 from pyswarm.common.errors import PyswarmError, Unavailable
-from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN, origin_in
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types.operation import OperationProgress
@@ -29,10 +28,9 @@ from pyswarm.manager.consensus.leading.forward import (
     LeaderCalls,
     forwarded_by,
 )
-from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store
 from pyswarm.manager.control.backup_stores import BackupStoreControl
 from pyswarm.manager.control.cluster import ClusterControl
+from pyswarm.manager.control.context import ControlContext
 from pyswarm.manager.control.domains import DomainControl
 from pyswarm.manager.control.engine_reach import EngineReach
 from pyswarm.manager.control.handler_table import HANDLERS, Handler, HandlerContext
@@ -82,7 +80,6 @@ from pyswarm.manager.control.zones import ZoneControl
 from pyswarm.manager.monitoring.status.collector import StatusCollector
 from pyswarm.manager.monitoring.usage.loop import UsageLoop
 from pyswarm.manager.nodes.enginelinks import EngineSockets
-from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.tasks.images import ImageCopies
 from pyswarm.manager.volume_data.backups.keeping.catalog import StoresRead
 from pyswarm.manager.volume_data.backups.scheduling.surveys import Surveys
@@ -108,14 +105,11 @@ class ControlServicer:
 
     def __init__(
         self,
-        store: Store,
-        raft: RaftLeadership,
+        shared: ControlContext,
         identity: TLSIdentity,
         *,
         admit: Admit,
-        clock: Clock,
         collectors: CollectorRegistry,
-        queries: QueryBroker,
         usage: UsageLoop,
         engines: EngineSockets,
         backup_stores: BackupStoreControl,
@@ -126,6 +120,7 @@ class ControlServicer:
         progress: Callable[[str], OperationProgress] = lambda _operation_id: OperationProgress(),
         has_replayed: Callable[[], bool] = lambda: True,
     ) -> None:
+        store, raft, clock, queries = shared
         self._store = store
         self._clock = clock
         self._has_replayed = has_replayed
@@ -136,16 +131,16 @@ class ControlServicer:
         self._node_id = identity.node_id
         self._trail = AuditTrail(store, clock)
         self.auditor = Auditor(self._trail, store, identity.node_id, clock)
-        nodes = NodeHandlers(store, raft, clock, managers, status.losses.facts)
-        volumes = VolumeControl(store, raft, clock, queries)
-        trash = TrashControl(store, raft, queries)
-        volume_copies = VolumeCopies(store, raft, queries)
+        nodes = NodeHandlers(shared, managers, status.losses.facts)
+        volumes = VolumeControl(shared)
+        trash = TrashControl(shared)
+        volume_copies = VolumeCopies(shared)
         mounted = MountedVolumes(store, queries)
         image_copies = ImageCopies(store, queries)
-        domains = DomainControl(store, raft, clock, queries, status.domains)
+        domains = DomainControl(shared, status.domains)
         users = UserActions(store, clock)
-        registries = RegistryControl(store)
-        locks, check = ProjectLocks(store, raft, clock), StackCheck(store, raft, clock, mounted, queries)
+        registries = RegistryControl(shared)
+        locks, check = ProjectLocks(shared), StackCheck(shared, mounted)
         self._stack_check = check
         controls = (
             backup_stores,
@@ -156,46 +151,44 @@ class ControlServicer:
             registries,
             volume_copies,
             volumes,
-            Baselines(store, raft, queries),
-            ProjectDataControl(store, raft, surveys, queries, stores_read),
-            ClusterControl(store, raft, CAChanges(identity, clock)),
-            DrillControl(store, raft, usage),
-            EngineReach(store, queries, engines, self._leader, identity.node_id),
-            FileControl(store, clock),
-            HostSearch(store, raft, clock, queries, image_copies),
-            HostLossControl(store, raft, status.losses, stores_read),
-            ImageControl(store, raft, queries, image_copies),
-            TakeoverControl(store, raft, queries, image_copies),
-            NetworkCheckControl(store, raft, queries),
-            NetworkControl(store, raft, clock),
-            NetworkIsolationControl(store, raft, queries, clock),
-            NetworkPaths(store, raft, queries, clock),
-            NewerImageControl(store, raft, clock, queries),
-            PathHandlers(store, raft, queries),
-            NodeFailoverControl(store, raft, clock, queries, status.losses, stores_read),
-            NotifyControl(store, raft, clock, identity.node_id),
-            OperationControl(store, raft, clock, volumes, progress),
-            ProjectHistory(store, raft, locks, image_copies),
-            ProjectRollback(
-                store, raft, clock, locks=locks, check=check, copies=image_copies, auditor=self.auditor
-            ),
-            Reads(store, raft, nodes, self._trail, users, registries),
-            RebalanceControl(store, raft, clock),
-            RecoveryControl(store, raft, nodes, status.losses, stores_read),
-            ServiceControl(store, clock, queries, mounted, image_copies),
-            ServiceLifecycle(store, clock, queries),
-            StackComparison(store, raft, image_copies),
-            StatusControl(store, raft, self._leader, status, queries, why_no_leader),
+            Baselines(shared),
+            ProjectDataControl(shared, surveys, stores_read),
+            ClusterControl(shared, CAChanges(identity, clock)),
+            DrillControl(shared, usage),
+            EngineReach(shared, engines, self._leader, identity.node_id),
+            FileControl(shared),
+            HostSearch(shared, image_copies),
+            HostLossControl(shared, status.losses, stores_read),
+            ImageControl(shared, image_copies),
+            TakeoverControl(shared, image_copies),
+            NetworkCheckControl(shared),
+            NetworkControl(shared),
+            NetworkIsolationControl(shared),
+            NetworkPaths(shared),
+            NewerImageControl(shared),
+            PathHandlers(shared),
+            NodeFailoverControl(shared, status.losses, stores_read),
+            NotifyControl(shared, identity.node_id),
+            OperationControl(shared, volumes, progress),
+            ProjectHistory(shared, locks, image_copies),
+            ProjectRollback(shared, locks=locks, check=check, copies=image_copies, auditor=self.auditor),
+            Reads(shared, nodes, self._trail, users, registries),
+            RebalanceControl(shared),
+            RecoveryControl(shared, nodes, status.losses, stores_read),
+            ServiceControl(shared, mounted, image_copies),
+            ServiceLifecycle(shared),
+            StackComparison(shared, image_copies),
+            StatusControl(shared, self._leader, status, why_no_leader),
             trash,
-            UndeleteControl(store, clock, queries, trash, volumes),
-            UnsentData(store, raft, queries),
-            UsageControl(store, clock, usage, status.losses, status.domains),
+            UndeleteControl(shared, trash, volumes),
+            UnsentData(shared),
+            UsageControl(shared, usage, status.losses, status.domains),
             UserControl(users, self.auditor),
-            VolumeBackups(store, volumes, queries),
-            VolumeRemoval(store, clock, queries, volumes),
-            VolumeUpdates(store, clock, queries, volumes),
-            WhyControl(store, raft, clock, volume_copies, domains, status),
-            ZoneControl(store, raft, clock),
+            VolumeBackups(shared, volumes),
+            VolumeRemoval(shared, volumes),
+            VolumeUpdates(shared, volumes),
+            WhyControl(shared, volume_copies, domains, status),
+            ZoneControl(shared),
         )
         self._owners = {call: HANDLERS[call].owner_among(controls) for call in CALLS}
         self._methods = {
@@ -204,8 +197,8 @@ class ControlServicer:
             )
             for call in CALLS
         }
-        shared = {call.name: method for call, method in self._methods.items() if not call.large_reply}
-        self._streams = CallServer(SERVICE.full_name, shared, admit)
+        multiplexed = {call.name: method for call, method in self._methods.items() if not call.large_reply}
+        self._streams = CallServer(SERVICE.full_name, multiplexed, admit)
         self._requests = Counter(
             "pyswarm_control_requests_total",
             "Calls of the Control service",

@@ -27,6 +27,7 @@ from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.access.users.domains import require_own_domains
 from pyswarm.manager.access.users.volumes import require_no_adoption
 from pyswarm.manager.consensus.state import Store, Transaction, View
+from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.interface_notices import interface_warnings
 from pyswarm.manager.control.nodes import require_version
@@ -53,7 +54,6 @@ from pyswarm.manager.control.volumes.existing import ExistingVolumes, find_exist
 from pyswarm.manager.control.volumes.mounted import MountedVolumes
 from pyswarm.manager.control.volumes.started_empty import empty_start_warnings
 from pyswarm.manager.control.volumes.warnings import VolumeWarnings
-from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.allocator.endpoints import allocate_endpoint
 from pyswarm.manager.resources.allocator.fixed_addresses import ignored_address_warnings
 from pyswarm.manager.resources.allocator.ingress import ensure_ingress
@@ -96,22 +96,18 @@ class StoredService(NamedTuple):
     warnings: list[str]
 
 
-class ServiceControl:
+class ServiceControl(ControlHandlers):
     """Handles the calls that create, update and remove services. Runs on the leader only.
 
     It asks the nodes about a service's image and volumes, and then has ``ServiceChanges`` store the service.
     """
 
-    def __init__(
-        self, store: Store, clock: Clock, queries: QueryBroker, mounted: MountedVolumes, copies: ImageCopies
-    ) -> None:
-        self._store = store
+    def __init__(self, shared: ControlContext, mounted: MountedVolumes, copies: ImageCopies) -> None:
+        super().__init__(shared)
         self._mounted = mounted
         self._copies = copies
-        self._queries = queries
-        self._volume_warnings = VolumeWarnings(store, queries)
-        self._clock = clock
-        self._changes = ServiceChanges(store, clock)
+        self._volume_warnings = VolumeWarnings(shared.store, shared.queries)
+        self._changes = ServiceChanges(shared.store, shared.clock)
 
     @handles(calls.CREATE_SERVICE)
     async def create(self, request: pb.CreateRequest, context: HandlerContext) -> pb.ObjectReply:

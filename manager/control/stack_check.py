@@ -10,7 +10,6 @@ from pyswarm.common.docker.labels import MOVED_IN_LABEL, PROJECT_LABEL
 from pyswarm.common.docker.secrets_configs import kind_of_file
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
-from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types import (
     ConfigSpec,
@@ -22,10 +21,10 @@ from pyswarm.common.types import (
 from pyswarm.common.types.hosts import PathsRecord
 from pyswarm.common.volumes.names import split_ref
 from pyswarm.manager.access.users import callers_view
-from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store, Transaction, View
+from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.consensus.state.entry import Stored
 from pyswarm.manager.consensus.state.loop import Slices
+from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.control.services import (
@@ -38,7 +37,6 @@ from pyswarm.manager.control.validate.networks import check_network
 from pyswarm.manager.control.validate.thread import first_failure
 from pyswarm.manager.control.volumes.existing import first_beside_compose
 from pyswarm.manager.control.volumes.mounted import MountedVolumes
-from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.allocator.names import ContainerNameConflict
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -54,19 +52,14 @@ class StackRefusal(NamedTuple):
     holder: str = ""
 
 
-class StackCheck:
+class StackCheck(ControlHandlers):
     """Finds out whether the deployment of a stack would be refused, by making its changes in a transaction that is
     never committed. Runs on the leader only.
     """
 
-    def __init__(
-        self, store: Store, raft: RaftLeadership, clock: Clock, mounted: MountedVolumes, queries: QueryBroker
-    ) -> None:
-        self._store = store
-        self._raft = raft
-        self._clock = clock
+    def __init__(self, shared: ControlContext, mounted: MountedVolumes) -> None:
+        super().__init__(shared)
         self._mounted = mounted
-        self._queries = queries
         self._uploads = StackUploads()
         self._tasks = TaskGroupOwner("stack-check")
         self._expiry: asyncio.Task[None] | None = None

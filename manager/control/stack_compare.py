@@ -9,8 +9,7 @@ from pyswarm.common.errors import NotFound
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types import ConfigSpec, SecretSpec, Service
 from pyswarm.manager.access.users import callers_view, require_caller, require_owner
-from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store
+from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.resources.fileversions.deployed import makes_version
@@ -19,14 +18,13 @@ from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
 
-class StackComparison:
+class StackComparison(ControlHandlers):
     """Handles the call that compares a deployment's secrets, configs and images with those that the swarm has.
     Runs on the leader only, and stores nothing.
     """
 
-    def __init__(self, store: Store, raft: RaftLeadership, copies: ImageCopies) -> None:
-        self._store = store
-        self._raft = raft
+    def __init__(self, shared: ControlContext, copies: ImageCopies) -> None:
+        super().__init__(shared)
         self._copies = copies
 
     @handles(calls.COMPARE_STACK)

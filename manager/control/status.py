@@ -12,12 +12,10 @@ from pyswarm.common.security.origin import ORIGIN
 from pyswarm.manager.access.users import require_caller
 from pyswarm.manager.access.users.advice import advice_for_user
 from pyswarm.manager.consensus.leading.forward import LeaderCalls
-from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store
+from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.monitoring.status.collector import StatusCollector
-from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.proto.control import calls
 from pyswarm.proto.queries import NODE_REPORT
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -27,23 +25,19 @@ from pyswarm.proto.v1 import control_pb2 as pb
 _LEADER_TIMEOUT_S = 4.0
 
 
-class StatusControl:
+class StatusControl(ControlHandlers):
     """Handles the calls for the status of the whole swarm, and for the diagnostic report of one host."""
 
     def __init__(
         self,
-        store: Store,
-        raft: RaftLeadership,
+        shared: ControlContext,
         leader: LeaderCalls,
         status: StatusCollector,
-        queries: QueryBroker,
         why_no_leader: Callable[[], str],
     ) -> None:
-        self._store = store
-        self._raft = raft
+        super().__init__(shared)
         self._leader = leader
         self._status = status
-        self._queries = queries
         self._why_no_leader = why_no_leader
 
     @handles(calls.GET_HOST_REPORT)

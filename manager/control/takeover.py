@@ -18,8 +18,8 @@ from pyswarm.common.types import EndpointSpec, Service, Task, TaskState, VolumeQ
 from pyswarm.common.types.move_in import FormerReplica, FormerService, ServiceStart
 from pyswarm.common.types.service import MoveIn, ServiceStop
 from pyswarm.common.types.task import ContainerStatus
-from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store, Transaction
+from pyswarm.manager.consensus.state import Transaction
+from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.interface_notices import interface_warnings
 from pyswarm.manager.control.requests import decoded
@@ -29,7 +29,6 @@ from pyswarm.manager.control.validate import specs
 from pyswarm.manager.control.validate.thread import run_check
 from pyswarm.manager.control.volumes.brought import FoundData, record_brought
 from pyswarm.manager.control.volumes.existing import ask_for_volumes
-from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.allocator.ingress import ensure_ingress
 from pyswarm.manager.resources.volume_records.presence import inspect_paths
 from pyswarm.manager.tasks.images import ImageCopies
@@ -42,13 +41,11 @@ from pyswarm.proto.v1 import control_pb2 as pb
 _TAKEN_OVER = "moved in from Docker Swarm"
 
 
-class TakeoverControl:
+class TakeoverControl(ControlHandlers):
     """Handles the call that prepares or starts a service of Docker Swarm. Runs on the leader only."""
 
-    def __init__(self, store: Store, raft: RaftLeadership, queries: QueryBroker, copies: ImageCopies) -> None:
-        self._store = store
-        self._raft = raft
-        self._queries = queries
+    def __init__(self, shared: ControlContext, copies: ImageCopies) -> None:
+        super().__init__(shared)
         self._copies = copies
 
     @handles(calls.ADOPT_SERVICE)

@@ -6,12 +6,12 @@ anyway.
 
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import InvalidArgument, NotFound
-from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.metrics import metrics_text
 from pyswarm.common.types import Service
 from pyswarm.common.types.usage import Usage
 from pyswarm.manager.access.users import callers_view
-from pyswarm.manager.consensus.state import Store, View
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.monitoring.status.domain_observer import DomainObserver
@@ -28,18 +28,17 @@ from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
 
-class UsageControl:
+class UsageControl(ControlHandlers):
     """Handles the calls for resource usage and metrics. A user who is limited to stacks sees only the services of
     those stacks, and the nodes.
     """
 
     def __init__(
-        self, store: Store, clock: Clock, usage: UsageLoop, losses: HostLosses, domains: DomainObserver
+        self, shared: ControlContext, usage: UsageLoop, losses: HostLosses, domains: DomainObserver
     ) -> None:
+        super().__init__(shared)
         self._domains = domains
         self._losses = losses
-        self._store = store
-        self._clock = clock
         self._usage = usage
 
     @handles(calls.GET_USAGE)

@@ -5,16 +5,15 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.failures import Isolation
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types import EPOCH, Service, ServiceDiagnosis, Task, TaskDiagnosis, timestamp
 from pyswarm.common.types.failures import FailedObject
 from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.access.users.advice import advice_for_user
-from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store, View
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.consensus.state.loop import Slices
+from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.domains import DomainControl
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import object_reply
@@ -36,25 +35,17 @@ from pyswarm.proto.v1 import control_pb2 as pb
 MAX_EXPLAINED = 50
 
 
-class WhyControl:
+class WhyControl(ControlHandlers):
     """Handles ``service why``, which explains why tasks of a service do not run.
 
     It rebuilds the scheduler's picture of the cluster for each call, as the call is rare.
     """
 
     def __init__(
-        self,
-        store: Store,
-        raft: RaftLeadership,
-        clock: Clock,
-        copies: VolumeCopies,
-        domains: DomainControl,
-        status: StatusCollector,
+        self, shared: ControlContext, copies: VolumeCopies, domains: DomainControl, status: StatusCollector
     ) -> None:
+        super().__init__(shared)
         self._status = status
-        self._store = store
-        self._raft = raft
-        self._clock = clock
         self._copies = copies
         self._domains = domains
 

@@ -4,13 +4,12 @@ from msgspec.structs import replace
 
 from pyswarm.common.domains.labels import is_wildcard, parse_name
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound, Unavailable
-from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Secret, timestamp
 from pyswarm.common.types.zone import Zone, ZoneSpec
 from pyswarm.manager.access.users import callers_view
-from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store, Transaction, View
+from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.control.context import ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.reads import wait_until_readable
 from pyswarm.manager.control.replies import list_reply
@@ -25,15 +24,10 @@ from pyswarm.proto.v1 import control_pb2 as pb
 MAX_ZONES = 100
 
 
-class ZoneControl:
+class ZoneControl(ControlHandlers):
     """Handles the calls that add, list and remove DNS zones. The leader's ``ZoneLoop`` then keeps the zones'
     records up to date.
     """
-
-    def __init__(self, store: Store, raft: RaftLeadership, clock: Clock) -> None:
-        self._store = store
-        self._raft = raft
-        self._clock = clock
 
     @handles(calls.LIST_ZONES, local=lambda request: request.stale)
     async def statuses(self, request: pb.ListDomainsRequest, _context: HandlerContext) -> pb.ListReply:

@@ -33,6 +33,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.manager.consensus.state import Store, Transaction
 from pyswarm.manager.control.backup_stores import BackupStoreControl
+from pyswarm.manager.control.context import ControlContext
 from pyswarm.manager.control.nodes import RaftMembers
 from pyswarm.manager.control.servicer import ControlServicer
 from pyswarm.manager.monitoring.events import EventFeed, EventsServicer
@@ -243,18 +244,16 @@ class TestCluster:
             read_logs=logs.read,
             is_reachable=lambda node_id: node_id not in self.dead,
         )
+        shared = ControlContext(store, raft, SystemClock(), queries)
         control = ControlServicer(
-            store,
-            raft,
+            shared,
             identity,
             admit=interceptor.check,
-            clock=SystemClock(),
             collectors=collectors,
-            queries=queries,
             usage=usage,
             engines=engines,
             status=status,
-            backup_stores=BackupStoreControl(store, raft, Buckets(), list),
+            backup_stores=BackupStoreControl(shared, Buckets(), list),
             stores_read=lambda _lost_id: asyncio.sleep(0, ()),
             surveys=Surveys(JobRunner(store, queries, SystemClock(), identity.node_id), SystemClock()),
             managers=self.group(raft) if self.group is not None else None,

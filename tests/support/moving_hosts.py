@@ -24,7 +24,8 @@ from pyswarm.manager.volume_data.operations.loop import OperationLoop
 from pyswarm.manager.volume_data.operations.steps import Order
 from pyswarm.proto.v1 import control_pb2 as pb
 from support.control_calls import CONTEXT
-from support.swarm import SoleLeader, Swarm, service_spec
+from support.control_context import control_context
+from support.swarm import Swarm, service_spec
 
 MIB = 2**20
 JOB_S = 2.0
@@ -42,7 +43,7 @@ class Hosts(Swarm):
         self.failing: set[tuple[str, str]] = set()
         unused: Any = None
         self.control = OperationControl(
-            self.store, SoleLeader(), self.clock, unused, lambda op_id: self._loop.progress(op_id)
+            control_context(self.store, self.clock), unused, lambda op_id: self._loop.progress(op_id)
         )
 
     async def begin_drain(self, node: str) -> Operation:

@@ -25,11 +25,12 @@ from pyswarm.proto.v1 import control_pb2 as pb
 from pyswarm.proto.v1.nodequery_pb2 import NodeQuery
 from support.causes import node_message
 from support.control_calls import CONTEXT
+from support.control_context import control_context
 from support.fake_engine import FakeEngine
 from support.feed_hosts import query_feed
 from support.pki import Pki
 from support.sized_volumes import plain_volumes
-from support.swarm import SoleLeader, Swarm, service_spec
+from support.swarm import Swarm, service_spec
 
 SETTLE_S = 5.0
 #: The node on which the database starts.
@@ -47,11 +48,11 @@ class Hosts(Swarm):
         self.proofs: dict[str, list[NodeProof]] = {}
         self.silent: set[str] = set()
         broker: Any = self
-        raft: Any = SoleLeader()
-        self.nodes = NodeHandlers(self.store, raft, self.clock)
-        self.volumes = VolumeControl(self.store, raft, self.clock, broker)
-        self.removal = VolumeRemoval(self.store, self.clock, broker, self.volumes)
-        self.copies = VolumeCopies(self.store, raft, broker)
+        shared = control_context(self.store, self.clock, queries=broker)
+        self.nodes = NodeHandlers(shared)
+        self.volumes = VolumeControl(shared)
+        self.removal = VolumeRemoval(shared, self.volumes)
+        self.copies = VolumeCopies(shared)
         self._watcher = RejoinWatcher(self.store, self.clock, broker)
 
     def loops(self) -> list[StoreLoop]:

@@ -5,6 +5,7 @@ from msgspec.structs import replace
 from pyswarm.common.types import SECOND_NS, FileTarget, SecretReference, SecretSpec, ServiceSpec, UpdateConfig
 from pyswarm.manager.control.secrets_configs import FileControl
 from pyswarm.manager.resources.fileversions.present import find_file, history_of
+from support.control_context import control_context
 from support.swarm import Swarm, service_spec
 from support.user import User
 
@@ -16,7 +17,7 @@ class Owner(User):
 
     def __init__(self, swarm: Swarm) -> None:
         super().__init__(swarm)
-        self.files = FileControl(swarm.store, swarm.clock)
+        self.files = FileControl(control_context(swarm.store, swarm.clock))
         self.secret_id = ""
 
     def spec(self, name: str, replicas: int = 2, source: str = "tok", **more: object) -> ServiceSpec:

@@ -9,8 +9,8 @@ from pyswarm.common.text import excerpt
 from pyswarm.common.types.drill import DrillPlan, DrillRequest, RehearsalInfo
 from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.access.users.rights import require_writable
-from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store, Transaction, View
+from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.projects.locks import require_project
 from pyswarm.manager.control.reads import wait_until_readable
@@ -25,12 +25,11 @@ from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
 
-class DrillControl:
+class DrillControl(ControlHandlers):
     """Handles the calls about restore drills. Runs on the leader, except for a list that may be stale."""
 
-    def __init__(self, store: Store, raft: RaftLeadership, usage: UsageLoop) -> None:
-        self._store = store
-        self._raft = raft
+    def __init__(self, shared: ControlContext, usage: UsageLoop) -> None:
+        super().__init__(shared)
         self._usage = usage
 
     @handles(calls.PLAN_DRILL)

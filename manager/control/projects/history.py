@@ -18,9 +18,9 @@ from pyswarm.common.types.deployment import (
     DeploymentState,
 )
 from pyswarm.manager.access.users import callers_view
-from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store, Transaction, View
+from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.consensus.state.transaction import ChangeTooLarge
+from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.projects.builds import LocalBuild, gone_builds, needed_builds
 from pyswarm.manager.control.projects.locks import MAX_TEXT_CHARS, ProjectLocks, callers_name, require_project
@@ -42,12 +42,11 @@ _MAX_LINES = 100
 _MAX_BACKUPS = 1000
 
 
-class ProjectHistory:
+class ProjectHistory(ControlHandlers):
     """Handles the calls that record, list and delete a project's deployments. Runs on the leader only."""
 
-    def __init__(self, store: Store, raft: RaftLeadership, locks: ProjectLocks, copies: ImageCopies) -> None:
-        self._store = store
-        self._raft = raft
+    def __init__(self, shared: ControlContext, locks: ProjectLocks, copies: ImageCopies) -> None:
+        super().__init__(shared)
         self._locks = locks
         self._copies = copies
 

@@ -15,15 +15,14 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PermissionDenied
-from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import excerpt, one_line
 from pyswarm.common.types import timestamp
 from pyswarm.common.types.deployment import LOCK_TIMEOUT_S, ProjectLock
 from pyswarm.manager.access.users import require_caller, require_role
 from pyswarm.manager.access.users.visibility import stacks_in_words
-from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store, Transaction, View
+from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.tasks.deployments.history import history_of, is_half_done
 from pyswarm.manager.tasks.deployments.records import add_shown_notices
@@ -60,15 +59,13 @@ def callers_name(view: View) -> str:
     return "" if origin is None else origin.who.rpartition("(")[2].removesuffix(")")
 
 
-class ProjectLocks:
+class ProjectLocks(ControlHandlers):
     """Grants, renews and releases the locks that let one command at a time change a Compose project. Runs on the
     leader only.
     """
 
-    def __init__(self, store: Store, raft: RaftLeadership, clock: Clock) -> None:
-        self._store = store
-        self._raft = raft
-        self._clock = clock
+    def __init__(self, shared: ControlContext) -> None:
+        super().__init__(shared)
         self._granted: dict[str, ProjectLock] = {}
         self._granted_in_term = 0
 

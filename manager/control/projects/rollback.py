@@ -14,12 +14,11 @@ from pyswarm.common.docker.secret_versions import file_of, split_name
 from pyswarm.common.docker.secrets_configs import FileKind
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.ids import new_id
-from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import NetworkSpec
 from pyswarm.common.types.deployment import FileStep, RollbackPlan
 from pyswarm.manager.access.audit import Auditor
-from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store, View
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.networks import add_network
 from pyswarm.manager.control.projects.builds import is_gone, needed_builds
@@ -41,28 +40,25 @@ from pyswarm.proto.v1 import control_pb2 as pb
 T = TypeVar("T")
 
 
-class ProjectRollback:
+class ProjectRollback(ControlHandlers):
     """Handles the calls that plan and carry out a project's rollback. Runs on the leader only."""
 
     def __init__(
         self,
-        store: Store,
-        raft: RaftLeadership,
-        clock: Clock,
+        shared: ControlContext,
         *,
         locks: ProjectLocks,
         check: StackCheck,
         copies: ImageCopies,
         auditor: Auditor,
     ) -> None:
-        self._store = store
-        self._raft = raft
+        super().__init__(shared)
         self._locks = locks
         self._check = check
         self._copies = copies
         self._auditor = auditor
-        self._services = ServiceChanges(store, clock)
-        self._files = FileControl(store, clock)
+        self._services = ServiceChanges(shared.store, shared.clock)
+        self._files = FileControl(shared)
 
     @handles(calls.PLAN_ROLLBACK)
     async def plan(self, request: pb.RollbackRequest, _context: HandlerContext) -> pb.ObjectReply:

@@ -35,15 +35,15 @@ from pyswarm.manager.access.users.allowance import require_allowance
 from pyswarm.manager.access.users.rights import require_bind, require_writable
 from pyswarm.manager.access.users.visibility import sees_listed
 from pyswarm.manager.access.users.volumes import require_own_path, require_own_volumes
-from pyswarm.manager.consensus.state import Store, Transaction, View
+from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.control.asked_nodes import has_reported
+from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import encoded
 from pyswarm.manager.control.validate.labels import check_labels
 from pyswarm.manager.control.volumes.gateway_end import gateway_end
 from pyswarm.manager.control.volumes.listing import VolumeControl
 from pyswarm.manager.control.volumes.unsent import unsent_path
-from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.copies import remedies, volume_ref
 from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.image_mounts import with_former_mount
@@ -67,14 +67,13 @@ from pyswarm.proto.queries import LIST_TRASH
 from pyswarm.proto.v1 import control_pb2 as pb
 
 
-class VolumeBackups:
+class VolumeBackups(ControlHandlers):
     """Handles the calls that back up and restore one volume, and that verify, download and remove a backup. Runs
     on the leader only.
     """
 
-    def __init__(self, store: Store, volumes: VolumeControl, queries: QueryBroker) -> None:
-        self._queries = queries
-        self._store = store
+    def __init__(self, shared: ControlContext, volumes: VolumeControl) -> None:
+        super().__init__(shared)
         self._volumes = volumes
 
     @handles(calls.BACKUP_VOLUME)

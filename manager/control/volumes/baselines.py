@@ -17,12 +17,11 @@ from pyswarm.common.types.operation import Operation
 from pyswarm.common.volumes.names import split_ref
 from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.access.users.rights import require_writable
-from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store, Transaction, View
+from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.control.context import ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import encoded, object_reply
 from pyswarm.manager.control.volumes.gateway_end import gateway_end
-from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.operations import steps, sync
@@ -37,15 +36,10 @@ _COMPARE_TIMEOUT_S = 150.0
 _MAX_DELETED = 20
 
 
-class Baselines:
+class Baselines(ControlHandlers):
     """Handles the calls that read and replace a volume's baseline, and that compare and update the files that it
     lists. Runs on the leader only.
     """
-
-    def __init__(self, store: Store, raft: RaftLeadership, queries: QueryBroker) -> None:
-        self._store = store
-        self._raft = raft
-        self._queries = queries
 
     @handles(calls.GET_BASELINE)
     async def get(self, request: pb.BaselineRequest, _context: HandlerContext) -> pb.ObjectReply:

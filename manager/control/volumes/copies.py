@@ -19,14 +19,14 @@ from pyswarm.common.types import Node, Service, Task, Volume, VolumeClaim, Volum
 from pyswarm.common.types.hosts import PathInfo, PathState
 from pyswarm.common.types.why import VolumeCopy
 from pyswarm.common.volumes.names import is_path, on_host
-from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store, Transaction, View
+from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.control.asked_nodes import asked_nodes, left_out
+from pyswarm.manager.control.context import ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.volumes.first_claims import claim_found, slot_name, slot_numbers
 from pyswarm.manager.control.volumes.found import adopt_anonymous, adopt_found, adopt_renamed
 from pyswarm.manager.control.volumes.paths import adopt_copy, is_unknown_old_copy
-from pyswarm.manager.nodes.queries import Answers, QueryBroker
+from pyswarm.manager.nodes.queries import Answers
 from pyswarm.manager.resources.volume_records import VolumeIndex, volume_id
 from pyswarm.manager.resources.volume_records.claims import volumes_named
 from pyswarm.manager.resources.volume_records.copies import (
@@ -55,15 +55,10 @@ LIST_TIMEOUT_S = 2.0
 MAX_VOLUMES, MAX_COPIES = 50, 10
 
 
-class VolumeCopies:
+class VolumeCopies(ControlHandlers):
     """Finds unused volumes on other nodes that have the same name as a volume of a service's replica. Also handles
     ``volume adopt``, which makes a replica use such a volume. Runs on the leader only.
     """
-
-    def __init__(self, store: Store, raft: RaftLeadership, queries: QueryBroker) -> None:
-        self._store = store
-        self._raft = raft
-        self._queries = queries
 
     async def of(self, service: Service, slot: int | None) -> list[VolumeCopy]:
         """Returns what ``service why`` shows about the volumes of a service, or of its replica number ``slot``:

@@ -5,21 +5,20 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types import Endpoint, NetworkAttachmentConfig, Node, Service, ServiceSpec
 from pyswarm.common.types.hosts import HostAnswer, HostsQuery, PathState
 from pyswarm.manager.access.users import callers_view, require_bind, require_caller
-from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store, View
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.consensus.state.loop import Slices
 from pyswarm.manager.control.asked_nodes import has_reported
+from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import list_reply
 from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.control.service_credentials import callers_auth
 from pyswarm.manager.control.volumes.paths import details_of, without_outdated
-from pyswarm.manager.nodes.queries import Answers, QueryBroker
+from pyswarm.manager.nodes.queries import Answers
 from pyswarm.manager.resources.volume_records.groups import Group, Slot, slot_count
 from pyswarm.manager.resources.volume_records.index import why_closed
 from pyswarm.manager.tasks.images import ImageCopies
@@ -35,19 +34,14 @@ from pyswarm.proto.v1 import control_pb2 as pb
 MAX_ITEMS = 5_000
 
 
-class HostSearch:
+class HostSearch(ControlHandlers):
     """Handles the call with which a client finds out which nodes could run its services and have its host paths.
     Runs on the leader only.
     """
 
-    def __init__(
-        self, store: Store, raft: RaftLeadership, clock: Clock, queries: QueryBroker, copies: ImageCopies
-    ) -> None:
+    def __init__(self, shared: ControlContext, copies: ImageCopies) -> None:
+        super().__init__(shared)
         self._copies = copies
-        self._store = store
-        self._raft = raft
-        self._clock = clock
-        self._queries = queries
 
     @handles(calls.FIND_HOSTS)
     async def find(self, request: pb.FindHostsRequest, context: HandlerContext) -> pb.ListReply:

@@ -9,7 +9,6 @@ from msgspec.structs import replace
 from pyswarm.common.docker.recorded_paths import bound_path
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound
 from pyswarm.common.ids import new_id
-from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import (
@@ -27,15 +26,15 @@ from pyswarm.common.volumes.names import is_path, on_host, split_ref
 from pyswarm.common.volumes.settings import BTRFS, MAX_SIZE_BYTES, MIN_SIZE_BYTES
 from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.access.users.visibility import sees_listed
-from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store, Transaction, View
+from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.control.asked_nodes import asked_nodes, left_out
+from pyswarm.manager.control.context import ControlHandlers
 from pyswarm.manager.control.filters import decode_filters
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import list_reply
 from pyswarm.manager.control.volumes.filters import check_filters, passes
 from pyswarm.manager.control.volumes.of_stacks import selects_stack, with_provenance, without_moved_out
-from pyswarm.manager.nodes.queries import Answers, QueryBroker
+from pyswarm.manager.nodes.queries import Answers
 from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.manager.resources.volume_records.copies import remedies
 from pyswarm.manager.resources.volume_records.dataset import Dataset
@@ -57,16 +56,10 @@ _MAX_SHOWN = 10
 _Found = tuple[list[VolumeInfo], Mapping[str, Node], Answers[list[VolumeInfo]]]
 
 
-class VolumeControl:
+class VolumeControl(ControlHandlers):
     """Handles the call that lists volumes, and resolves the names of volumes for other handlers. Runs on the
     leader only.
     """
-
-    def __init__(self, store: Store, raft: RaftLeadership, clock: Clock, queries: QueryBroker) -> None:
-        self._store = store
-        self._raft = raft
-        self._clock = clock
-        self._queries = queries
 
     @handles(calls.LIST_VOLUMES)
     async def find(self, request: pb.VolumesRequest, _context: HandlerContext) -> pb.ListReply:

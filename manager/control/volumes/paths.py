@@ -19,11 +19,10 @@ from pyswarm.common.types.hosts import PathDetails, PathInfo, PathsRecord, PathS
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.access.users import require_caller
 from pyswarm.manager.access.users.rights import require_bind, require_owner
-from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store, Transaction, View
+from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.control.context import ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.requests import decoded
-from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.copies import remedies, volume_ref
 from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.groups import Slot, group_of
@@ -59,13 +58,8 @@ from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
 
-class PathHandlers:
+class PathHandlers(ControlHandlers):
     """Handles the call that records the host paths of a project's services. Runs on the leader only."""
-
-    def __init__(self, store: Store, raft: RaftLeadership, queries: QueryBroker) -> None:
-        self._store = store
-        self._raft = raft
-        self._queries = queries
 
     @handles(calls.RECORD_PATHS)
     async def record(self, request: pb.RecordPathsRequest, _context: HandlerContext) -> pb.WarningsReply:

@@ -13,14 +13,13 @@ from pyswarm.manager.access.users import require_caller, sees
 from pyswarm.manager.access.users.allowance import require_allowance
 from pyswarm.manager.access.users.rights import require_writable
 from pyswarm.manager.access.users.visibility import stacks_in_words
-from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store, Transaction, View
+from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.control.unread_stores import unread_for_caller
 from pyswarm.manager.control.volumes.foreign_users import require_no_foreign_user
-from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.presence import ask_before_restore
 from pyswarm.manager.volume_data.backups.keeping.catalog import StoresRead
 from pyswarm.manager.volume_data.backups.scheduling.surveys import Surveys
@@ -31,18 +30,14 @@ from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
 
-class ProjectDataControl:
+class ProjectDataControl(ControlHandlers):
     """Handles the calls that back up and restore all volumes and host paths of a Compose project. Runs on the
     leader only.
     """
 
-    def __init__(
-        self, store: Store, raft: RaftLeadership, surveys: Surveys, queries: QueryBroker, stores_read: StoresRead
-    ) -> None:
+    def __init__(self, shared: ControlContext, surveys: Surveys, stores_read: StoresRead) -> None:
+        super().__init__(shared)
         self._stores_read = stores_read
-        self._queries = queries
-        self._store = store
-        self._raft = raft
         self._surveys = surveys
 
     @handles(calls.BACKUP_PROJECT)

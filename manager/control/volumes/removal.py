@@ -7,7 +7,6 @@ from msgspec.structs import replace
 from pyswarm.common.causes import ErrorCause
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound, PyswarmError, Unavailable
-from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.services.volume_removal import may_prune
 from pyswarm.common.types import (
     VolumeInfo,
@@ -18,8 +17,9 @@ from pyswarm.common.types.replication import Replication
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.common.volumes.removal_messages import trash_cannot_keep
 from pyswarm.common.volumes.trash_refs import DELETION_ID
-from pyswarm.manager.consensus.state import Store, Transaction, View
+from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.control.asked_nodes import left_out
+from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.filters import decode_filters
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import list_reply
@@ -32,7 +32,6 @@ from pyswarm.manager.control.volumes.listing import (
     without_abandoned,
 )
 from pyswarm.manager.control.volumes.paths import require_unused
-from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.nodes.queries.broker import NodeUnreachable
 from pyswarm.manager.resources.volume_records import give_up_volume, release_volume, volume_id
 from pyswarm.manager.resources.volume_records.dataset import Dataset
@@ -51,13 +50,11 @@ from pyswarm.proto.v1 import control_pb2 as pb
 REMOVAL_EXTRA_S = 15.0
 
 
-class VolumeRemoval:
+class VolumeRemoval(ControlHandlers):
     """Handles the calls that remove, purge and prune volumes. Runs on the leader only."""
 
-    def __init__(self, store: Store, clock: Clock, queries: QueryBroker, volumes: VolumeControl) -> None:
-        self._store = store
-        self._clock = clock
-        self._queries = queries
+    def __init__(self, shared: ControlContext, volumes: VolumeControl) -> None:
+        super().__init__(shared)
         self._volumes = volumes
 
     @handles(calls.REMOVE_VOLUME)

@@ -12,15 +12,14 @@ from pyswarm.common.types import VolumeInfo
 from pyswarm.common.types.copies import TrashEntry
 from pyswarm.common.volumes.names import on_host
 from pyswarm.common.volumes.trash_refs import TrashRef, parse_trash_ref
-from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store, View
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.control.asked_nodes import asked_nodes, has_reported, left_out
+from pyswarm.manager.control.context import ControlHandlers
 from pyswarm.manager.control.filters import decode_filters
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import list_reply
 from pyswarm.manager.control.volumes.filters import check_filters, passes
 from pyswarm.manager.control.volumes.removal import REMOVAL_EXTRA_S
-from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.deletions import short_ref
 from pyswarm.manager.resources.volume_records.naming import display_name
 from pyswarm.manager.resources.volume_records.removed import last_record, removed_with
@@ -46,13 +45,8 @@ class TrashListing(NamedTuple):
         return NotFound(f"the trash has no volume {excerpt(ref)}{heard}: see 'pyswarm volume ls --deleted'")
 
 
-class TrashControl:
+class TrashControl(ControlHandlers):
     """Handles the calls that list and purge the trash. Runs on the leader only."""
-
-    def __init__(self, store: Store, raft: RaftLeadership, queries: QueryBroker) -> None:
-        self._store = store
-        self._raft = raft
-        self._queries = queries
 
     async def ask(self, node_refs: Sequence[str]) -> TrashListing:
         """Asks these nodes for their trash. An empty reference means all nodes."""

@@ -18,7 +18,6 @@ from msgspec.structs import replace
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument, NotFound
-from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Volume, VolumeQuery, timestamp
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.copies import SetAside, SetAsideReason, TrashEntry, Undeletion
@@ -27,15 +26,15 @@ from pyswarm.common.types.replacement import KEPT_INFIX
 from pyswarm.common.types.undelete import Undeleted, UndeletedVolume, UndeleteRequest
 from pyswarm.common.volumes.names import on_host, split_ref
 from pyswarm.common.volumes.trash_refs import entry_ref, parse_deletion, parse_trash_ref
-from pyswarm.manager.consensus.state import Store, Transaction, View
+from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.control.asked_nodes import asked_nodes
+from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.control.volumes.listing import VolumeControl
 from pyswarm.manager.control.volumes.removal import REMOVAL_EXTRA_S
 from pyswarm.manager.control.volumes.trash import TrashControl, TrashListing
-from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records import undeleted, volume_id
 from pyswarm.manager.resources.volume_records.copies import volume_ref
 from pyswarm.manager.resources.volume_records.dataset import Dataset, only_project
@@ -79,15 +78,11 @@ class _Back(NamedTuple):
     name: str
 
 
-class UndeleteControl:
+class UndeleteControl(ControlHandlers):
     """Handles the call that undeletes volumes. Runs on the leader only."""
 
-    def __init__(
-        self, store: Store, clock: Clock, queries: QueryBroker, trash: TrashControl, volumes: VolumeControl
-    ) -> None:
-        self._store = store
-        self._clock = clock
-        self._queries = queries
+    def __init__(self, shared: ControlContext, trash: TrashControl, volumes: VolumeControl) -> None:
+        super().__init__(shared)
         self._trash = trash
         self._volumes = volumes
 

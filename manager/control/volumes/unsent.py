@@ -18,8 +18,8 @@ from pyswarm.manager.access.users.allowance import require_allowance
 from pyswarm.manager.access.users.rights import require_writable
 from pyswarm.manager.access.users.visibility import stacks_in_words
 from pyswarm.manager.access.users.volumes import require_own_path
-from pyswarm.manager.consensus.leading.leadership import RaftLeadership
-from pyswarm.manager.consensus.state import Store, Transaction, View
+from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.control.context import ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.requests import decoded
@@ -50,18 +50,13 @@ from pyswarm.proto.queries import LIST_VOLUMES
 from pyswarm.proto.v1 import control_pb2 as pb
 
 
-class UnsentData:
+class UnsentData(ControlHandlers):
     """Handles the calls that restore the data which stayed on a volume's former node when the volume failed over
     to an older copy, such as its standby. Runs on the leader only.
 
     The client asks for the plan, backs up the data on the former node, and then asks for the restore of these
     backups.
     """
-
-    def __init__(self, store: Store, raft: RaftLeadership, queries: QueryBroker) -> None:
-        self._store = store
-        self._raft = raft
-        self._queries = queries
 
     @handles(calls.PLAN_UNSENT_RESTORE)
     async def plan(self, request: pb.ProjectDataRequest, _context: HandlerContext) -> pb.ObjectReply:

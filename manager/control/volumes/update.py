@@ -8,7 +8,6 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, Unavailable
-from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types import User, Volume, timestamp
 from pyswarm.common.types.conversion import CONVERSION, VolumeUpdated
@@ -18,11 +17,11 @@ from pyswarm.common.volumes.reserve import BESIDE_RESERVE, unreported_bytes
 from pyswarm.common.volumes.settings import SETTINGS, with_options
 from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.access.users.allowance import require_allowance
-from pyswarm.manager.consensus.state import Store, Transaction, View
+from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.volumes.listing import VolumeControl
-from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.nodes.queries.broker import NodeUnreachable
 from pyswarm.manager.resources.volume_records.copies import remedies
 from pyswarm.manager.resources.volume_records.dataset import Dataset
@@ -42,15 +41,13 @@ from pyswarm.proto.v1 import control_pb2 as pb
 GROW_EXTRA_S = 15.0
 
 
-class VolumeUpdates:
+class VolumeUpdates(ControlHandlers):
     """Handles the call that changes a volume's settings, such as its size, standby and backups. Runs on the leader
     only.
     """
 
-    def __init__(self, store: Store, clock: Clock, queries: QueryBroker, volumes: VolumeControl) -> None:
-        self._store = store
-        self._clock = clock
-        self._queries = queries
+    def __init__(self, shared: ControlContext, volumes: VolumeControl) -> None:
+        super().__init__(shared)
         self._volumes = volumes
         # Limited users update one volume at a time. A volume grows before its size is stored, so two concurrent
         # updates would each fit into the same allowance.

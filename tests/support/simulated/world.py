@@ -47,6 +47,7 @@ from pyswarm.manager.cluster.membership import rescue
 from pyswarm.manager.consensus.leading.redating import RedatingLoop
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.control.backup_stores import BackupStoreControl
+from pyswarm.manager.control.context import ControlContext
 from pyswarm.manager.control.handler_table import HANDLERS, HandlerContext
 from pyswarm.manager.control.servicer import ControlServicer
 from pyswarm.manager.control.stack_check import StackCheck
@@ -223,17 +224,15 @@ class World:
             progress_of=operations.progress,
             node_id=node_id,
         )
+        shared = ControlContext(store, raft, clock, queries)
         self._servicer = ControlServicer(
-            store,
-            raft,
+            shared,
             self._pki.identity("manager", node_id),
             admit=mock.Mock(),
-            clock=clock,
             collectors=collectors,
-            queries=queries,
             usage=UsageLoop(store, clock, queries),
             engines=EngineSockets(EngineLinks(store, clock), self._folder),
-            backup_stores=BackupStoreControl(store, raft, Buckets(), list),
+            backup_stores=BackupStoreControl(shared, Buckets(), list),
             stores_read=catalog.wait_until_read,
             surveys=surveys,
             status=self.status,

@@ -9,6 +9,7 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 from support.control_calls import CONTEXT
+from support.control_context import control_context
 from support.etcd_lab import free_port
 from support.pki import Pki
 from support.store import local_store
@@ -162,7 +163,7 @@ async def test_a_node_whose_certificate_has_expired_returns_once_an_operator_say
     identity = await swarm.away(expired=True)
     with pytest.raises(FailedPrecondition, match="run 'pyswarm node readmit h1' on a manager"):
         await swarm.returned(identity)
-    nodes = NodeHandlers(swarm.store, SimpleNamespace(leader=None), SystemClock())
+    nodes = NodeHandlers(control_context(swarm.store, SystemClock()))
     await nodes.readmit(pb.ReadmitRequest(ref="h1"), CONTEXT)
     renewed = await swarm.returned(identity)
     assert renewed is not None
@@ -189,7 +190,7 @@ async def test_a_node_that_is_there_cannot_be_readmitted(swarm: Swarm) -> None:
         tx.update(replace(tx.view.nodes.find("n1"), status=NodeStatus(state=NodeState.READY)))
 
     await swarm.store.update(wake)
-    nodes = NodeHandlers(swarm.store, SimpleNamespace(leader=None), SystemClock())
+    nodes = NodeHandlers(control_context(swarm.store, SystemClock()))
     with pytest.raises(FailedPrecondition, match="node h1 is in the swarm"):
         await nodes.readmit(pb.ReadmitRequest(ref="h1"), CONTEXT)
 

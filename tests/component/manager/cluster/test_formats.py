@@ -5,6 +5,7 @@ import asyncio
 import msgspec
 import pytest
 from support.control_calls import CONTEXT
+from support.control_context import control_context
 from support.managers import eventually
 from support.state_objects import add, service
 from support.store import LocalProposer
@@ -173,7 +174,7 @@ async def test_a_node_that_cannot_read_the_log_is_not_promoted() -> None:
     earlier = Node(id="w1", description=with_format(NodeDescription(hostname="w1", engine=engine), OLD))
     present = Node(id="w2", description=with_format(NodeDescription(hostname="w2", engine=engine), NEW))
     await add(swarm.store, earlier, present)
-    nodes = NodeHandlers(swarm.store, swarm.raft, swarm.clock)
+    nodes = NodeHandlers(control_context(swarm.store, swarm.clock, raft=swarm.raft))
 
     async def promote(node_id: str, role: NodeRole = NodeRole.MANAGER) -> None:
         version, spec = swarm.store.view.nodes.find(node_id).version.index, NodeSpec(role=role)

@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from support.control_context import control_context
 from support.store import local_store
 from support.virtual_clock import VirtualClock
 
@@ -26,7 +27,7 @@ class Leader:
         self.is_deposed = False
         self.clock = VirtualClock()
         self.store, self.proposer = local_store(self.clock)
-        self.locks = ProjectLocks(self.store, self, self.clock)
+        self.locks = ProjectLocks(control_context(self.store, self.clock, raft=self))
 
     async def read_barrier(self) -> None:
         if self.is_deposed:

@@ -4,6 +4,7 @@ import asyncio
 from unittest import mock
 
 import pytest
+from support.control_context import control_context
 from support.virtual_clock import VirtualClock
 
 from pyswarm.common.errors import LimitReached, NotFound
@@ -62,7 +63,9 @@ class Leader:
     def __init__(self) -> None:
         self.raft, self.clock = mock.Mock(is_leader=True, term=1), VirtualClock()
         self.may_check, self.checks = asyncio.Event(), 0
-        self.handlers = StackCheck(mock.Mock(), self.raft, self.clock, mock.Mock(), mock.Mock())
+        self.handlers = StackCheck(
+            control_context(mock.Mock(), self.clock, raft=self.raft, queries=mock.Mock()), mock.Mock()
+        )
         self.handlers._check_batches = self._accept
 
     async def _accept(self, *_parts: object) -> pb.CheckStackReply:

@@ -10,6 +10,7 @@ from unittest import mock
 
 import pytest
 from msgspec.structs import replace
+from support.control_context import control_context
 from support.notified_admin import OPS, Admin, notified_admin
 from support.synchronous_user import SIZED
 
@@ -115,7 +116,9 @@ def test_a_silence_holds_back_all_but_what_outlasts_it(admin: Admin) -> None:
 
 def silence_reboot(admin: Admin, node_id: str, duration_s: int) -> None:
     """Does what ``node reboot`` does, which itself needs SSH."""
-    service = control.NotifyControl(admin.world.store, admin.raft, admin.world.loop, admin.world.manager.node_id)
+    service = control.NotifyControl(
+        control_context(admin.world.store, admin.world.loop, raft=admin.raft), admin.world.manager.node_id
+    )
     unused: Any = None
     admin.world.run(service.silence(pb.SilenceRequest(duration_s=duration_s, rebooted_node_id=node_id), unused))
 

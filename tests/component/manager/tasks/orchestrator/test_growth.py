@@ -9,6 +9,7 @@ from typing import Any
 
 import msgspec
 import pytest
+from support.control_context import control_context
 from support.plans import NOW_S, mode_of, node_of, nodes_of, service_of, task_of
 from support.store import local_store
 
@@ -180,7 +181,7 @@ async def checking_a_stack(size: int) -> Callable[[], Awaitable[object]]:
     raft: Any = SimpleNamespace(read_barrier=ready, is_leader=True)
     mounted: Any = SimpleNamespace(refused=refused)
     queries: Any = SimpleNamespace()
-    check = StackCheck(store, raft, SystemClock(), mounted, queries)
+    check = StackCheck(control_context(store, SystemClock(), raft=raft, queries=queries), mounted)
     return lambda: check.check((), (), [spec(number + 1_000_000) for number in range(size)])
 
 

@@ -2,7 +2,8 @@
 
 import msgspec
 import pytest
-from support.swarm import SETTLE_S, SoleLeader, Swarm, service_spec
+from support.control_context import control_context
+from support.swarm import SETTLE_S, Swarm, service_spec
 
 from pyswarm.common.types import ContainerSpec, NodeAvailability, NodeState, Placement, Service, TaskState
 from pyswarm.manager.control.nodes import NodeHandlers
@@ -63,7 +64,7 @@ async def test_a_node_is_removed_with_more_tasks_than_one_change_can_hold(swarm:
     assert len(lost) == 200
     swarm.agents.destroy("node-h4")
     await swarm.agents.set_state("node-h4", NodeState.DOWN)
-    await NodeHandlers(swarm.store, SoleLeader(), swarm.clock).remove("node-h4", force=False)
+    await NodeHandlers(control_context(swarm.store, swarm.clock)).remove("node-h4", force=False)
     await swarm.clock.advance(SETTLE_S)
     assert {t.status.state for t in swarm.tasks(web) if t.id in lost} == {TaskState.ORPHANED}
 
@@ -79,7 +80,7 @@ async def test_an_attached_container_frees_its_address_when_it_or_its_node_is_go
     assert [t.id for t in swarm.store.view.tasks.values()] == [lost]
     swarm.agents.destroy("node-h4")
     await swarm.agents.set_state("node-h4", NodeState.DOWN)
-    await NodeHandlers(swarm.store, SoleLeader(), swarm.clock).remove("node-h4", force=False)
+    await NodeHandlers(control_context(swarm.store, swarm.clock)).remove("node-h4", force=False)
     await swarm.clock.advance(SETTLE_S)
     assert not swarm.store.view.tasks.by_network(network)
     assert len(swarm.store.view.tasks) == 0

@@ -15,8 +15,9 @@ import msgspec
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
+from support.control_context import control_context
 from support.plans import mode_of
-from support.swarm import SoleLeader, Swarm, service_spec
+from support.swarm import Swarm, service_spec
 from support.user import User
 
 from pyswarm.common.causes import DecisionCause
@@ -259,7 +260,7 @@ class Services(RuleBasedStateMachine):
         async def work() -> None:
             self.swarm.agents.destroy(node_id)
             await self.swarm.agents.set_state(node_id, NodeState.DOWN)
-            actions = NodeHandlers(self.swarm.store, SoleLeader(), self.swarm.clock)
+            actions = NodeHandlers(control_context(self.swarm.store, self.swarm.clock))
             await actions.remove(node_id, force=True)  # force is needed if slots keep data there
             await self.swarm.store.update(lambda tx: give_up_volume(tx, node_id, "data"))
             node = await self.swarm.agents.add_node(name, PLENTY)

@@ -7,6 +7,7 @@ from unittest import mock
 import msgspec
 import pytest
 from msgspec.structs import replace
+from support.control_context import control_context
 from support.job_hosts import JobCluster, running
 from support.managers import eventually
 
@@ -100,7 +101,7 @@ async def test_no_default_backup_keeps_a_volume_mounted_while_it_leaves_drbd(swa
     synchronous = VolumeSettings(size_bytes=2**30, standby=1, is_synchronous=True)
     await swarm.store.update(lambda tx: tx.update(replace(stored(swarm), settings=synchronous)))
     backup = await begin(swarm, Survey())
-    updates = VolumeUpdates(swarm.store, SystemClock(), mock.Mock(), mock.Mock())
+    updates = VolumeUpdates(control_context(swarm.store, SystemClock(), queries=mock.Mock()), mock.Mock())
     await updates._update(stored(swarm), {"standby": "0"}, None)
     assert swarm.store.view.operations.find(backup.id).state is OperationState.CANCELLED
 
