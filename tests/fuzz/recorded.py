@@ -5,11 +5,16 @@ import tempfile
 from functools import cache
 from pathlib import Path
 
+from pyswarm.cli.provision.checks import version_numbers
 from pyswarm.manager.consensus.raft.saved import read_log
 from pyswarm.manager.consensus.state.machine import Machine
 
 _GOLDEN = Path(__file__).parent.parent / "golden"
-VERSIONS = sorted(path.name.removeprefix("release_").removesuffix(".tar.gz") for path in _GOLDEN.glob("release_*"))
+#: What names each archive, such as ``0.9`` or ``0.9_managers``, from the oldest release to the newest.
+VERSIONS = sorted(
+    (path.name.removeprefix("release_").removesuffix(".tar.gz") for path in _GOLDEN.glob("release_*")),
+    key=lambda name: (version_numbers(name), name),
+)
 
 
 @cache
