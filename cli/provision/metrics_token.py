@@ -3,6 +3,7 @@
 The hosts of a swarm normally get the same token, so that one scrape job of Prometheus can read them all.
 """
 
+import base64
 import secrets
 import shlex
 from pathlib import Path
@@ -34,13 +35,18 @@ def new_token() -> str:
 
 
 def read_token(host: SshHost, facts: ServerFacts) -> str:
-    """Reads over SSH the token that the host's metrics need. Returns an empty text if they need none."""
+    """Reads over SSH the token that the host's metrics need. Returns an empty text if they need none.
+
+    Raises CliError if the file cannot be read.
+    """
     path = facts.metrics_token_file
     if not path:
         return ""
-    # The output is read as UTF-8. Deleting these bytes turns a token in UTF-16 into UTF-8.
-    lines = host.check(rf"LC_ALL=C tr -d '\000\376\377' < {shlex.quote(path)}")
-    return text_of("".join(lines).encode()).strip()
+    content = base64.b64decode("".join(host.check(f"base64 < {shlex.quote(path)}")))
+    try:
+        return text_of(content).strip()
+    except ValueError as exc:
+        raise CliError(f"cannot read {path}: {exc}") from exc
 
 
 def read_local_token() -> str:

@@ -26,10 +26,9 @@ from pyswarm.cli.provision.hosts import Hosts, report
 from pyswarm.cli.provision.members import known_destinations, unlock, unlock_key
 from pyswarm.cli.provision.reboot_checks import RebootChecks
 from pyswarm.cli.shared.display import Display
-from pyswarm.cli.shared.errors import CliError, Detached, Unsupported, UsageError
+from pyswarm.cli.shared.errors import CliError, Detached, UsageError
 from pyswarm.cli.shared.output import emit, note
 from pyswarm.cli.shared.signals import signals_as_ctrl_c
-from pyswarm.cli.shared.units import parse_time
 from pyswarm.cli.tasks.progress.drain import follow_drain, tasks_on
 from pyswarm.cli.tasks.progress.operation import follow
 from pyswarm.common.command_lines import in_quotes, quoted_command
@@ -160,11 +159,8 @@ class _Reboot:
         before, zones = self._health(), reboot_plan.zones_with(self._node_id, self._zones())
         if reboot_plan.is_marked(self._node):
             before = before._replace(missing_tasks=0)  # Tasks may be missing because of the killed run.
-        silent_until_s = self._silent_until_s()
         try:
             self._silence(self._timeout_s)
-            if silent_until_s and self._silent_until_s() == silent_until_s:
-                silent_until_s = 0.0  # These managers keep the user's silence apart, so it need not be given back.
             self._change(reboot_plan.mark)
             self._leave_dns()
             self._move_volumes()
@@ -184,9 +180,7 @@ class _Reboot:
             raise
         finally:
             with suppress(CliError):  # If this fails, the silence ends by itself.
-                # Managers of release 0.5 have only one silence, so the user's own has to be given back.
-                left_s = max(round(silent_until_s - time.time()), _LAST_SILENCE_S)
-                silence_reboot(self._manager, self._node_id, min(left_s, MAX_SILENCE_S))
+                silence_reboot(self._manager, self._node_id, _LAST_SILENCE_S)
         if zones:
             self._wait(
                 "for its DNS records", lambda: reboot_plan.why_not_in_dns(self._node_id, self._zones(), zones)
@@ -322,14 +316,7 @@ class _Reboot:
         may take.
         """
         seconds = min(round(duration_s + RETRY_TIMEOUT_S), MAX_SILENCE_S)
-        self._if_supported(lambda: silence_reboot(self._manager, self._node_id, seconds))
-
-    def _silent_until_s(self) -> float:
-        """Returns until when the swarm's notifications about problems are silenced, in seconds since 1970, or 0 if
-        they are not silenced.
-        """
-        found = self._if_supported(lambda: self._manager.get("/pyswarm/notify")) or {}
-        return parse_time(found["SilentUntil"]).timestamp() if found.get("SilentUntil") else 0.0
+        self._ask(lambda: silence_reboot(self._manager, self._node_id, seconds))
 
     def _health(self) -> reboot_plan.Health:
         return reboot_plan.health_of(self._ask(lambda: self._manager.get("/pyswarm/status")), self._volumes())
@@ -338,18 +325,7 @@ class _Reboot:
         return self._ask(lambda: self._manager.get("/pyswarm/volumes"))["Volumes"]
 
     def _zones(self) -> list[Any]:
-        return self._if_supported(lambda: self._manager.get("/pyswarm/zones")) or []
-
-    def _if_supported(self, ask: Callable[[], T]) -> T | None:
-        """Calls ``ask`` with retries and returns its answer, or None if the manager is too old to support the
-        request.
-
-        Releases before 0.5 have neither DNS zones nor notifications.
-        """
-        try:
-            return self._ask(ask)
-        except Unsupported:
-            return None
+        return self._ask(lambda: self._manager.get("/pyswarm/zones")) or []
 
     def _ask(self, ask: Callable[[], T]) -> T:
         """Calls ``ask`` and returns its answer, and retries while the managers elect a leader."""

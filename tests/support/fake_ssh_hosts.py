@@ -1,5 +1,6 @@
 """Hosts and their daemons in memory, for the decisions of the commands that work over SSH."""
 
+import base64
 import json
 from collections.abc import Mapping
 from copy import deepcopy
@@ -76,13 +77,14 @@ class FakeHost:
         """Stores or reads the metrics token."""
         if files:
             self.token, self.facts = files["token"].decode().strip(), replace(self.facts, config=files["config"])
-        return [self.token]
+        return [base64.b64encode(self.token.encode()).decode()]
 
     def _info(self) -> dict[str, Any]:
         return {
             "NodeID": f"id{self._number}" if self.role else "",
             "NodeAddr": self.facts.addrs[0],
             "LocalNodeState": "locked" if self.is_locked else "active" if self.role else "inactive",
+            "Connected": bool(self.role),
             "ControlAvailable": self.role == "manager",
             "RemoteManagers": [{"Addr": "192.0.2.1:2377"}],
             "Nodes": len(self._swarm.nodes),

@@ -3,7 +3,6 @@
 import signal
 from collections.abc import Callable
 from dataclasses import replace
-from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import click
@@ -35,9 +34,6 @@ class Swarm(FakeSwarm):
         self.running: Callable[[], int] = lambda: 1
         self.silence_s = 0
         self.silenced_node_id = ""
-        self.silent_until: str | None = None
-        #: Managers of release 0.5 do not keep the silence of a reboot apart from the user's.
-        self.has_one_silence = False
         self.after_drain: Callable[[], object] = lambda: None
         self.after_reboot: Callable[[], object] = lambda: None
 
@@ -81,7 +77,6 @@ class Rebootable(FakeHost):
         own = {
             "/pyswarm/status": {"Problems": self._swarm.problems, "Summary": tasks, "Stale": False},
             "/pyswarm/volumes": {"Volumes": self._swarm.volumes},
-            "/pyswarm/notify": {"SilentUntil": self._swarm.silent_until},
             "/pyswarm/zones": [self._swarm.zone()],
         }
         return own[path] if path in own else super().get(path)
@@ -95,8 +90,6 @@ class Rebootable(FakeHost):
             raise CliError("SSH failed")
         if path == "/pyswarm/notify/silence":
             self._swarm.silence_s, self._swarm.silenced_node_id = body["Seconds"], query["reboot"]
-            if self._swarm.has_one_silence:
-                self._swarm.silent_until = (datetime.now(UTC) + timedelta(seconds=body["Seconds"])).isoformat()
         elif path.endswith("/move"):
             self._swarm.events.append(f"move {path.split('/')[3]} to {query['to']}")
             moved = next(each for each in self._swarm.volumes if each["Name"] == path.split("/")[3])
@@ -248,17 +241,9 @@ def test_a_standby_that_becomes_current_during_the_drain_gets_the_volume(swarm: 
     assert swarm.events[1:4] == ["drain h2", "move data to h3", "reboot h2"]
 
 
-def test_the_silence_of_a_reboot_does_not_last_as_long_as_the_users_own(swarm: Swarm) -> None:
-    swarm.silent_until = (datetime.now(UTC) + timedelta(hours=4)).isoformat()
+def test_the_silence_of_a_reboot_ends_soon_after_it(swarm: Swarm) -> None:
     run("h2")
     assert swarm.silence_s == 5
-
-
-def test_managers_with_one_silence_get_the_users_own_back(swarm: Swarm) -> None:
-    swarm.has_one_silence = True
-    swarm.silent_until = (datetime.now(UTC) + timedelta(hours=4)).isoformat()
-    run("h2")
-    assert swarm.silence_s == pytest.approx(4 * 3600, abs=60)
 
 
 def test_the_node_of_a_killed_run_is_first_and_its_tasks_are_awaited(swarm: Swarm) -> None:
