@@ -15,8 +15,11 @@ readonly TIMER=pyswarm-backup.timer
 readonly NETWORKD_CONF=/etc/systemd/networkd.conf.d/pyswarm.conf
 readonly NEEDRESTART_CONF=/etc/needrestart/conf.d/pyswarm.conf
 readonly ENGINE_CONF=/etc/docker/daemon.json
+readonly DAEMON_CONF=/etc/pyswarm/pyswarmd.toml
 readonly PID_FILE=/run/pyswarm/pyswarmd.pid
 readonly APT_LOCK_TIMEOUT_S=600 # a new host often installs its updates meanwhile
+# The oldest release with which this one shares a swarm, as in common/compatibility/previous_release.py.
+readonly PREVIOUS_RELEASE=0.9 PREVIOUS_COMMIT=5542d402 PREVIOUS_FORMAT=9
 # Shell, the folder where it looks for completions, and the file's name there.
 readonly COMPLETIONS=(
   'bash /usr/local/share/bash-completion/completions pyswarm'
@@ -188,6 +191,57 @@ try_drbd_packages() {
     say "going on without ${missing[*]}, which only volumes with a synchronous standby need"
 }
 
+# --- what runs on this host and in its swarm ---
+
+# Prints the release that is installed, if there is one. After an upgrade of Debian, only its files can tell.
+installed_release() {
+  local said
+  said=$("$BIN_DIR/pyswarmd" --version 2>/dev/null) ||
+    said=$(compgen -G "$CURRENT/lib/python3*/site-packages/pyswarm*.dist-info") || return 0
+  [[ ! ${said##*/} =~ [0-9]+\.[0-9]+ ]] || echo "${BASH_REMATCH[0]}"
+}
+
+# Prints "NAME runs pyswarm RELEASE" for each node that has last reported a release before the previous one. Only a
+# manager that has a leader knows the nodes.
+older_nodes() {
+  local ask=(timeout 20 "$BIN_DIR/pyswarm") ids name engine plugins number
+  [[ $("${ask[@]}" info --format '{{.Swarm.ControlAvailable}}') == true ]] || return 0
+  mapfile -t ids < <("${ask[@]}" node ls -q)
+  "${ask[@]}" node inspect "${ids[@]}" --format \
+    '{{.Description.Hostname}}|{{.Description.Engine.EngineVersion}}|{{json .Description.Engine}}' |
+    while IFS='|' read -r name engine plugins; do
+      # Release 0.1 reports no format, and a node that has never connected has not even reported its engine.
+      if [[ $plugins =~ \"Name\":\ ?\"format-([0-9]+)\" ]]; then
+        number=${BASH_REMATCH[1]}
+      elif [[ $engine == [0-9]* ]]; then
+        number=1
+      else
+        continue
+      fi
+      ((number >= PREVIOUS_FORMAT)) || echo "$name runs pyswarm 0.$number"
+    done
+} 2>/dev/null
+
+check_releases() {
+  local release older
+  release=$(installed_release)
+  if [[ -n $release ]] && ! printf '%s\n' "$PREVIOUS_RELEASE" "$release" | sort -C -V; then
+    older="$(uname -n) runs pyswarm $release"
+  else
+    older=$(older_nodes) || true
+  fi
+  [[ -z $older ]] || fail "nothing was changed, because ${older//$'\n'/, }: upgrade the swarm to $PREVIOUS_RELEASE first.
+Run this in a clone of pyswarm on each host that is older than $PREVIOUS_RELEASE, one host at a time:
+  git checkout $PREVIOUS_COMMIT && deploy/install.sh --upgrade && git checkout -
+Remove such a node with 'pyswarm node rm' if its host is gone for good. Then run this script again."
+}
+
+# The previous release accepts both names. The new daemon would not start with the old name.
+check_settings() {
+  ! grep -qsE "^[[:space:]]*[\"']?engine-patience\b" "$DAEMON_CONF" ||
+    fail "nothing was changed, because $DAEMON_CONF has engine-patience, which is now called engine-timeout: rename it there"
+}
+
 # --- the source of pyswarm ---
 
 is_url() { [[ $1 == *://* ]]; }
@@ -229,7 +283,7 @@ take_source() {
 
 works() { "$1/bin/pyswarmd" --version && "$1/bin/pyswarm" --version; } >/dev/null
 
-# Prints the versions of the libraries that `package` was tested with. Releases before 0.5 name none.
+# Prints the versions of the libraries that `package` was tested with.
 constraints() {
   if is_wheel "$package"; then
     python3 -I - "$package" <<'PYTHON'
@@ -239,12 +293,12 @@ with zipfile.ZipFile(sys.argv[1]) as wheel:
         if name.endswith("/share/pyswarm/constraints.txt"):
             sys.stdout.buffer.write(wheel.read(name))
 PYTHON
-  elif [[ -e $package/deploy/constraints.txt ]]; then
+  else
     cat "$package/deploy/constraints.txt"
   fi
 }
 
-# Prints whether the environment $1 was made with scapy, as 1 or 0. Installers before 0.8 did not record that.
+# Prints whether the environment $1 was made with scapy, as 1 or 0. Fails if there is no such environment.
 capture_of() { cat "$1/capture" 2>/dev/null; }
 
 # Makes a new environment, and sets `made` to its folder.
@@ -333,6 +387,8 @@ switch_to() {
 install_pyswarm() {
   local before='' made='' old back=1
   check_source "$1"
+  check_releases
+  check_settings
   check_commands_are_ours
   check_folder_of_commands
   ! has python3 || check_python

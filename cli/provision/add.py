@@ -23,6 +23,7 @@ from pyswarm.cli.provision.checks import (
 from pyswarm.cli.provision.facts import ServerFacts
 from pyswarm.cli.provision.hosts import Hosts, examine, resumable
 from pyswarm.cli.provision.metrics_token import TOKEN_FILE, new_token, read_local_token, read_token
+from pyswarm.cli.provision.older_hosts import refuse_older_nodes
 from pyswarm.cli.provision.projects import print_projects
 from pyswarm.cli.provision.release import own_release
 from pyswarm.cli.shared.errors import CliError
@@ -96,21 +97,23 @@ def add(client: Client, destination: str, advertise_addr: str, metrics_token: bo
     if role == "manager":
         warn(None, plan.manager_count_warnings(client.get("/info")["Swarm"]["Managers"]))
     print_projects(client, note, facts.hostname)
-    # The node was added in any case. An earlier release has no such plan.
+    # The node was added in any case.
     with suppress(CliError):
         if client.get("/pyswarm/rebalance"):
             note("Running tasks stay where they are. 'pyswarm swarm rebalance' evens out the hosts.")
 
 
 def _check_manager(client: Client) -> None:
-    """Raises CliError if the manager advertises a loopback address, which other hosts cannot reach, or if its
-    pyswarm release is newer than this client. Warns if its release is older.
+    """Raises CliError if the manager advertises a loopback address, which other hosts cannot reach, if its
+    pyswarm release is newer than this client, or if any node is older than the previous release. Warns if the
+    manager runs the previous release.
     """
     if client.get("/info")["Swarm"]["NodeAddr"].startswith("127."):
         raise CliError("other hosts cannot reach this manager: run 'pyswarm swarm advertise ADDRESS' first")
     release = next(part["Version"] for part in client.get("/version")["Components"] if part["Name"] == "pyswarm")
     if is_newer(release):
         raise CliError(f"the swarm runs pyswarm {release}, and this client is {VERSION}: upgrade the client")
+    refuse_older_nodes(client.listed("nodes"))
     if release != VERSION:
         warn(None, [f"the swarm runs pyswarm {release}, and the host gets {VERSION}: run 'pyswarm swarm upgrade'"])
 

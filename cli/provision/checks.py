@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from pyswarm.cli.provision.facts import CONFIG_FILE, ServerFacts
+from pyswarm.common.compatibility import previous_release
 from pyswarm.common.docker.labels import SSH_LABEL
 from pyswarm.common.docker.swarm_mode import SWARM_MODE_ADVICE
 from pyswarm.common.text import abridged, is_hostname
@@ -39,6 +40,11 @@ def is_newer(release: str) -> bool:
     return version_numbers(release) > version_numbers(VERSION)
 
 
+def is_too_old(release: str) -> bool:
+    """Returns whether a release is older than the previous release. False for an empty text."""
+    return bool(release) and version_numbers(release) < version_numbers(previous_release.VERSION)
+
+
 def install_problems(host: ServerFacts) -> Iterator[str]:
     """Yields the reasons that the host's facts show why this client's release cannot be installed there. For an
     unsupported operating system, that is the only reason.
@@ -57,7 +63,17 @@ def install_problems(host: ServerFacts) -> Iterator[str]:
         yield f"{host.daemon_path} was not installed by install.sh: uninstall it first, with pip or pipx"
     if is_newer(host.release):
         yield f"it has pyswarm {host.release}, and this client is {VERSION}: upgrade the client"
-    yield from config_problems(host)
+    # A member gets other advice, from ``refuse_older_nodes``.
+    if is_too_old(host.release) and not host.is_member:
+        yield f"it has pyswarm {host.release}: run 'deploy/install.sh --uninstall' there first, in a clone"
+    yield from list(config_problems(host)) or _renamed_settings(host)
+
+
+def _renamed_settings(host: ServerFacts) -> Iterator[str]:
+    """Yields a message for each setting on the host whose name would keep this release's daemon from starting."""
+    for old_name, name in previous_release.RENAMED_SETTINGS.items():
+        if old_name in host.settings():
+            yield f"{CONFIG_FILE} has {old_name}, which is now called {name}: rename it there"
 
 
 def config_problems(host: ServerFacts) -> Iterator[str]:
@@ -190,8 +206,7 @@ def why_disconnected(swarm: SwarmInfo) -> str:
     """Returns why a host's daemon has no working connection to its swarm's managers, or "" if it has one.
     ``swarm`` is the field ``Swarm`` of the host's own ``/info``.
     """
-    # Release 0.2 does not report its session.
-    if swarm["LocalNodeState"] == "active" and swarm.get("Connected", True):
+    if swarm["LocalNodeState"] == "active" and swarm["Connected"]:
         return ""
     return swarm.get("Error") or "it has no session with the managers"
 

@@ -48,6 +48,7 @@ from pyswarm.cli.provision.checks import (
 from pyswarm.cli.provision.facts import ServerFacts
 from pyswarm.cli.provision.hosts import Hosts, report, resumable
 from pyswarm.cli.provision.metrics_token import TOKEN_FILE, new_token, read_token
+from pyswarm.cli.provision.older_hosts import refuse_older_nodes
 from pyswarm.cli.provision.projects import print_projects
 from pyswarm.cli.provision.release import Release, own_release
 from pyswarm.cli.shared.errors import CliError, UsageError
@@ -204,6 +205,7 @@ def _check_hosts(hosts: Hosts, options: plan.ProvisionOptions) -> SshHost:
     """
     hosts.examine()
     first, swarm, nodes = _resumed_swarm(hosts) or (hosts.all[0], {}, [])
+    refuse_older_nodes(nodes, hosts.facts.values())
     encrypted = is_encrypted(swarm) if swarm else options.encrypted is not False
     examined = list(hosts.facts.values())
     for position, (host, facts) in enumerate(hosts.facts.items()):

@@ -68,15 +68,14 @@ def known_destinations(nodes: Sequence[Node], command: str) -> list[str]:
     return [ssh_destination(node) for node in nodes]
 
 
-def examine_members(
+def check_members(
     hosts: Hosts, nodes: Sequence[Node], problems: Callable[[ServerFacts], Iterable[str]]
 ) -> dict[str, SshHost]:
-    """Logs in to the hosts over SSH and checks them, and returns them by the IDs of their nodes.
+    """Checks the hosts, which have been examined, and returns them by the IDs of their nodes.
 
-    Raises CliError unless each host can be reached, is a different one of the ``nodes``, and gets no message from
+    Raises CliError unless each host was reached, is a different one of the ``nodes``, and gets no message from
     the check ``problems``.
     """
-    hosts.examine()
     by_node: dict[str, SshHost] = {}
     for host, facts in hosts.facts.items():
         node = node_of(facts, nodes)

@@ -21,7 +21,7 @@ from pyswarm.cli.parsing.base import is_confirmed
 from pyswarm.cli.provision.checks import hostnames, node_of
 from pyswarm.cli.provision.facts import ServerFacts
 from pyswarm.cli.provision.hosts import Hosts, report
-from pyswarm.cli.provision.members import can_unlock, examine_members
+from pyswarm.cli.provision.members import can_unlock, check_members
 from pyswarm.cli.provision.reboot_plan import is_needed_for_quorum, why_quorum_forbids
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import emit
@@ -49,7 +49,8 @@ class RebootChecks:
         unless ``force`` is set. Returns the hosts by the IDs of their nodes. Raises CliError if a check fails or
         the user declines.
         """
-        by_node = examine_members(self._hosts, nodes, self._obstacles)
+        self._hosts.examine()
+        by_node = check_members(self._hosts, nodes, self._obstacles)
         needed = [node for node in nodes if node["ID"] in by_node and is_needed_for_quorum(node["ID"], nodes)]
         if needed:
             names = hostnames(needed)

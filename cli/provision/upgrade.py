@@ -15,7 +15,8 @@ from pyswarm.cli.provision import health, installation, joining, plan
 from pyswarm.cli.provision.checks import hostnames, install_problems
 from pyswarm.cli.provision.facts import ServerFacts
 from pyswarm.cli.provision.hosts import Hosts, report, resumable
-from pyswarm.cli.provision.members import examine_members, known_destinations, unlock, unlock_key
+from pyswarm.cli.provision.members import check_members, known_destinations, unlock, unlock_key
+from pyswarm.cli.provision.older_hosts import refuse_older_nodes
 from pyswarm.cli.provision.release import Release, own_release
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import emit, warn
@@ -46,8 +47,14 @@ def upgrade(client: Client, destinations: tuple[str, ...], timeout: int) -> None
     nodes = client.listed("nodes")
     client.host.announce()
     release = own_release()
+    if not destinations:
+        # This comes before the request for unknown addresses. Named hosts are examined first, so that the advice
+        # has their addresses.
+        refuse_older_nodes(nodes)
     with closing(Hosts(destinations or known_destinations(nodes, "pyswarm swarm upgrade"))) as hosts:
-        by_node = examine_members(hosts, nodes, install_problems)
+        hosts.examine()
+        refuse_older_nodes(nodes, hosts.facts.values())
+        by_node = check_members(hosts, nodes, install_problems)
         if sum(bool(node.get("ManagerStatus")) for node in nodes) < 3:
             warn(None, ["with fewer than three managers, the swarm accepts no changes while one restarts"])
         upgrader = _Upgrader(client, release, key, timeout_s)

@@ -12,10 +12,11 @@ Whatever this release adds passes one gate, the format ``NEW_FORMAT``:
 The next release deletes these marks and questions. See docs/design/raft.md, "Managers of two releases".
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from pyswarm.common.causes import ErrorCause
+from pyswarm.common.command_lines import command_line, in_quotes
 from pyswarm.common.compatibility.node_formats import reported_format
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.text import abridged
@@ -28,6 +29,8 @@ COMMIT: Final = "5542d402"
 FORMAT: Final = 9
 #: The format of whatever the previous release does not know.
 NEW_FORMAT: Final = 10
+#: Today's names of the daemon's settings, by the former names that only the previous release still accepts.
+RENAMED_SETTINGS: Final = {"engine-patience": "engine-timeout"}
 #: The path at which a joining host of the previous release asks for its certificate if it has a data-path address.
 DATA_PATH_CERTIFICATE_PATH: Final = "/v2/certificate"
 
@@ -44,15 +47,23 @@ def release_of(format_number: int) -> str:
     return f"0.{max(format_number, 1)}"
 
 
-def upgrade_advice(releases: Mapping[str, str]) -> str:
+def upgrade_advice(releases: Mapping[str, str], older_hosts: Sequence[str], all_hosts: Sequence[str]) -> str:
     """Returns the line that refuses to upgrade a swarm with hosts that are older than the previous release.
-    ``releases`` has the release of each of these hosts, such as ``0.5``, by the host's name.
+
+    ``releases`` has the release of each of these hosts, such as ``0.5``, by the host's name. ``older_hosts`` are
+    the arguments with which ``swarm upgrade`` upgrades only these hosts, because the previous release refuses to
+    upgrade a newer host. ``all_hosts`` are the arguments for the whole swarm.
     """
     hosts = abridged([f"{name} runs pyswarm {release}" for name, release in sorted(releases.items())])
+
+    def upgrade_with(revision: str, destinations: Sequence[str]) -> str:
+        checkout = command_line("git checkout", revision)
+        upgrade = command_line("pyswarm swarm upgrade", *destinations)
+        return in_quotes(f"{checkout} && pipx install --force . && {upgrade}")
+
     return (
         f"{hosts}: upgrade the swarm to {VERSION} first. In a clone of pyswarm, run "
-        f"'git checkout {COMMIT} && pipx install --force . && pyswarm swarm upgrade', "
-        "and then 'git checkout - && pipx install --force . && pyswarm swarm upgrade'"
+        f"{upgrade_with(COMMIT, older_hosts)}, and then {upgrade_with('-', all_hosts)}"
     )
 
 

@@ -1,5 +1,6 @@
 """``deploy/install.sh``: what it installs on a host, and that it removes all of it."""
 
+import json
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
@@ -8,6 +9,7 @@ import pytest
 from lab import programs
 from support.env import require_binary, require_root
 from support.installing import InstallHost, library, wheel
+from support.provision import engine_of
 from support.repository import ROOT
 
 pytestmark = [pytest.mark.integration_netns, pytest.mark.slow]
@@ -115,6 +117,50 @@ def test_install_sh_installs_upgrades_and_uninstalls_without_leaving_anything(
         "systemctl daemon-reload",
     ]
     assert machine.changed() == before
+
+
+def test_an_older_host_is_refused_unchanged_also_if_its_daemon_no_longer_starts(
+    machine: InstallHost, tmp_path: Path
+) -> None:
+    older, new = (machine.take(wheel(tmp_path, release)) for release in ("0.8.0", "0.10.0"))
+    assert machine.run(SCRIPT, older).returncode == 0
+    machine.run("rm", "/usr/bin/restic")
+    machine.told()
+    before = machine.changed()
+    for _ in range(2):
+        done = machine.run(SCRIPT, "--with-packages", "--upgrade", new)
+        assert (done.returncode, "runs pyswarm 0.8: upgrade the swarm to 0.9 first" in done.stderr) == (1, True)
+        assert "git checkout 5542d402 && deploy/install.sh --upgrade" in done.stderr
+        assert (machine.changed(), machine.told()) == (before, [])
+        machine.run("sh", "-c", "echo exit 1 >/opt/pyswarm/current/bin/pyswarmd")  # as after an upgrade of Debian
+
+
+def test_a_host_of_the_previous_release_is_upgraded_unless_it_has_an_older_node_or_setting(
+    machine: InstallHost, tmp_path: Path
+) -> None:
+    previous, new = (machine.take(wheel(tmp_path, release)) for release in ("0.9.0", "0.10.0"))
+    assert machine.run(SCRIPT, previous).returncode == 0
+
+    def report(*numbers: int) -> None:
+        lines = [f"h{number}|26.1.5|{json.dumps(engine_of(number))}\n" for number in numbers]
+        machine.put("/run/nodes", "".join(lines) + 'never-connected||{"EngineVersion":""}\n')
+
+    def refusal() -> str:
+        machine.told()
+        before = machine.changed()
+        done = machine.run(SCRIPT, "--upgrade", new)
+        assert (done.returncode, machine.changed(), machine.told()) == (1, before, [])
+        return done.stderr
+
+    report(1, 5, 9, 10)
+    assert "because h1 runs pyswarm 0.1, h5 runs pyswarm 0.5: upgrade the swarm" in refusal()
+    report(9, 10)
+    machine.put("/etc/pyswarm/pyswarmd.toml", "engine-patience = 5\n")
+    assert "now called engine-timeout" in refusal()
+    machine.put("/etc/pyswarm/pyswarmd.toml", "# engine-patience = 5\nengine-timeout = 5\n")
+    for says in ("pyswarmd 0.10.0 is installed.", "pyswarmd 0.10.0 is installed already"):
+        done = machine.run(SCRIPT, "--upgrade", new)
+        assert (done.returncode, says in done.stderr) == (0, True), done.stderr
 
 
 @pytest.mark.long
@@ -331,9 +377,6 @@ def test_scapy_is_installed_unless_the_host_has_opted_out(machine: InstallHost, 
     assert not has_extra_after("--no-capture", first)
     assert not has_extra_after(second)
     assert has_extra_after("--capture", second)
-    assert not has_extra_after("--no-capture", first)
-    machine.run("rm", "/opt/pyswarm/current/capture")
-    assert has_extra_after(first), "an earlier installer has recorded no choice"
 
 
 @pytest.mark.long
@@ -352,7 +395,6 @@ def test_needrestart_restarts_none_of_our_units_after_an_upgrade(machine: Instal
 
     assert machine.run(SCRIPT, first).returncode == 0
     assert restarted() == {"other.service"}
-    machine.run("rm", "/etc/needrestart/conf.d/pyswarm.conf")  # Earlier releases had no such file.
     assert machine.run(SCRIPT, "--upgrade", second).returncode == 0
     assert restarted() == {"other.service"}
     assert machine.run(SCRIPT, "--uninstall").returncode == 0

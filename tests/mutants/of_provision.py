@@ -18,9 +18,17 @@ MUTANTS: tuple[Mutant, ...] = (
         "restarted-host-counts-as-back",
         "an upgrade continues only when the restarted host has a session",
         "why_disconnected",
-        ' and swarm.get("Connected", True):',
+        ' and swarm["Connected"]:',
         ":",
         f"{_CHECKS}::test_a_host_without_a_session_is_not_back",
+    ),
+    safeguard(
+        "upgrade-passes-an-older-node",
+        "no host is upgraded while any node, named or not, is older than the previous release",
+        "_older_release",
+        "has_reported and number < previous_release.FORMAT",
+        "False",
+        f"{_COMMANDS}::test_no_host_is_changed_while_any_node_is_older_than_the_previous_release",
     ),
     safeguard(
         "upgrade-loses-the-quorum",

@@ -53,7 +53,10 @@ case "$1 $PYSWARM_HOST" in
 esac
 case $* in
   --version) ;;
+  info*ControlAvailable*) [ -e /run/nodes ] && echo true || echo false ;;
   info*) cat /run/state ;;
+  'node ls -q') echo id ;;
+  'node inspect'*) cat /run/nodes ;;
   *) echo "pyswarm $*" >>/run/told; [ ! -e /run/manager ] || [ "$3" = --force ] ;;
 esac
 """

@@ -21,6 +21,12 @@ def host(number: int, **changes: Any) -> ServerFacts:
     return replace(clean, **changes)
 
 
+def engine_of(format_number: int) -> dict[str, Any]:
+    """Returns the engine in the description of a node that reads a format. Release 0.1 reports none."""
+    plugins = [{"Type": "Pyswarm", "Name": f"format-{format_number}"}] if format_number > 1 else []
+    return {"EngineVersion": "26.1.5", "Plugins": plugins}
+
+
 def member(number: int, *, manager: bool = False) -> ServerFacts:
     """Returns the facts of a host that is in the swarm as ``node(number)``."""
     swarm = {"NodeID": f"id{number}", "LocalNodeState": "active", "ControlAvailable": manager}

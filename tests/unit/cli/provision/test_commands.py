@@ -7,11 +7,12 @@ import click
 import pytest
 from support.fake_ssh_hosts import FakeHost, FakeSwarm
 from support.pages import ROOT, commands, section
-from support.provision import node
+from support.provision import engine_of, node
 
 from pyswarm.cli.provision import add, create, members, ports, upgrade
 from pyswarm.cli.provision.release import Release
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.common.compatibility import previous_release
 
 Capture = pytest.CaptureFixture[str]
 
@@ -210,3 +211,78 @@ def test_a_manager_is_unlocked_after_its_upgrade_has_failed(hosts: list[FakeHost
         run(upgrade.upgrade, [])
     assert [each.installations for each in hosts] == [2, 2, 1, 2, 0]
     assert not any(each.is_locked for each in hosts)
+
+
+def refusal(command: click.Command, named: list[FakeHost]) -> str:
+    with pytest.raises(CliError, match=r"^nothing was changed") as refused:
+        run(command, named)
+    return str(refused.value)
+
+
+@pytest.mark.parametrize("state", ["ready", "down", "unknown"])
+@pytest.mark.parametrize("number", [1, 5, 8])
+def test_no_host_is_changed_while_any_node_is_older_than_the_previous_release(
+    hosts: list[FakeHost], swarm: FakeSwarm, number: int, state: str
+) -> None:
+    run(create.create, hosts[:4])
+    swarm.nodes["id4"]["Description"]["Engine"] = engine_of(number)
+    swarm.nodes["id4"]["Status"]["State"] = state
+    hosts[3].is_reachable = state == "ready"
+    for command, named in ((upgrade.upgrade, []), (upgrade.upgrade, hosts[:1]), (add.add, hosts[4:])):
+        said = refusal(command, named)
+        assert f"h4 runs pyswarm 0.{number}: upgrade the swarm to 0.9 first" in said
+        assert "'git checkout 5542d402 && pipx install --force . && pyswarm swarm upgrade root@h4'" in said
+        assert "'git checkout - && pipx install --force . && pyswarm swarm upgrade'" in said
+        assert ("'pyswarm node rm h4'" in said) == (state == "down")
+    assert [each.installations for each in hosts] == [1, 1, 1, 1, 0]
+
+
+def test_a_repeated_create_adds_no_host_to_an_older_swarm(hosts: list[FakeHost]) -> None:
+    run(create.create, hosts[:1])
+    hosts[0].facts = replace(hosts[0].facts, release="0.5.0")
+    assert "h1 runs pyswarm 0.5.0" in refusal(create.create, hosts[:2])
+    assert hosts[1].installations == 0
+
+
+def test_the_way_through_the_previous_release_names_hosts_whose_addresses_are_not_stored(
+    hosts: list[FakeHost], swarm: FakeSwarm
+) -> None:
+    run(create.create, hosts[:2])
+    for each in swarm.nodes.values():
+        each["Description"]["Engine"], each["Spec"]["Labels"] = engine_of(5), {}
+    assert refusal(upgrade.upgrade, []).count("swarm upgrade root@192.0.2.1 root@192.0.2.2'") == 2
+    assert refusal(upgrade.upgrade, hosts[:2]).count("swarm upgrade root@h1 root@h2'") == 2
+
+
+def test_the_previous_release_and_a_node_that_has_never_reported_do_not_stop_an_upgrade(
+    hosts: list[FakeHost], swarm: FakeSwarm
+) -> None:
+    run(create.create, hosts[:2])
+    for each, release, number in ((hosts[0], "0.9.0", 9), (hosts[1], "0.10.0", 10)):
+        each.facts = replace(each.facts, release=release)
+        swarm.nodes[each.examine().node_id]["Description"]["Engine"] = engine_of(number)
+    swarm.nodes["id3"] = node(3, "down")
+    run(upgrade.upgrade, hosts[:2])
+    assert [each.installations for each in hosts[:2]] == [2, 2]
+
+
+def test_no_host_is_upgraded_while_one_has_a_setting_that_would_stop_its_daemon(
+    hosts: list[FakeHost], capsys: Capture
+) -> None:
+    run(create.create, hosts[:2])
+    hosts[0].facts = replace(hosts[0].facts, config=b"engine-patience = 5")
+    refusal(upgrade.upgrade, [])
+    assert "now called engine-timeout" in capsys.readouterr().err
+    assert [each.installations for each in hosts[:2]] == [1, 1]
+
+
+def test_the_install_script_knows_the_same_previous_release() -> None:
+    script = (ROOT / "deploy/install.sh").read_text()
+    for name, value in (
+        ("RELEASE", previous_release.VERSION),
+        ("COMMIT", previous_release.COMMIT),
+        ("FORMAT", previous_release.FORMAT),
+    ):
+        assert f"PREVIOUS_{name}={value}" in script.split()
+    for old_name, name in previous_release.RENAMED_SETTINGS.items():
+        assert f"has {old_name}, which is now called {name}" in script
