@@ -45,7 +45,7 @@ class StoreRequest(msgspec.Struct, frozen=True):
     offset: _Position = 0
     length: _Position = 0
     #: For a ``put`` of the config, the name of the key that opens it. If the repository has no snapshot, all other
-    #: keys are removed. Release 0.6 ignores the field, and removes nothing.
+    #: keys are removed.
     only_key: str = ""
 
 

@@ -5,7 +5,7 @@ password but opens nothing. Since release 0.17, restic creates no repository bes
 do, and all releases then fail if the stray key is listed first.
 
 1. restic sees only the key that opens the config, and no key while there is no config.
-2. Stray keys are removed only while the repository has no snapshot. A backup store of pyswarm 0.6 keeps them.
+2. Stray keys are removed only while the repository has no snapshot.
 3. A repository that has snapshots but no config is damaged, and gets no new config.
 """
 

@@ -1,8 +1,7 @@
 """Decides whether, in an update of a service, a new task can start before the old task stops. Pure.
 
 ``compose up`` writes into labels of the service what its spec has no field for, such as the ports under
-``expose``, or that the Compose file sets no update order. Earlier releases ignore these labels, and a change of
-them replaces no task.
+``expose``, or that the Compose file sets no update order. A change of these labels replaces no task.
 """
 
 from collections.abc import Iterable, Mapping

@@ -1,9 +1,7 @@
 """Decides whether a node can keep synchronous volumes, which DRBD replicates write by write, and says what to
 install if not. Pure.
 
-A node reports its DRBD module and tools as extra entries in its list of engine plugins. A new field would not do:
-the managers store such a field only once the swarm uses another feature of the same release, so it would be
-missing when the first synchronous volume is checked.
+A node reports its DRBD module and tools as extra entries in its list of engine plugins.
 """
 
 from typing import Final, NamedTuple
@@ -60,7 +58,7 @@ def with_drbd_support(description: NodeDescription, support: DrbdSupport) -> Nod
 
 
 def drbd_support(description: NodeDescription) -> DrbdSupport:
-    """Returns the DRBD module and tools that a node has reported. Earlier releases report neither."""
+    """Returns the DRBD module and tools that a node has reported."""
     names = [plugin.name for plugin in description.engine.plugins if plugin.type == PLUGIN_TYPE]
     versions = (name.removeprefix(_MODULE_PREFIX) for name in names if name.startswith(_MODULE_PREFIX))
     return DrbdSupport(next(versions, ""), _TOOLS in names)
@@ -68,8 +66,7 @@ def drbd_support(description: NodeDescription) -> DrbdSupport:
 
 def why_no_synchronous_volumes(node: Node) -> str:
     """Returns why a node cannot keep a volume that DRBD replicates synchronously, and what to do: it lacks a
-    usable DRBD or WireGuard. Returns "" if it has both. Whether the node's release of pyswarm is new enough is not
-    checked.
+    usable DRBD or WireGuard. Returns "" if it has both.
     """
     description = node.description
     if error := drbd_support(description).error:

@@ -1,6 +1,6 @@
 """How a node reports that it cannot write its task state to disk.
 
-The text goes into the field for an engine's error in the node's description, because managers of all releases act
+The text goes into the field for an engine's error in the node's description, because the managers act
 on that field. An error of the engine takes precedence. The cause beside the text tells the two apart.
 """
 

@@ -1,7 +1,6 @@
 """Says which options of a task Docker Engine refuses or ignores on a host, and what to do about it. Pure.
 
-A node reports what its host lacks as extra entries in its list of engine plugins, which managers of every release
-store. Nodes of earlier releases report no such entries.
+A node reports what its host lacks as extra entries in its list of engine plugins.
 """
 
 import re
@@ -46,18 +45,15 @@ NOT_WITH_USERNS: Final = ("privileged", "pid=host", "network=host")
 
 
 class EngineNeeds(NamedTuple):
-    """The options of a task that not every host's engine or kernel supports, with the task's cpuset and CPU
-    limit.
-    """
+    """The options of a task that not every host's engine or kernel supports, with the task's cpuset."""
 
     options: tuple[str, ...] = ()
     cpuset: str = ""
-    limit_nano_cpus: int = 0
 
 
 def needs_of(spec: TaskSpec) -> EngineNeeds:
     """Returns what tasks of ``spec`` need of their host's engine and kernel, as far as hosts differ in that."""
-    return EngineNeeds(tuple(_options(spec)), spec.pyswarm.cpuset_cpus, spec.resources.limits.nano_cpus)
+    return EngineNeeds(tuple(_options(spec)), spec.pyswarm.cpuset_cpus)
 
 
 def _options(spec: TaskSpec) -> Iterator[str]:
@@ -144,9 +140,6 @@ def refusal(needs: EngineNeeds, description: NodeDescription) -> str:
     cpus = next((name.removeprefix(_CPUS_PREFIX) for name in reported if name.startswith(_CPUS_PREFIX)), "")
     if all(map(_CPU_LIST.fullmatch, (needs.cpuset, cpus))) and not _cpus_in(needs.cpuset) <= _cpus_in(cpus):
         return f"this node has only the CPUs {cpus}; change --cpuset-cpus"
-    is_above = 0 < description.resources.nano_cpus < needs.limit_nano_cpus
-    if is_above and read_by(description) < features.LOWERED_CPU_LIMITS:
-        return "this node has fewer CPUs than the limit; upgrade pyswarm there, or lower --limit-cpu"
     return ""
 
 

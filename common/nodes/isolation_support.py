@@ -17,8 +17,6 @@ def without_filter(description: NodeDescription) -> NodeDescription:
 
 def why_no_isolation(description: NodeDescription) -> str:
     """Returns why a node cannot isolate a network, or an empty string if it can."""
-    if read_by(description) < features.ISOLATED_NETWORKS:
-        return "its release of pyswarm is too old; upgrade it"
     if PluginDescription(type=PLUGIN_TYPE, name=f"no-{_FEATURE}") in description.engine.plugins:
         return "it cannot load nftables rules for bridges (CONFIG_NF_TABLES_BRIDGE); run 'pyswarm doctor' there"
     return ""

@@ -1,7 +1,7 @@
 """The addresses at which clients and certificate authorities reach a node. Pure.
 
 A node reports the public addresses of its configuration, or else of its interfaces, as extra entries in its list
-of engine plugins, which managers of every release store. Behind 1:1 NAT a host cannot see its public address, so
+of engine plugins. Behind 1:1 NAT a host cannot see its public address, so
 ``swarm create`` puts the address at which it reached the host over SSH into a label of the node.
 """
 

@@ -6,7 +6,6 @@ from pyswarm.common.compatibility.node_formats import PLUGIN_TYPE
 from pyswarm.common.docker.labels import REBOOT_LABEL
 from pyswarm.common.types import Node, NodeAvailability, NodeDescription, PluginDescription
 
-#: A plugin, unlike a field, is stored by managers of every release.
 _PLUGIN = PluginDescription(type=PLUGIN_TYPE, name="reboot-required")
 
 

@@ -99,8 +99,8 @@ class LimitedServer(web.Server):
 
 
 class HttpRunner(web.AppRunner):
-    """An aiohttp runner that serves an application within ``limits``, and reads a header that is not UTF-8 as
-    Latin-1, as HTTP once did.
+    """An aiohttp runner that serves an application within ``limits``, and replaces the bytes of a header that
+    are not UTF-8.
 
     aiohttp leaves surrogates in such a header, on which all code fails that encodes the value. That includes
     aiohttp's own answer to ``Expect``, which comes before any middleware.
@@ -136,8 +136,5 @@ class HttpRunner(web.AppRunner):
 
 
 def _text(value: str) -> str:
-    raw = value.encode(errors="surrogateescape")
-    try:
-        return raw.decode()
-    except UnicodeDecodeError:
-        return raw.decode("latin-1")
+    """Returns a header's value with U+FFFD for each byte that is not UTF-8, which aiohttp keeps as a surrogate."""
+    return value.encode(errors="surrogateescape").decode(errors="replace")

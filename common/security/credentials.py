@@ -2,7 +2,7 @@
 
 From these reports, managers learn which nodes have followed the replacement of the root certificate, and whose key
 it is when a node comes back with a certificate that is no longer valid. The report is an extra entry in the node's
-list of engine plugins, because managers of earlier releases would drop a new field.
+list of engine plugins.
 
 While a manager is locked (it waits for the unlock key of autolock), its host uses a second certificate, which can
 be stolen with the disk. So the managers store the two reports apart, by what the caller's certificate says
@@ -78,7 +78,7 @@ def as_reported(given: NodeDescription, known: NodeDescription, *, is_locked: bo
 
 def credentials_of(description: NodeDescription) -> Credentials | None:
     """Returns what a node has reported about the TLS certificate that it uses now: its key ID, issuer and expiry,
-    and the trusted roots. Returns None if it has reported nothing, as with nodes of the first release.
+    and the trusted roots. Returns None if it has reported nothing.
     """
     return _parse_credentials(description, _LOCKED_PREFIX) or _parse_credentials(description, _PREFIX)
 

@@ -43,7 +43,7 @@ def origin_metadata() -> tuple[tuple[str, str], ...]:
 
 def origin_in(metadata: Iterable[tuple[str, str]]) -> Origin | None:
     """Decodes from a gRPC call's metadata who has made the original API request, and from where. Returns None if
-    the gRPC caller, such as a manager of the first release, has not sent that.
+    the gRPC caller has not sent that.
     """
     text = next((value for key, value in metadata if key == ORIGIN_KEY), "")
     return msgspec.msgpack.decode(base64.b64decode(text), type=Origin) if text else None

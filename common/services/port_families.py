@@ -6,7 +6,7 @@ The rules:
 - With the setting, a port answers over both versions, unless a label of its service names the port. A host serves
   at most ``MAX_IPV6_PORTS`` ports over IPv6.
 - ``compose up`` writes these labels for ``0.0.0.0:8080:80`` and ``[::]:8080:80``. Unlike a field of the port, a
-  label outlasts an update by Docker's client, is accepted by earlier managers, and restarts no task.
+  label outlasts an update by Docker's client, and restarts no task.
 - A label lists ports such as ``25``, ``53/udp`` or ``8000-8010/tcp``, with commas or spaces between them. A port
   without a protocol stands for all protocols, and ``:80`` for the port with that target whose number the swarm
   chooses.

@@ -4,6 +4,7 @@ import ctypes
 import os
 import shutil
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
@@ -39,15 +40,10 @@ def write_durably(path: Path, data: bytes, mode: int = 0o600) -> None:
     """
     temporary = path.with_name(path.name + ".new")
     try:
-        fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, mode)
-        try:
-            left = memoryview(data)
-            while left:
-                # A write may take only a part of the data, if the data is large or the disk is nearly full.
-                left = left[os.write(fd, left) :]
-            os.fsync(fd)
-        finally:
-            os.close(fd)
+        with open(temporary, "wb", opener=partial(os.open, mode=mode)) as file:
+            file.write(data)
+            file.flush()
+            os.fsync(file.fileno())
         temporary.rename(path)
     except OSError:
         # The partial file would take the room that a full disk lacks.

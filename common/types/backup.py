@@ -191,7 +191,7 @@ class Survey(Object, frozen=True):
     #: meanwhile.
     fingerprint: Annotated[str, msgspec.Meta(max_length=64)] = ""
     #: The disk space of the regular files that were modified in the last ten minutes, which is an estimate of a
-    #: backup's temporary copy. None from a node of release 0.6, which copies all files.
+    #: backup's temporary copy. None if the node has not measured it.
     busy_bytes: _Bytes | None = None
 
 
@@ -213,8 +213,7 @@ class BackupResult(Object, frozen=True):
     altered: Annotated[tuple[Annotated[str, msgspec.Meta(max_length=200)], ...], msgspec.Meta(max_length=3)] = ()
     #: How many such paths there are in all.
     altered_count: _Bytes = 0
-    #: The size of the files that restic has read in this job, and how long its runs took. Both are 0 from a node
-    #: of release 0.6.
+    #: The size of the files that restic has read in this job, and how long its runs took.
     read_bytes: _Bytes = 0
     duration_s: Annotated[float, msgspec.Meta(ge=0, le=10**9)] = 0.0
     #: What ``error`` says.
@@ -237,7 +236,7 @@ class BackupOrder(Object, frozen=True):
     mount_point: str = ""
     inner_disks: tuple[str, ...] = ()
     #: The most data of which the node makes a temporary copy; 0 is no limit. The copy has only the files that have
-    #: changed, except on a node of release 0.6.
+    #: changed.
     max_size_bytes: int = 0
     #: Whether the leader knows that the data exceeds ``max_size_bytes``. Otherwise the node refuses to read more.
     is_large_data: bool = False

@@ -32,8 +32,8 @@ class Object(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name, omit
     and compared by value, and every new field has a default.
 
     ``msgspec.msgpack`` encodes them for the Raft log and its snapshots, and ``msgspec.json`` gives Docker's JSON.
-    An earlier release would drop unknown fields when decoding, so a new field is annotated with the version of the
-    data schema that introduced it: ``raft: RaftSettings = RaftSettings()``.
+    The previous release would drop unknown fields when decoding, so a new field is annotated with the format that
+    introduced it, as in ``Annotated[int, Since(10)]``.
     """
 
 

@@ -155,8 +155,7 @@ class Cluster(Object, frozen=True):
     access: Access = Access()
     #: The key that opens the managers' disks; empty unless autolock is on.
     unlock_key: bytes = b""
-    #: Whether managers encrypt their disks. It is set once no manager runs the first release, which cannot read
-    #: encrypted disks. From then on, a manager that is away need not say which format it reads.
+    #: Stored by releases up to 0.9, and not used: every manager encrypts its disk.
     encrypts_disks: bool = False
     #: None unless the root certificate is being replaced.
     root_rotation: RootRotation | None = None

@@ -12,7 +12,7 @@ from pyswarm.common.types.network import NetworkSpec
 from pyswarm.common.types.service import ServiceSpec
 
 #: A lock ends this long after its last renewal. Beside an election, that covers the client's pauses before and
-#: after it, and a renewal that gets no answer. Release 0.6 ignores a lock that lasts for more than 30 s.
+#: after it, and a renewal that gets no answer.
 LOCK_TIMEOUT_S = LONGEST_ELECTION_S + 13.0
 #: The length of a key in ``Deployment.shown_notices``.
 NOTICE_KEY_CHARS = 10

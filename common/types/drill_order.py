@@ -80,7 +80,7 @@ class DrillService(Object, frozen=True):
     memory_bytes: int = 0
     #: Whether the drill may pass although this copy fails.
     is_optional: bool = False
-    #: Whether the copy has to exit with 0, and not to become healthy. Needs ``features.REHEARSALS``.
+    #: Whether the copy has to exit with 0, and not to become healthy.
     is_job: bool = False
     #: If the copy has a newer image: the ``VOLUME`` paths of today's image at which the service has data.
     volume_paths: tuple[str, ...] = ()
@@ -149,7 +149,7 @@ class DrillReport(Object, frozen=True):
     services: tuple[CopyReport, ...] = ()
     #: The name of the first ``DrillData`` whose restore has failed.
     failed_data: str = ""
-    #: The names of all ``DrillData`` whose restore has failed. Release 0.7 stops at the first, and lists none.
+    #: The names of all ``DrillData`` whose restore has failed.
     unrestored: tuple[str, ...] = ()
     #: What ``error`` says, for the drill's operation.
     noted_causes: Annotated[tuple[ErrorCause, ...], Since(9, is_cause=True)] = ()

@@ -35,7 +35,7 @@ class PathInfo(Object, frozen=True):
     free_bytes: int = 0
     #: The directories above the path whose backups lack its files, because a symbolic link leads out of them.
     outside_of: tuple[str, ...] = ()
-    #: Where the path's symbolic links lead; the path itself if it has none. Nodes of release 0.5 leave it empty.
+    #: Where the path's symbolic links lead; the path itself if it has none.
     real_path: str = ""
     #: Takes the place of ``refusal`` if those links are accepted.
     real_path_refusal: str = ""

@@ -36,7 +36,7 @@ class ImageCopy(Object, frozen=True):
     changed_s: float = 0.0
     #: Whether the engine lists an image of that name, but lacks parts of it. Such a copy has no key.
     is_incomplete: bool = False
-    #: The image's CPU architecture, such as ``amd64``. Empty from nodes of release 0.4.
+    #: The image's CPU architecture, such as ``amd64``.
     architecture: str = ""
     #: Whether the image has the tag that ``compose`` gives its builds.
     has_source_tag: bool = False
@@ -113,7 +113,7 @@ class ImageInfo(Object, frozen=True):
     size_bytes: int = 0
     labels: dict[str, str] = {}
     parent: str = ""
-    #: The image's CPU architecture, such as ``amd64``. Empty from nodes before release 0.8.
+    #: The image's CPU architecture, such as ``amd64``.
     architecture: str = ""
     #: The ``NodeImage.source_tags``, which the leader fills in if a service uses the image.
     source_tags: tuple[str, ...] = ()
@@ -130,7 +130,7 @@ class ImageInventory(Object, frozen=True):
     #: Whether the disk with the images is low on space. Only a node with superseded images checks that.
     is_low_on_space: bool = False
     #: The content hashes of the images that the node has saved outside its engine, and its room for further
-    #: images. A node before release 0.8 has no room.
+    #: images.
     saved: tuple[str, ...] = ()
     room_to_save_bytes: int = 0
     #: The CPU architectures for which the node has an emulator.

@@ -13,7 +13,7 @@ LARGE_DATA_BYTES = 20 * 10**9
 class LargeBackups(enum.Enum):
     """Whether the swarm's default schedule backs up large data, and where to."""
 
-    #: It leaves large data out, as releases before 0.7 did.
+    #: It leaves large data out.
     OFF = "off"
     #: To the disks of hosts. If the swarm has an S3 store, the status asks for one of the two settings below.
     ON = "on"

@@ -44,7 +44,6 @@ class ProbeResult(Object, frozen=True, omit_defaults=False):
     ok: bool = False
     rtt_ms: float = 0.0
     error: str = ""
-    #: Releases before 0.3 do not report them.
     transports: tuple[TransportProbe, ...] = ()
 
 
@@ -84,8 +83,7 @@ class NodeReport(NodeCheck, frozen=True):
     """
 
     unanswered: tuple[UnreachableContainer, ...] = ()
-    #: The addresses of the host's containers that do not run; None from hosts of the first release, which do not
-    #: report them.
+    #: The addresses of the host's containers that do not run; None if the host has not reported them.
     idle: tuple[str, ...] | None = None
 
 

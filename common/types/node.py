@@ -104,8 +104,7 @@ class Resources(Object, frozen=True):
 class PluginDescription(Object, frozen=True):
     """An entry in an engine's list of drivers, whose ``type`` is ``Volume``, ``Network`` or ``Log``.
 
-    Agents also report facts about their node as entries of the type ``Pyswarm``, because managers of every release
-    store those.
+    Agents also report facts about their node as entries of the type ``Pyswarm``.
     """
 
     type: str = ""
@@ -212,7 +211,7 @@ class NodeDescription(Object, frozen=True):
     routes: tuple[HostRoute, ...] = ()
     #: The largest packet of a container that reaches other hosts without being split; 0 if not known.
     mtu: int = 0
-    #: The space for volumes with a size. It is stored only once the swarm has other objects of format 3.
+    #: The space for volumes with a size.
     volume_space: VolumeSpace | None = None
     #: The host's public WireGuard key in base64; empty if it cannot run encrypted networks.
     wireguard_key: str = ""

@@ -41,7 +41,7 @@ class Swap(Object, frozen=True):
     epoch: int = 0
     #: For a path behind a symbolic link: where the link has to lead. ``incoming`` and ``kept`` have no links.
     real_path: str = ""
-    #: What the replaced data is marked with. None while a manager of release 0.6 may continue the operation.
+    #: What the replaced data is marked with. None in an operation that was stored before format 7.
     set_aside: SetAside | None = None
 
     @property

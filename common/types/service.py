@@ -54,7 +54,7 @@ class RestartPolicy(Object, frozen=True):
 
 class NetworkAttachmentConfig(Object, frozen=True):
     """A network that the tasks join. In a stored spec, ``target`` is the ID of an overlay network, or ``host``,
-    ``none`` or ``bridge``. The first release refuses ``driver_opts``, and its agents ignore them.
+    ``none`` or ``bridge``.
     """
 
     target: str = ""
@@ -265,7 +265,7 @@ class Endpoint(Object, frozen=True):
     @property
     def has_domain_options(self) -> bool:
         """Whether the service's domains have an option (such as a login), a port of their own or another protocol
-        than HTTP. Release 0.3 knows none of these.
+        than HTTP.
         """
         return self.domain_options != DomainOptions() or self.domain_target != DomainTarget()
 

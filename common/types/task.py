@@ -255,7 +255,7 @@ class Task(Object, frozen=True):
     restarts: int = 0
     #: The cluster's log driver when the task was created, for a spec that names none.
     log_driver: Driver | None = None
-    #: The service's ``image_key`` when the task was created. Empty also if not all managers could store it.
+    #: The service's ``image_key`` when the task was created. Empty also in a task of an earlier release.
     image_key: str = ""
     #: The service's ``build_architecture``, which belongs to that key.
     build_architecture: str = ""

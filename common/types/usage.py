@@ -71,10 +71,9 @@ class Sample(msgspec.Struct, frozen=True, array_like=True):
     #: both 0 if none of them has a limit.
     free_inodes: _Amount = 0
     inodes: _Amount = 0
-    #: More about the requests in ``proxied``. Nodes of release 0.5 do not send it.
+    #: More about the requests in ``proxied``.
     requests: dict[str, RequestCounts] = {}
-    #: A directory on the file system whose space is given, and on that whose inodes are. Nodes of release 0.6 do
-    #: not send them.
+    #: A directory on the file system whose space is given, and on that whose inodes are.
     disk_path: str = ""
     inodes_path: str = ""
 
@@ -96,7 +95,7 @@ class SamplePage(msgspec.Struct, Generic[T], frozen=True):
     samples: list[tuple[int, T]]
     #: Whether the node has later samples.
     has_more: bool = False
-    #: The node's time, which nodes of release 0.4 do not send.
+    #: The node's time.
     now_s: _Amount | None = None
 
 

@@ -368,7 +368,7 @@ class VolumeInfo(Object, frozen=True):
     options: dict[str, str] = {}
     #: The ids of the containers on that host that use it.
     used_by: tuple[str, ...] = ()
-    #: Whether one of those containers runs. Nodes of release 0.4 do not report it.
+    #: Whether one of those containers runs.
     has_running_user: bool = False
     claims: tuple[VolumeClaim, ...] = ()
     #: The size in bytes of a volume that was pruned; 0 if the engine does not report them.
@@ -387,7 +387,7 @@ class VolumeInfo(Object, frozen=True):
     protection: Protection | None = None
     #: The other volumes of its backup set, with their host. Only a request for one name gets them.
     set_members: tuple[str, ...] = ()
-    #: Set if the volume is a copy that was set aside. Nodes of release 0.6 do not report it.
+    #: Set if the volume is a copy that was set aside.
     set_aside: SetAside | None = None
     #: For a copy that is set aside: whether it has to stay where the engine's prune finds it.
     is_unsheltered: bool = False
@@ -410,7 +410,7 @@ class ForeignUse(Object, frozen=True):
     containers: tuple[str, ...] = ()
     #: The Compose projects whose containers have mounted it since a task of that project last did.
     compose_projects: tuple[str, ...] = ()
-    #: Those of the ``containers`` that run. Nodes of release 0.6 do not report them.
+    #: Those of the ``containers`` that run.
     running: tuple[str, ...] = ()
 
 

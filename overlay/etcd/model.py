@@ -189,7 +189,7 @@ class ServiceEntry(msgspec.Struct, frozen=True):
     isolated_stack: str | msgspec.UnsetType = msgspec.UNSET
     #: The domains under which the HTTPS proxy serves it. Written only if it has any.
     domains: tuple[Domain, ...] | msgspec.UnsetType = msgspec.UNSET
-    #: These two are written only if ``Endpoint.has_domain_options``, or if one of its names has a protected path.
+    #: These two are written only if ``Endpoint.has_domain_options``.
     domain_options: DomainOptions | msgspec.UnsetType = msgspec.UNSET
     domain_target: DomainTarget | msgspec.UnsetType = msgspec.UNSET
     #: Whether the service has domains and is stopped or scaled to zero tasks. Written only if true.

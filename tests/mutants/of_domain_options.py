@@ -187,22 +187,6 @@ MUTANTS: tuple[Mutant, ...] = (
         "component/agent/tasks/test_worker.py::test_a_task_does_not_start_unless_its_host_port_is_restricted",
     ),
     safeguard(
-        "old-host-serves-a-protected-path",
-        "a host of release 0.3 serves no name that has a protected path",
-        "service_entry",
-        " or has_name_among(service, protected_names)",
-        "",
-        "test_overlaymap_map.py::test_release_0_3_leaves_out_each_service_of_a_name_with_a_protected_path",
-    ),
-    safeguard(
-        "protected-path-marks-only-later-services",
-        "a new protected path also concerns the services that its name has already",
-        "OverlayMap._follow_protected_names",
-        "if affected else []",
-        "if False else []",
-        "test_overlaymap_map.py::test_release_0_3_leaves_out_each_service_of_a_name_with_a_protected_path",
-    ),
-    safeguard(
         "redirect-becomes-a-domain",
         "a limited user needs a grant to serve what was a redirect",
         "require_own_domains",

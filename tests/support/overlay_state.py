@@ -21,13 +21,13 @@ def overlay_state(view: View) -> OverlayState:
     """Returns the overlay map that the store's content calls for: all nodes, networks and services, and the
     endpoint of every task that may run.
     """
-    confined, protected = confined_stacks(view), names_with_protected_path(view)
+    confined = confined_stacks(view)
     ports = replicated_ports(view.volumes.values())
     nodes = {n.id: node_entry(n, replicates=ports.get(n.id, ())) for n in view.nodes.values() if n.underlay_addr}
     networks = {n.id: network_entry(n) for n in view.networks.values()}
     has_ipv6 = view.cluster is not None and view.cluster.spec.pyswarm.ipv6_ports
     services = {
-        service.id: service_entry(service, confined, protected, has_ipv6=has_ipv6)
+        service.id: service_entry(service, confined, has_ipv6=has_ipv6)
         for service in view.services.values()
     }
     if closed := closed_paths_entry(view):

@@ -111,22 +111,19 @@ def restricted_ports(
 def service_entry(
     service: Service,
     confined: Collection[str] = (),
-    protected_names: Set[str] = frozenset(),
     *,
     has_ipv6: bool = False,
 ) -> ServiceEntry:
     """Returns a service's entry in the overlay map, with the names, virtual IPs, ports and domains by which the
     service is reached.
 
-    ``confined`` are the stacks that have or had an operator who is limited to certain stacks. ``protected_names``
-    are the host names that have a URL path with restricted access, for example by a password. ``has_ipv6`` says
+    ``confined`` are the stacks that have or had an operator who is limited to certain stacks. ``has_ipv6`` says
     whether the swarm publishes ports over IPv6 too.
     """
     vips = {vip.network_id: vip.addr.partition("/")[0] for vip in service.endpoint.virtual_ips}
     attached, replicated = service.spec.task_template.networks, service.spec.mode.replicated
     has_no_replicas = service.stopped is not None or (replicated is not None and replicated.replicas == 0)
-    # Release 0.3 leaves out a protected path, whose requests would then go to the service of a shorter one.
-    has_options = service.endpoint.has_domain_options or has_name_among(service, protected_names)
+    has_options = service.endpoint.has_domain_options
     ipv6_ports, ipv6_only_ports = _ipv6_ports(service) if has_ipv6 else ((), ())
     return ServiceEntry(
         service_id=service.id,

@@ -80,7 +80,6 @@ class OverlayMap:
         self.state = OverlayState()
         self._network_ids: dict[str, set[str]] = {}  # task -> the networks on which it has an endpoint
         self._confined: frozenset[str] = frozenset()
-        self._protected_names: frozenset[str] = frozenset()
         self._encrypted = False
         self._has_ipv6_ports = False
         self._replicated: dict[str, tuple[ReplicatedPort, ...]] = {}
@@ -112,7 +111,6 @@ class OverlayMap:
         view, state = self._store.view, self.state
         self._confined, self._encrypted = confined_stacks(view), is_encrypted(view)
         self._has_ipv6_ports = _has_ipv6_ports(view)
-        self._protected_names = names_with_protected_path(view)
         self._replicated = replicated_ports(view.volumes.values())
         self._served.clear()
         kinds: tuple[tuple[type, Table[Any], Iterable[str]], ...] = (
@@ -168,13 +166,12 @@ class OverlayMap:
             others[_KINDS[failed.kind], failed.id] = None
             if failed.kind == "service":
                 tasks |= {task.id: None for task in view.tasks.by_service(failed.id)}
-        has_paths = has_cluster or any(kind is Service for kind, _ in others)
-        self._add_dependent_entries(others, has_paths=has_paths, has_volumes=has_volumes)
+        self._add_dependent_entries(others, has_volumes=has_volumes)
         for kind, object_id in others:
             for task in self._update_entry(kind, object_id, changed):
                 tasks[task.id] = None
                 service_ids.add(task.service_id)
-        if has_paths:
+        if has_cluster or any(kind is Service for kind, _ in others):
             self._update_closed_paths(changed)
         for node_id in sorted(self._suspect_ids):
             tasks |= {task.id: None for task in view.tasks.by_node(node_id) if task.service_id in service_ids}
@@ -183,18 +180,15 @@ class OverlayMap:
         return changed
 
     def _add_dependent_entries(
-        self, outdated: dict[tuple[type, str], None], *, has_paths: bool, has_volumes: bool
+        self, outdated: dict[tuple[type, str], None], *, has_volumes: bool
     ) -> None:
         """Adds to ``outdated``, as (type, ID) keys, the nodes and services whose entries for etcd must be
         recomputed because another object has changed.
 
-        Services' entries depend on which URL paths have restricted access, and on whether the swarm publishes
-        ports over IPv6. Nodes' entries depend on the volumes' DRBD ports, and on whether the swarm is encrypted.
-        ``has_paths`` says that the cluster object or a service has changed, and ``has_volumes`` that a volume has.
+        Services' entries depend on whether the swarm publishes ports over IPv6. Nodes' entries depend on the
+        volumes' DRBD ports, and on whether the swarm is encrypted. ``has_volumes`` says that a volume has changed.
         """
         view = self._store.view
-        if has_paths:
-            outdated |= {(Service, service.id): None for service in self._follow_protected_names()}
         if has_volumes:
             outdated |= {(Node, node_id): None for node_id in self._follow_replicated_ports()}
         if is_encrypted(view) != self._encrypted:
@@ -204,14 +198,6 @@ class OverlayMap:
             self._has_ipv6_ports = not self._has_ipv6_ports
             outdated |= {(Service, service.id): None for service in view.services.values()}
 
-    def _follow_protected_names(self) -> list[Service]:
-        """Recomputes the set of host names that have a URL path with restricted access, for example by a password.
-        Returns the services that have a domain whose host name has entered or left the set.
-        """
-        services = self._store.view.services
-        names = names_with_protected_path(self._store.view)
-        affected, self._protected_names = names ^ self._protected_names, names
-        return [service for service in services.values() if has_name_among(service, affected)] if affected else []
 
     def _follow_replicated_ports(self) -> list[str]:
         """Recomputes the nodes' DRBD ports from the volumes, and returns the IDs of the nodes whose ports have
@@ -259,7 +245,7 @@ class OverlayMap:
         if service is not None:
             try:
                 entry = service_entry(
-                    service, self._confined, self._protected_names, has_ipv6=self._has_ipv6_ports
+                    service, self._confined, has_ipv6=self._has_ipv6_ports
                 )
             except Exception as exc:  # noqa: BLE001 - the service keeps its entry
                 self._on_error(FailedObject("service", service_id), exc)

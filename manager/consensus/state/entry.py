@@ -30,7 +30,7 @@ from pyswarm.common.types.image_checks import TagRecord
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.zone import Zone
 
-#: The newest format that this release reads. It writes the oldest that can hold what is written.
+#: The newest format that this release reads. It writes the previous release's format where that suffices.
 SCHEMA = NEWEST_FORMAT
 
 #: Every kind of stored object.
@@ -59,16 +59,10 @@ KINDS: dict[str, type[Stored]] = {
     "tag-record": TagRecord,
     "rehearsal": Rehearsal,
 }
-#: The kinds that every release knows. An earlier release cannot read a snapshot that names a kind unknown to it,
-#: even if there are no objects of that kind.
-FIRST_KINDS = frozenset({"cluster", "node", "network", "secret", "config", "service", "task", "volume"})
 _KIND_OF: dict[type[object], str] = {cls: kind for kind, cls in KINDS.items()}
 _NIL = msgspec.Raw(b"\xc0")
 #: MessagePack's header for an array of two.
 _SHORT_HEADER = 0x92
-#: MessagePack's first byte of a map. The short form has a length of up to 15 in the same byte, and the long form
-#: has the length in the next two bytes.
-_SHORT_MAP, _LONG_MAP = 0x80, 0xDE
 #: The most objects that one piece of a snapshot holds.
 SNAPSHOT_SLICE = 64
 
@@ -85,15 +79,13 @@ class ObjectChange(msgspec.Struct, frozen=True, array_like=True):
     obj: msgspec.Raw = _NIL
 
 
-class TransactionRecord(msgspec.Struct, frozen=True, array_like=True):
+class TransactionRecord(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
     """One transaction in a log entry: changes that take effect together or not at all.
 
     A transaction whose ``request_id`` was applied recently is not applied again, and gets the outcome that it had
     then.
 
-    ``notes`` are audit entries (``manager.access.audit``), which are kept if the changes take effect. No decision
-    depends on them, so managers that run pyswarm's first release may skip them, and they need no newer format
-    number.
+    ``notes`` are audit entries (``manager.access.audit``), which are kept if the changes take effect.
     """
 
     request_id: str
@@ -151,12 +143,7 @@ def kind_of(obj: Stored) -> str:
 
 def encode_object(obj: Stored) -> msgspec.Raw:
     """Returns the object's MessagePack encoding, as log entries and snapshots contain it."""
-    data = _encoder.encode(obj)
-    if isinstance(obj, Cluster | Service | Operation) and data[0] == _LONG_MAP and data[1:3] < b"\x00\x10":
-        # msgspec chooses the header by the number of fields that the type has, which was smaller in the first
-        # release. The short header is restored so that the same content has the same bytes in both releases.
-        data = bytes([_SHORT_MAP | data[2]]) + data[3:]
-    return msgspec.Raw(data)
+    return msgspec.Raw(_encoder.encode(obj))
 
 
 def decode_object(kind: str, raw: msgspec.Raw) -> Stored:
@@ -165,10 +152,8 @@ def decode_object(kind: str, raw: msgspec.Raw) -> Stored:
 
 
 def encode_record(record: TransactionRecord) -> bytes:
-    """Encodes one transaction for a log entry. Without audit entries (``notes``), the bytes are the same as those
-    that pyswarm's first release writes.
-    """
-    return _encoder.encode(record if record.notes else (record.request_id, record.changes))
+    """Encodes one transaction for a log entry."""
+    return _encoder.encode(record)
 
 
 def encode_entry(records: Sequence[bytes], schema: int = 1) -> bytes:
@@ -226,7 +211,7 @@ def snapshot_pieces(
     that long, and so block the manager's event loop, whichever thread encodes.
     """
     yield _array_header(2) + _encoder.encode(schema)
-    yield _array_header(4 if notes else 3) + _encoder.encode(index) + _map_header(len(tables))
+    yield _array_header(4) + _encoder.encode(index) + _map_header(len(tables))
     for kind, table in tables.items():
         yield _encoder.encode(kind) + _array_header(len(table))
         objects = iter(table.values())
@@ -235,10 +220,9 @@ def snapshot_pieces(
     yield _array_header(len(recent))
     for start in range(0, len(recent), SNAPSHOT_SLICE):
         yield b"".join([_encoder.encode(answered) for answered in recent[start : start + SNAPSHOT_SLICE]])
-    if notes:
-        yield _array_header(len(notes))
-        for start in range(0, len(notes), SNAPSHOT_SLICE):
-            yield b"".join(notes[start : start + SNAPSHOT_SLICE])
+    yield _array_header(len(notes))
+    for start in range(0, len(notes), SNAPSHOT_SLICE):
+        yield b"".join(notes[start : start + SNAPSHOT_SLICE])
 
 
 def _array_header(length: int) -> bytes:

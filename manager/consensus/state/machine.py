@@ -145,9 +145,8 @@ class Machine:
     def snapshot(self) -> Callable[[], bytes]:
         """Captures the present state; the returned function serialises it, on any thread."""
         index = self.view.applied
-        tables = {
-            kind: table.copy() for kind, table in self.view.tables.items() if table or kind in fmt.FIRST_KINDS
-        }
+        # Empty tables are left out, because the previous release cannot read a snapshot that names a new kind.
+        tables = {kind: table.copy() for kind, table in self.view.tables.items() if table}
         recent, schema, notes = list(self._recent.items()), self.view.format, tuple(self.notes)
 
         def serialise() -> bytes:

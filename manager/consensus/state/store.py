@@ -166,7 +166,7 @@ class Store:
 
     async def require_readers(self, newest: int) -> None:
         """Raises FailedPrecondition if a change that needs the format ``newest`` cannot be stored, because a
-        manager runs an older release of pyswarm or does not answer.
+        manager runs the previous release or does not answer.
 
         Nothing is checked if the store has such data already. The check raises NotLeader unless this manager
         leads.

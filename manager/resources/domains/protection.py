@@ -13,15 +13,6 @@ from pyswarm.manager.consensus.state.references import protected_by
 from pyswarm.manager.resources.domains.closed_paths import closed_paths, site_of
 
 
-def names_with_protected_path(view: View) -> frozenset[str]:
-    """Returns the host names that have a URL path which is protected by a login (``auth``) or an address list
-    (``allow``), or which answers 403 because it was so protected and has lost its service.
-    """
-    names = {closed.domain.name for closed in closed_paths(view)}
-    for service in view.services.values():
-        if service.endpoint.domain_options.is_protected:
-            names.update(domain.name for domain in service.endpoint.domains if domain.path)
-    return frozenset(names)
 
 
 def has_name_among(service: Service, names: Set[str]) -> bool:

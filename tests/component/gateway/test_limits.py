@@ -130,7 +130,7 @@ async def test_users_leave_requests_to_root(tmp_path: Path, monkeypatch: pytest.
 
 
 @pytest.mark.parametrize(("name", "status"), [(b"User-Agent", 201), (b"X-Registry-Auth", 201), (b"Expect", 417)])
-async def test_a_header_that_is_not_utf8_is_read_as_latin1(rig: Rig, name: bytes, status: int) -> None:
+async def test_a_header_that_is_not_utf8_is_no_internal_error(rig: Rig, name: bytes, status: int) -> None:
     body = json.dumps({"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "web"}}}).encode()
     head = b"POST /services/create HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\n"
     request = head + b"%b: caf\xe9\r\nContent-Length: %d\r\n\r\n%b" % (name, len(body), body)

@@ -9,34 +9,15 @@ from pyswarm.common.system.durable import write_durably
 from pyswarm.daemon.state import Folders
 
 
-def test_a_write_that_takes_only_a_part_goes_on_until_all_is_written(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    write = os.write
-    monkeypatch.setattr(os, "write", lambda fd, data: write(fd, data[:3]))
-    path = tmp_path / "file"
-    write_durably(path, b"more than three")
-    assert path.read_bytes() == b"more than three"
-    write_durably(path, b"")
-    assert path.read_bytes() == b""
 
 
-def test_a_write_that_fails_leaves_the_old_content(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_write_that_fails_leaves_the_old_content(tmp_path: Path) -> None:
     path = tmp_path / "file"
     write_durably(path, b"old")
-    write, calls = os.write, 0
-
-    def full_soon(fd: int, data: bytes) -> int:
-        nonlocal calls
-        calls += 1
-        if calls > 1:
-            raise OSError(28, "No space left on device")
-        return write(fd, data[:2])
-
-    monkeypatch.setattr(os, "write", full_soon)
+    (tmp_path / "file.new").symlink_to("/dev/full")
     with pytest.raises(OSError, match="No space left"):
         write_durably(path, b"new content")
-    assert path.read_bytes() == b"old"
+    assert (os.listdir(tmp_path), path.read_bytes(), path.stat().st_mode & 0o777) == (["file"], b"old", 0o600)
 
 
 def test_a_node_that_leaves_flushes_the_removal_of_its_membership_and_then_of_its_data(

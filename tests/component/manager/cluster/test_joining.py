@@ -10,6 +10,8 @@ import pytest
 from support.etcd_lab import free_port
 from support.store import local_store
 
+from pyswarm.common.compatibility import previous_release
+from pyswarm.manager.cluster.membership.formats import record_format
 from pyswarm.common.errors import FailedPrecondition, OutcomeUnknown, PermissionDenied, Unavailable
 from pyswarm.common.ids import new_id
 from pyswarm.common.nodes.control import InitOptions
@@ -164,9 +166,8 @@ async def test_the_request_of_a_removed_node_is_refused(swarm: Swarm, monkeypatc
 async def test_a_host_that_cannot_read_what_is_stored_joins_as_a_worker_only(
     swarm: Swarm, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(join_client, "SCHEMA", 1)
-    config = Config(id="c", spec=ConfigSpec(name="c", data=b"x", templating=Driver(name="golang")))
-    await swarm.store.update(lambda tx: tx.create(config))
+    monkeypatch.setattr(join_client, "SCHEMA", previous_release.FORMAT)
+    await record_format(swarm.store, previous_release.NEW_FORMAT)
     before = swarm.joined()
     with pytest.raises(FailedPrecondition, match="upgrade it here"):
         await swarm.join(1, swarm.first.cluster.join_tokens.manager)
@@ -174,21 +175,6 @@ async def test_a_host_that_cannot_read_what_is_stored_joins_as_a_worker_only(
     await swarm.join(1)
 
 
-async def test_a_host_that_cannot_follow_a_new_root_joins_before_or_after_it_is_replaced(
-    swarm: Swarm, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def replace_root(tx: Transaction) -> None:
-        assert tx.view.cluster is not None
-        old, (new, key) = tx.view.cluster.root_ca_cert, create_root("c", serial="new")
-        rotation = RootRotation(old_cert=old, new_cert=new, new_key=key)
-        tx.update(msgspec.structs.replace(tx.view.cluster, root_rotation=rotation))
-
-    await swarm.store.update(replace_root)
-    await swarm.join(1)
-    monkeypatch.setattr(join_client, "SCHEMA", 1)
-    with pytest.raises(FailedPrecondition, match="upgrade it, or join afterwards"):
-        await swarm.join(2)
-    assert len(swarm.joined()) == 1
 
 
 async def test_a_host_on_which_the_overlays_port_is_taken_cannot_join(swarm: Swarm) -> None:

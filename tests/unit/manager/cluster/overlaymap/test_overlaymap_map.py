@@ -217,23 +217,6 @@ def test_tasks_of_a_suspect_node_get_connections_only_if_no_other_replica_can() 
     assert put(world.nodes, Node(id="n1", underlay_addr="192.0.2.2", status=SUSPECT)) == {"n0", "n1"}
 
 
-def test_release_0_3_leaves_out_each_service_of_a_name_with_a_protected_path() -> None:
-    def put(name: str, domain: Domain, auth: str = "") -> set[str]:
-        """Returns the services that release 0.3 leaves out afterwards."""
-        endpoint = Endpoint(domains=(domain,), domain_options=DomainOptions(auth=auth))
-        world.services[name] = Service(id=name, endpoint=endpoint)
-        followed.follow([Event("create", None, world.services[name])])
-        entries = [
-            msgspec.json.decode(text, type=ServiceEntry) for text in KeyLayout().flatten(followed.state).values()
-        ]
-        return {entry.service_id for entry in entries if Domain("!") in (entry.domains or ())}
-
-    world: Any = World(1)
-    followed = OverlayMap(world)
-    assert put("web", Domain("app.test")) == put("blog", Domain("blog.test")) == set()
-    assert put("adm", Domain("app.test", "/admin"), "users") == {"adm", "web"}
-    assert put("api", Domain("app.test", "/api")) == {"adm", "api", "web"}
-    assert put("adm", Domain("admin.test"), "users") == {"adm"}
 
 
 def test_the_port_of_a_synchronous_volume_is_listed_for_its_own_nodes() -> None:

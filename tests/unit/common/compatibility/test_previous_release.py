@@ -1,0 +1,26 @@
+"""Which hosts may share a swarm with this release."""
+
+import pytest
+
+from pyswarm.common.compatibility import previous_release
+from pyswarm.common.compatibility.node_formats import with_format
+from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.types import NodeDescription
+
+H3 = NodeDescription(hostname="h3")
+
+
+@pytest.mark.parametrize(("described", "release"), [(H3, "0.1"), (with_format(H3, 8), "0.8")])
+def test_an_older_host_is_told_to_go_through_the_previous_release(described: NodeDescription, release: str) -> None:
+    with pytest.raises(FailedPrecondition, match=f"^h3 runs pyswarm {release}: .*git checkout 5542d402 "):
+        previous_release.require_supported_node(described)
+
+
+@pytest.mark.parametrize(("number", "is_upgraded"), [(9, False), (10, True), (11, True)])
+def test_a_host_of_the_previous_release_or_a_later_one_is_accepted(number: int, is_upgraded: bool) -> None:
+    previous_release.require_supported_node(with_format(H3, number))
+    assert previous_release.runs_this_release(with_format(H3, number)) is is_upgraded
+
+
+def test_a_node_that_has_never_reported_is_not_asked_for_anything_new() -> None:
+    assert not previous_release.runs_this_release(H3)
