@@ -9,8 +9,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import PLUGIN_TYPE, read_by
+from pyswarm.common.compatibility.node_formats import PLUGIN_TYPE
 from pyswarm.common.types import NodeDescription, PluginDescription, TaskSpec
 from pyswarm.common.types.container import BindOptions, HostOptions, Mount, TmpfsOptions, VolumeOptions
 

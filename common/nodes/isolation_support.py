@@ -2,8 +2,7 @@
 
 from typing import Final
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import PLUGIN_TYPE, read_by
+from pyswarm.common.compatibility.node_formats import PLUGIN_TYPE
 from pyswarm.common.nodes.engine_support import with_lacking
 from pyswarm.common.types import NodeDescription, PluginDescription
 

@@ -2,7 +2,7 @@
 etcd from which hosts set up overlay networks. Pure.
 """
 
-from collections.abc import Collection, Hashable, Iterable, Mapping, Set
+from collections.abc import Collection, Hashable, Iterable, Mapping
 
 import msgspec
 
@@ -29,7 +29,6 @@ from pyswarm.common.types import (
 from pyswarm.common.types.task import SHORT_ID_CHARS
 from pyswarm.manager.nodes.nat import public_addr
 from pyswarm.manager.resources.allocator.replicated_ports import replicated
-from pyswarm.manager.resources.domains.protection import has_name_among
 from pyswarm.overlay.etcd.model import (
     EndpointEntry,
     NetworkEntry,

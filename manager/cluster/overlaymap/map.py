@@ -43,7 +43,6 @@ from pyswarm.manager.consensus.state import Event, Store, View
 from pyswarm.manager.consensus.state.isolation import owner_of
 from pyswarm.manager.consensus.state.tables import Table
 from pyswarm.manager.resources.allocator.transports import is_encrypted
-from pyswarm.manager.resources.domains.protection import has_name_among, names_with_protected_path
 from pyswarm.overlay.etcd.model import (
     EndpointEntry,
     EntryKey,
@@ -179,9 +178,7 @@ class OverlayMap:
             self._update_task(task_id, changed)
         return changed
 
-    def _add_dependent_entries(
-        self, outdated: dict[tuple[type, str], None], *, has_volumes: bool
-    ) -> None:
+    def _add_dependent_entries(self, outdated: dict[tuple[type, str], None], *, has_volumes: bool) -> None:
         """Adds to ``outdated``, as (type, ID) keys, the nodes and services whose entries for etcd must be
         recomputed because another object has changed.
 
@@ -197,7 +194,6 @@ class OverlayMap:
         if _has_ipv6_ports(view) != self._has_ipv6_ports:
             self._has_ipv6_ports = not self._has_ipv6_ports
             outdated |= {(Service, service.id): None for service in view.services.values()}
-
 
     def _follow_replicated_ports(self) -> list[str]:
         """Recomputes the nodes' DRBD ports from the volumes, and returns the IDs of the nodes whose ports have
@@ -244,9 +240,7 @@ class OverlayMap:
         was_stale = self._stale.pop(service_id, None) is not None
         if service is not None:
             try:
-                entry = service_entry(
-                    service, self._confined, has_ipv6=self._has_ipv6_ports
-                )
+                entry = service_entry(service, self._confined, has_ipv6=self._has_ipv6_ports)
             except Exception as exc:  # noqa: BLE001 - the service keeps its entry
                 self._on_error(FailedObject("service", service_id), exc)
                 self._stale[service_id] = service

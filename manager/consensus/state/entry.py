@@ -79,7 +79,7 @@ class ObjectChange(msgspec.Struct, frozen=True, array_like=True):
     obj: msgspec.Raw = _NIL
 
 
-class TransactionRecord(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
+class TransactionRecord(msgspec.Struct, frozen=True, array_like=True):
     """One transaction in a log entry: changes that take effect together or not at all.
 
     A transaction whose ``request_id`` was applied recently is not applied again, and gets the outcome that it had
@@ -152,8 +152,8 @@ def decode_object(kind: str, raw: msgspec.Raw) -> Stored:
 
 
 def encode_record(record: TransactionRecord) -> bytes:
-    """Encodes one transaction for a log entry."""
-    return _encoder.encode(record)
+    """Encodes one transaction for a log entry. Most have no audit entries, and that field is then left out."""
+    return _encoder.encode(record if record.notes else (record.request_id, record.changes))
 
 
 def encode_entry(records: Sequence[bytes], schema: int = 1) -> bytes:

@@ -13,8 +13,6 @@ from pyswarm.manager.consensus.state.references import protected_by
 from pyswarm.manager.resources.domains.closed_paths import closed_paths, site_of
 
 
-
-
 def has_name_among(service: Service, names: Set[str]) -> bool:
     """Returns whether any of the service's domains has one of these host names."""
     return any(domain.name in names for domain in service.endpoint.domains)

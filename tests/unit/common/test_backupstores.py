@@ -13,7 +13,6 @@ from pyswarm.common.backupstores.requests import FileType, StoreRequest, authori
 from pyswarm.common.backupstores.rest import parse_request
 from pyswarm.common.backupstores.s3_settings import S3Location, parse_credentials, parse_s3_url
 from pyswarm.common.backupstores.swarm_backups import kept_since, outdated, save, saved_times
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.errors import InvalidArgument, PermissionDenied
 from pyswarm.common.security import encrypted_backup
 from pyswarm.common.types import Cluster
@@ -106,7 +105,6 @@ def test_clients_and_logs_get_no_key() -> None:
     cluster = Cluster(id="c", backup_stores=BackupStores(recovery_key="hunter2", stores=(store,)))
     assert b"hunter2" not in encoded(cluster)
     assert "hunter2" not in repr(cluster.backup_stores)
-    assert format_of(cluster) == 3
 
 
 @pytest.mark.parametrize(

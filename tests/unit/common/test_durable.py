@@ -9,8 +9,6 @@ from pyswarm.common.system.durable import write_durably
 from pyswarm.daemon.state import Folders
 
 
-
-
 def test_a_write_that_fails_leaves_the_old_content(tmp_path: Path) -> None:
     path = tmp_path / "file"
     write_durably(path, b"old")

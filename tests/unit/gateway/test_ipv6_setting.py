@@ -4,6 +4,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.encodings import is_encoded_as
 
 from pyswarm.common.types import Cluster, ClusterSpec
 from pyswarm.common.types.cluster import ClusterExtras, Policy
@@ -31,4 +32,4 @@ def test_only_a_client_that_names_it_changes_it(present: ClusterSpec) -> None:
 def test_its_stored_form_does_not_change() -> None:
     cluster = Cluster(id="c", spec=ON)
     golden = Path(__file__).parents[2] / "golden" / "state" / "cluster_ipv6_ports_v6.hex"
-    assert bytes(entry.encode_object(cluster)).hex() == golden.read_text().strip()
+    assert is_encoded_as(entry.encode_object(cluster), golden.read_text().strip())

@@ -7,6 +7,7 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 from support.compose_swarm import compose_swarm
+from support.encodings import is_encoded_as
 from support.pages import ROOT
 from support.translated import translated
 
@@ -14,7 +15,6 @@ from pyswarm.agent.engine.support import lacking_options
 from pyswarm.cli.composefile.cluster.differences import NoticeKind
 from pyswarm.cli.composefile.cluster.notices import ProjectNotice
 from pyswarm.cli.deploy.reporting.news import News, for_these_hosts
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.nodes.engine_support import with_lacking
 from pyswarm.common.types import NodeDescription
 from pyswarm.common.types.deployment import Deployment
@@ -95,4 +95,4 @@ def test_many_services_are_counted_except_in_a_warning(capsys: pytest.CaptureFix
 def test_shown_notices_are_stored_in_format_8() -> None:
     deployment = Deployment(id="d", number=1, shown_notices=("0123456789",))
     golden = (ROOT / "tests/golden/state/shown_notices_v8.hex").read_text().strip()
-    assert (bytes(entry.encode_object(deployment)).hex(), format_of(deployment)) == (golden, 8)
+    assert is_encoded_as(entry.encode_object(deployment), golden)

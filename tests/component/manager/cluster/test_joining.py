@@ -11,7 +11,6 @@ from support.etcd_lab import free_port
 from support.store import local_store
 
 from pyswarm.common.compatibility import previous_release
-from pyswarm.manager.cluster.membership.formats import record_format
 from pyswarm.common.errors import FailedPrecondition, OutcomeUnknown, PermissionDenied, Unavailable
 from pyswarm.common.ids import new_id
 from pyswarm.common.nodes.control import InitOptions
@@ -20,20 +19,16 @@ from pyswarm.common.security.csr import new_key_and_request
 from pyswarm.common.security.join_token import secret_digest, with_secret
 from pyswarm.common.types import (
     ClusterEvent,
-    Config,
-    ConfigSpec,
-    Driver,
     NodeAvailability,
     NodeDescription,
-    RootRotation,
 )
 from pyswarm.common.types.cluster import ReservedNode
 from pyswarm.daemon.certificates import join_port
 from pyswarm.daemon.membership import join_client
 from pyswarm.daemon.membership.join_client import JoinResult
 from pyswarm.daemon.membership.new_cluster import new_cluster
-from pyswarm.manager.ca import create_root
 from pyswarm.manager.cluster.membership import join_listener
+from pyswarm.manager.cluster.membership.formats import record_format
 from pyswarm.manager.cluster.membership.joining import JoinServer
 from pyswarm.manager.consensus.state import Transaction
 
@@ -173,8 +168,6 @@ async def test_a_host_that_cannot_read_what_is_stored_joins_as_a_worker_only(
         await swarm.join(1, swarm.first.cluster.join_tokens.manager)
     assert swarm.joined() == before
     await swarm.join(1)
-
-
 
 
 async def test_a_host_on_which_the_overlays_port_is_taken_cannot_join(swarm: Swarm) -> None:

@@ -6,6 +6,7 @@ from typing import Any
 
 import msgspec
 import pytest
+from support.encodings import is_encoded_as
 from support.simulated.host import Container, Data, Directory, Host
 from support.simulated.world import World, simulated_swarm
 from support.takeover_model import service
@@ -122,5 +123,5 @@ def test_the_new_fields_are_stored_in_format_9() -> None:
         Volume(id="v", spec=VolumeSpec(image_mount=ImageMount("db", 1, "/data", "s"))),
     )
     for each, golden in zip(stored, GOLDEN.read_text().split(), strict=True):
-        assert bytes(entry.encode_object(each)).hex() == golden
+        assert is_encoded_as(entry.encode_object(each), golden)
         assert entry.decode_object(entry.kind_of(each), msgspec.Raw(bytes.fromhex(golden))) == each

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 from support.data_kinds import advised
+from support.encodings import is_encoded_as
 from support.failed_over_database import DATA, MIXED, PATHS, SAVED, UNSENT, WAL, Database, running_database
 from support.simulated.agents import IMAGE_PATH, IMAGE_WITH_VOLUME
 from support.simulated.host import Directory
@@ -126,4 +127,4 @@ def test_down_names_a_volume_that_was_there_before_the_project(db: Database, com
 def test_the_disks_of_a_path_are_stored_in_format_8() -> None:
     copy = OutdatedCopy(node_id="n", mount_point="/", inner_disks=("/a/b",))
     volume = Volume(id="v", inner_disks=("/a/b",), absent_inner_disk="/a/b", outdated=(copy,))
-    assert bytes(entry.encode_object(volume)).hex() == GOLDEN.read_text().strip()
+    assert is_encoded_as(entry.encode_object(volume), GOLDEN.read_text().strip())

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 import msgspec
 import pytest
+from support.encodings import is_encoded_as
 from support.simulated.host import Container, Data, Host
 from support.simulated.world import PROJECT, World, simulated_swarm
 
@@ -231,5 +232,5 @@ def test_the_volume_of_an_image_moves_out_only_while_a_container_mounts_it() -> 
 
 def test_the_node_that_last_used_a_volume_is_stored_in_format_6() -> None:
     volume, golden = Volume(id="v", last_used_on="n"), GOLDEN.read_text().strip()
-    assert bytes(entry.encode_object(volume)).hex() == golden
+    assert is_encoded_as(entry.encode_object(volume), golden)
     assert entry.decode_object(entry.kind_of(volume), msgspec.Raw(bytes.fromhex(golden))) == volume

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
+from support.encodings import is_encoded_as
 from support.simulated.host import Data, Host
 from support.simulated.path_user import DATA, User
 from support.simulated.world import simulated_swarm
@@ -155,4 +156,4 @@ def test_a_copy_that_was_adopted_before_the_backup_is_current(user: User) -> Non
 def test_the_mark_of_a_path_is_stored_in_format_9() -> None:
     mark = MovedAway(at=timestamp(1_800_000_060), hostname="h3")
     volume = Volume(id="v", moved_away=mark, first_recorded_at=timestamp(1_800_000_000))
-    assert bytes(entry.encode_object(volume)).hex() == GOLDEN.read_text().strip()
+    assert is_encoded_as(entry.encode_object(volume), GOLDEN.read_text().strip())

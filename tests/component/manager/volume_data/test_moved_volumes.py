@@ -8,6 +8,7 @@ from typing import Any
 from unittest import mock
 
 import pytest
+from support.encodings import is_encoded_as
 from support.simulated.agents import IMAGE_PATHS
 from support.simulated.host import Container, Data, Host
 from support.simulated.world import World, simulated_swarm
@@ -264,7 +265,7 @@ def test_a_user_who_can_read_no_image_starts_empty_only_on_request(user: User, i
 
 def test_the_mounts_at_a_volume_line_are_stored_in_format_6() -> None:
     volume = Volume(id="v", declared_at=(ImageMount(service_name="shop_db", target="/a"),))
-    assert bytes(entry.encode_object(volume)).hex() == GOLDEN.read_text().strip()
+    assert is_encoded_as(entry.encode_object(volume), GOLDEN.read_text().strip())
 
 
 def test_a_rename_is_noticed_with_an_image_that_the_manager_cannot_read(user: User) -> None:

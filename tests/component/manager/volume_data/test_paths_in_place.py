@@ -7,6 +7,7 @@ from pathlib import Path
 import msgspec
 import pytest
 from msgspec.structs import replace
+from support.encodings import is_encoded_as
 from support.simulated.host import Directory, Host
 from support.simulated.path_user import DATA, User
 from support.simulated.world import simulated_swarm
@@ -196,5 +197,5 @@ def test_more_paths_than_the_limit_are_refused_before_any_change(user: User) -> 
 )
 def test_links_and_sizes_on_disk_are_stored_in_format_6(name: str, stored: Volume | Backup) -> None:
     golden = (GOLDEN / f"{name}.hex").read_text().strip()
-    assert bytes(entry.encode_object(stored)).hex() == golden
+    assert is_encoded_as(entry.encode_object(stored), golden)
     assert entry.decode_object(entry.kind_of(stored), msgspec.Raw(bytes.fromhex(golden))) == stored

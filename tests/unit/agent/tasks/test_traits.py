@@ -5,6 +5,7 @@ from typing import Any
 
 import msgspec
 import pytest
+from support.encodings import is_encoded_as
 
 from pyswarm.agent.engine.container_info import info_of
 from pyswarm.agent.tasks.traits import traits_of
@@ -36,5 +37,5 @@ def test_a_volume_is_the_images_unless_the_spec_names_it_or_calls_it_a_cache() -
 
 def test_the_encoding_has_not_changed() -> None:
     golden = GOLDEN.read_text().strip()
-    assert bytes(entry.encode_object(STORED)).hex() == golden
+    assert is_encoded_as(entry.encode_object(STORED), golden)
     assert entry.decode_object(entry.kind_of(STORED), msgspec.Raw(bytes.fromhex(golden))) == STORED

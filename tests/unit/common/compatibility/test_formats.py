@@ -12,51 +12,34 @@ from support.state_objects import add, service
 from support.store import local_store
 from support.virtual_clock import VirtualClock
 
-from pyswarm.common.causes import DecisionCause, TaskCause
-from pyswarm.common.compatibility.formats import NEWEST_FORMAT, decode_spec, encode_spec, format_of, is_marked
 from pyswarm.common.compatibility import previous_release
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT, decode_spec, encode_spec, format_of
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import (
     EPOCH,
     Access,
-    CASettings,
     Cluster,
     ClusterEvent,
     ClusterSpec,
     Config,
     ConfigSpec,
-    DiscreteGenericResource,
-    DomainTarget,
     Driver,
-    GenericResource,
-    GivenAuth,
     LeftBy,
-    NamedGenericResource,
-    NetworkAttachmentConfig,
-    Node,
-    NodeDescription,
     Object,
     RaftSettings,
     RegistryAuth,
     RegistryLogin,
-    ResourceRequirements,
-    Resources,
-    RootRotation,
     Secret,
     SecretSpec,
     Service,
     ServiceSpec,
     Since,
     Task,
-    TaskSpec,
     User,
 )
 from pyswarm.common.types.service import ServiceExtras
-from pyswarm.common.types.task import PastFailure, TaskEvent, TaskStatus
-from pyswarm.common.types.volume import TaskVolume
 from pyswarm.manager.consensus.state import Store, entry
 from pyswarm.manager.consensus.state.machine import Machine
-from pyswarm.manager.consensus.state.tables import LiveTaskTable
 
 GOLDEN = Path(__file__).parents[3] / "golden" / "state"
 OLD, NEW = previous_release.FORMAT, previous_release.NEW_FORMAT
@@ -176,8 +159,6 @@ def test_the_encoding_of_users_and_of_notes_has_not_changed() -> None:
     assert list(machine.notes) == [note]
 
 
-
-
 def test_the_encoding_of_logins_at_registries_has_not_changed() -> None:
     login = RegistryLogin(
         registry="r.example", username="robot", auth=RegistryAuth(value="e30="), updated_at=EPOCH
@@ -191,7 +172,7 @@ def test_the_encoding_of_logins_at_registries_has_not_changed() -> None:
 def test_the_encoding_of_the_digest_of_a_deployed_file_has_not_changed() -> None:
     secret = Secret(id="s.2", spec=SecretSpec(name="tok@2", data=b"x"), number=2, deployed_digest=b"\x01\x02")
     golden = (GOLDEN / "secret_digest_v3.hex").read_text().strip()
-    assert bytes(entry.encode_object(secret)).hex() == golden
+    assert is_encoded_as(entry.encode_object(secret), golden)
     assert entry.decode_object("secret", msgspec.Raw(bytes.fromhex(golden))) == secret
 
 

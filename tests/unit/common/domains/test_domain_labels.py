@@ -8,15 +8,15 @@ import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from support.encodings import is_encoded_as
 from support.htpasswd import BCRYPT, MD5, SHA256, SHA512
 
-from pyswarm.common.compatibility.formats import decode_spec, encode_spec, format_of
 from pyswarm.common.docker.labels import DOMAIN_LABELS
 from pyswarm.common.domains.labels import DomainLabels, read_labels
-from pyswarm.common.errors import FailedPrecondition, InvalidArgument
+from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.security.htpasswd import read_htpasswd
 from pyswarm.common.services.known_labels import label_warnings
-from pyswarm.common.types import Domain, DomainOptions, DomainTarget, Endpoint, Service, ServiceSpec, Task
+from pyswarm.common.types import Domain, DomainOptions, DomainTarget, Endpoint, Service, Task
 from pyswarm.manager.consensus.state import entry
 
 GOLDEN = Path(__file__).parents[3] / "golden" / "state" / "domain_options_v4.hex"
@@ -105,17 +105,10 @@ def test_other_labels_are_not_taken_for_mistakes() -> None:
     assert not label_warnings((*DOMAIN_LABELS, *others), "service")
 
 
-def test_a_leader_of_release_0_3_cannot_decode_a_protected_spec() -> None:
-    spec = ServiceSpec(labels={"pyswarm.domain.auth": "users"})
-    assert decode_spec(encode_spec(spec), ServiceSpec, 4) == spec
-    with pytest.raises(FailedPrecondition):
-        decode_spec(encode_spec(spec), ServiceSpec, 3)
-
-
 def test_the_stored_encoding_has_not_changed() -> None:
     service = Service(id="s", endpoint=Endpoint(domain_options=OPTIONS, domain_target=TARGET))
     for obj, golden in zip((service, Task(id="t", domain_target=TARGET)), GOLDEN.read_text().split(), strict=True):
-        assert (bytes(entry.encode_object(obj)).hex(), format_of(obj)) == (golden, 4)
+        assert is_encoded_as(entry.encode_object(obj), golden)
         assert entry.decode_object(entry.kind_of(obj), msgspec.Raw(bytes.fromhex(golden))) == obj
 
 

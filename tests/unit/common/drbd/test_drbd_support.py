@@ -4,7 +4,6 @@ from ipaddress import IPv4Network
 
 import pytest
 
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.drbd.replication_network import REPLICATION_SUBNET, replication_addr
 from pyswarm.common.drbd.support import DrbdSupport, drbd_support, why_no_synchronous_volumes, with_drbd_support
 from pyswarm.common.types import Node, NodeDescription
@@ -24,9 +23,9 @@ from pyswarm.overlay.types.wireguard import TUNNEL_SUBNET
         (DrbdSupport(), ("linux-modules-extra", "drbd-utils")),
     ],
 )
-def test_managers_of_every_format_learn_what_a_node_lacks(support: DrbdSupport, advice: tuple[str, ...]) -> None:
+def test_managers_learn_what_a_node_lacks(support: DrbdSupport, advice: tuple[str, ...]) -> None:
     node = Node(id="n", description=with_drbd_support(NodeDescription(), support))
-    assert (drbd_support(node.description), format_of(node)) == (support, 1)
+    assert drbd_support(node.description) == support
     why = why_no_synchronous_volumes(node)
     assert bool(why) == bool(advice)
     assert all(word in why for word in advice)

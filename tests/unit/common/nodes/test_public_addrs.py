@@ -2,7 +2,6 @@
 
 import pytest
 
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.network.host_addresses import public_candidates
 from pyswarm.common.nodes.public_addrs import check_public_addr_label, public_addrs, with_public_addrs
@@ -26,7 +25,6 @@ def test_ipv4_and_the_hosts_own_come_first_and_earlier_managers_can_store_them()
         id="n", spec=NodeSpec(labels={"pyswarm.public-addr": "203.0.113.9, 203.0.113.1"}), description=description
     )
     assert public_addrs(node) == ["203.0.113.1", "203.0.113.9", "2001:db8::1"]
-    assert format_of(node) == 1
 
 
 @pytest.mark.parametrize(

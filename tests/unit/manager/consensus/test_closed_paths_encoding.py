@@ -4,8 +4,6 @@ from pathlib import Path
 
 import msgspec
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types import ClosedPath, Cluster, Domain
 from pyswarm.manager.consensus.state import entry
 
@@ -15,4 +13,3 @@ CLUSTER = Cluster(id="c", closed_paths=(ClosedPath(Domain("a.test", "/admin"), "
 def test_the_encoding_has_not_changed() -> None:
     golden = Path(__file__).parents[3] / "golden" / "state" / "closed_paths_v5.hex"
     assert entry.decode_object("cluster", msgspec.Raw(bytes.fromhex(golden.read_text()))) == CLUSTER
-    assert format_of(CLUSTER) == features.CLOSED_PATHS

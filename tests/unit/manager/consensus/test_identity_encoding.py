@@ -6,8 +6,6 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types import Cluster, ClusterSpec, Service, Volume
 from pyswarm.common.types.cluster import ClusterExtras
 from pyswarm.common.types.copies import Predecessor, Provenance, SetAside, SetAsideReason
@@ -48,4 +46,3 @@ def test_the_encoding_has_not_changed(name: str) -> None:
     lines = (GOLDEN / f"{name}_v7.hex").read_text().split()
     for stored, line in zip(STORED[name], lines, strict=True):
         assert entry.decode_object(entry.kind_of(stored), msgspec.Raw(bytes.fromhex(line))) == stored
-        assert format_of(stored) == features.DATA_IDENTITY

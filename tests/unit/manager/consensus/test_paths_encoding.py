@@ -5,8 +5,6 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types import Node, NodeDescription, Object, Service, Task, Volume, VolumeSpec
 from pyswarm.common.types.volume import TaskVolume
 from pyswarm.manager.consensus.state import entry
@@ -23,4 +21,3 @@ OBJECTS = {
 def test_the_encoding_has_not_changed(kind: str, stored: Object) -> None:
     golden = Path(__file__).parents[3] / "golden" / "state" / f"paths_{kind}_v5.hex"
     assert entry.decode_object(kind, msgspec.Raw(bytes.fromhex(golden.read_text()))) == stored
-    assert format_of(stored) == features.HOST_PATHS

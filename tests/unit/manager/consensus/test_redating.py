@@ -12,7 +12,6 @@ from support.simulated.virtual_time import VirtualLoop
 from support.store import local_store
 
 from pyswarm.common.backupstores.record_files import record_name
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types import Cluster, Node, Volume, timestamp
 from pyswarm.common.types.backup import Backup, Snapshot
 from pyswarm.manager.consensus.leading.redating import RedatingLoop
@@ -43,18 +42,16 @@ def test_each_stored_time_is_known_as_past_or_not() -> None:
     assert {name for kind in kinds for name in time_fields(kind)} == PAST_FIELDS | OTHER_FIELDS
 
 
-def test_a_redated_backup_has_format_5_and_a_new_record() -> None:
+def test_a_redated_backup_is_read_and_has_a_new_record() -> None:
     backup = Backup("b", Snapshot(id="a" * 64), started_at=timestamp(2e9), redated_at=timestamp(1.8e9))
     assert msgspec.msgpack.decode(bytes.fromhex(GOLDEN.read_text()), type=Backup) == backup
-    assert format_of(backup) == 5
     assert record_name("key", backup) != record_name("key", msgspec.structs.replace(backup, redated_at=None))
 
 
-def test_a_volume_whose_retention_waits_has_format_5() -> None:
+def test_a_volume_whose_retention_waits_is_read() -> None:
     volume = Volume("v", retention_waits_until=timestamp(2e9))
     stored = GOLDEN.with_name("waiting_volume_v5.hex").read_text()
     assert msgspec.msgpack.decode(bytes.fromhex(stored), type=Volume) == volume
-    assert format_of(volume) == 5
 
 
 @pytest.mark.parametrize(

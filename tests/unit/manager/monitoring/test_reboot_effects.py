@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 from support.causes import stopped_for
+from support.encodings import is_encoded_as
 
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.types import (
@@ -166,4 +167,4 @@ def test_two_reboots_have_two_silences_and_ended_ones_are_forgotten() -> None:
 def test_the_encoding_of_the_silence_of_a_reboot_has_not_changed() -> None:
     cluster = Cluster(id="c", notifications=STORED)
     golden = Path(__file__).parents[3] / "golden" / "state" / "reboot_silences_v6.hex"
-    assert bytes(entry.encode_object(cluster)).hex() == golden.read_text().strip()
+    assert is_encoded_as(entry.encode_object(cluster), golden.read_text().strip())

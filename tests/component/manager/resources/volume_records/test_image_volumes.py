@@ -7,6 +7,7 @@ from pathlib import Path
 import msgspec
 import pytest
 from msgspec.structs import replace
+from support.encodings import is_encoded_as
 from support.swarm import Swarm, service_spec
 
 from pyswarm.common.docker.image_volumes import added_volumes, new_name
@@ -168,7 +169,7 @@ async def test_a_volume_that_is_restored_under_its_name_returns_to_its_slot(swar
 def test_the_stored_encoding_has_not_changed() -> None:
     mount = ImageMount(service_name="p_db", slot=1, target="/data")
     volume, golden = Volume(id="v", spec=VolumeSpec(name="n", image_mount=mount)), GOLDEN.read_text().strip()
-    assert bytes(entry.encode_object(volume)).hex() == golden
+    assert is_encoded_as(entry.encode_object(volume), golden)
     assert entry.decode_object(entry.kind_of(volume), msgspec.Raw(bytes.fromhex(golden))) == volume
 
 

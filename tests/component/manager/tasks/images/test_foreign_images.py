@@ -7,6 +7,7 @@ from unittest import mock
 import msgspec
 import pytest
 from msgspec.structs import replace
+from support.encodings import is_encoded_as
 from support.image_hosts import APP, BASE, OTHER, Hosts, running
 
 from pyswarm.agent.engine import EngineError
@@ -180,5 +181,5 @@ async def test_the_platforms_of_a_registrys_image_do_not_outlast_that_image(host
 
 def test_the_encoding_of_foreign_images_has_not_changed() -> None:
     node, golden = Node(id="n", foreign_images={"mark": timestamp(1.0)}), GOLDEN.read_text().strip()
-    assert bytes(entry.encode_object(node)).hex() == golden
+    assert is_encoded_as(entry.encode_object(node), golden)
     assert entry.decode_object(entry.kind_of(node), msgspec.Raw(bytes.fromhex(golden))) == node

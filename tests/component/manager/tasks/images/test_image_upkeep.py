@@ -9,6 +9,7 @@ from unittest import mock
 import msgspec
 import pytest
 from msgspec.structs import replace
+from support.encodings import is_encoded_as
 from support.image_hosts import APP, BASE, OTHER, TOP, Hosts, running
 
 from pyswarm.agent.engine.imagestore import DiskSpace
@@ -163,7 +164,7 @@ async def test_the_build_cache_stays_on_a_host_where_only_its_user_builds(tmp_pa
 
 def test_the_encoding_of_the_images_of_a_node_has_not_changed() -> None:
     node, golden = Node(id="n", images=(NodeImage(key="k", source_tags=("t",)),)), GOLDEN.read_text().strip()
-    assert bytes(entry.encode_object(node)).hex() == golden
+    assert is_encoded_as(entry.encode_object(node), golden)
     assert entry.decode_object(entry.kind_of(node), msgspec.Raw(bytes.fromhex(golden))) == node
 
 

@@ -6,6 +6,7 @@ from unittest import mock
 import msgspec
 import pytest
 from msgspec.structs import replace
+from support.encodings import is_encoded_as
 from support.image_hosts import APP, BASE, OTHER, TOP, Hosts, running
 from support.managers import eventually
 
@@ -129,5 +130,5 @@ def test_the_encoding_of_the_architecture_of_a_build_has_not_changed() -> None:
     for obj, golden in zip(
         (service, Task(id="t", build_architecture="arm64")), GOLDEN.read_text().split(), strict=True
     ):
-        assert bytes(entry.encode_object(obj)).hex() == golden
+        assert is_encoded_as(entry.encode_object(obj), golden)
         assert entry.decode_object(entry.kind_of(obj), msgspec.Raw(bytes.fromhex(golden))) == obj

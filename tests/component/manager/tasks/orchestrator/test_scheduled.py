@@ -7,6 +7,7 @@ from typing import Any
 import msgspec
 import pytest
 from msgspec.structs import replace
+from support.encodings import is_encoded_as
 from support.plans import mode_of
 from support.swarm import Swarm, service_spec
 from support.user import User
@@ -194,5 +195,5 @@ async def test_only_a_job_has_a_schedule(job: Job) -> None:
 def test_the_encoding_has_not_changed() -> None:
     golden = (Path(__file__).parents[4] / "golden" / "state" / "scheduled_job_v4.hex").read_text().strip()
     service = Service(id="s", job_status=JobStatus(schedule=ScheduleStatus(timestamp(1e9), is_running=True)))
-    assert bytes(entry.encode_object(service)).hex() == golden
+    assert is_encoded_as(entry.encode_object(service), golden)
     assert entry.decode_object(entry.kind_of(service), msgspec.Raw(bytes.fromhex(golden))) == service

@@ -136,11 +136,10 @@ async def test_a_job_that_no_leader_asks_about_is_cancelled(world: World, monkey
     await eventually(lambda: "sender ended" in world.log, "the job ends")
 
 
-async def test_earlier_releases_can_read_a_snapshot_without_operations(world: World) -> None:
+async def test_a_snapshot_names_only_the_kinds_that_have_objects(world: World) -> None:
     store = world.swarm.store
-    assert set(entry.decode_snapshot(store.snapshot()()).objects) == entry.FIRST_KINDS
+    assert "operation" not in entry.decode_snapshot(store.snapshot()()).objects
     await world.begin()
-    assert entry.schema_of(store.snapshot()()) == 3
     assert len(entry.decode_snapshot(store.snapshot()()).objects["operation"]) == 1
 
 

@@ -9,6 +9,7 @@ from unittest import mock
 
 import pytest
 from msgspec.structs import replace
+from support.encodings import is_encoded_as
 from support.failed_over_database import (
     DATA,
     LATER,
@@ -290,7 +291,7 @@ def test_replacing_a_volume_that_is_alone_asks_nothing(db: Database) -> None:
 
 def test_an_unsent_path_is_stored_in_format_6() -> None:
     volume = Volume(id="v", outdated=(OutdatedCopy(node_id="n", epoch=1, is_unsent=True),))
-    assert bytes(entry.encode_object(volume)).hex() == GOLDEN.read_text().strip()
+    assert is_encoded_as(entry.encode_object(volume), GOLDEN.read_text().strip())
 
 
 def test_the_removal_of_a_node_says_that_no_service_uses_its_unsent_data(db: Database) -> None:

@@ -39,8 +39,7 @@ from pyswarm.manager.cluster.overlaymap.map import OverlayMap, withdraws
 from pyswarm.manager.consensus.state import Event
 from pyswarm.manager.consensus.state.tables import held_addresses
 from pyswarm.manager.tasks.dispatcher.liveness import SUSPECT_MESSAGE
-from pyswarm.overlay.etcd.codec import KeyLayout
-from pyswarm.overlay.etcd.model import EntryKey, OverlayState, ReplicatedPort, ServiceEntry
+from pyswarm.overlay.etcd.model import EntryKey, OverlayState, ReplicatedPort
 from pyswarm.overlay.mesh.proxy import proxy_routes
 from pyswarm.overlay.proxy.words import is_plain_route
 from pyswarm.overlay.types.proxy import ProxyRoute
@@ -215,8 +214,6 @@ def test_tasks_of_a_suspect_node_get_connections_only_if_no_other_replica_can() 
     assert put(world.tasks, msgspec.structs.replace(other, desired_state=TaskState.SHUTDOWN)) == {"n0"}
     put(world.tasks, other)
     assert put(world.nodes, Node(id="n1", underlay_addr="192.0.2.2", status=SUSPECT)) == {"n0", "n1"}
-
-
 
 
 def test_the_port_of_a_synchronous_volume_is_listed_for_its_own_nodes() -> None:

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from support.encodings import is_encoded_as
 from support.store import local_store
 from support.virtual_clock import VirtualClock
 
@@ -100,4 +101,4 @@ def test_published_objects_are_read_as_they_were_first_written() -> None:
     for obj, line in zip(golden_objects(), lines, strict=True):
         kind = entry.kind_of(obj)
         assert entry.decode_object(kind, msgspec.Raw(bytes.fromhex(line))) == obj
-        assert bytes(entry.encode_object(obj)).hex() == line, f"the written form of {kind} changed"
+        assert is_encoded_as(entry.encode_object(obj), line), f"the written form of {kind} changed"

@@ -6,6 +6,7 @@ from pathlib import Path
 import msgspec
 import pytest
 from msgspec.structs import replace
+from support.encodings import is_encoded_as
 
 from pyswarm.common.errors import (
     AlreadyExists,
@@ -168,4 +169,4 @@ def test_objects_in_their_first_written_form_can_be_read(view: LiveView) -> None
     for obj, line in zip(golden_objects(view), lines, strict=True):
         kind = entry.kind_of(obj)
         assert entry.decode_object(kind, msgspec.Raw(bytes.fromhex(line))) == obj
-        assert bytes(entry.encode_object(obj)).hex() == line, f"the written form of {kind} changed"
+        assert is_encoded_as(entry.encode_object(obj), line), f"the written form of {kind} changed"

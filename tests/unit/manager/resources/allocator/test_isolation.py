@@ -5,6 +5,7 @@ from pathlib import Path
 import msgspec
 import pytest
 from msgspec import UNSET
+from support.encodings import is_encoded_as
 
 from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.labels import STACK_LABEL
@@ -23,7 +24,7 @@ NETWORK = Network(id="n", isolation=NetworkIsolation(IsolationMode.ON, (Party("e
 
 def test_the_encoding_of_the_settings_has_not_changed() -> None:
     golden = GOLDEN.read_text().strip()
-    assert bytes(entry.encode_object(NETWORK)).hex() == golden
+    assert is_encoded_as(entry.encode_object(NETWORK), golden)
     assert entry.decode_object(entry.kind_of(NETWORK), msgspec.Raw(bytes.fromhex(golden))) == NETWORK
 
 

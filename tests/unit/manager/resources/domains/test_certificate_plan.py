@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
+from support.encodings import is_encoded_as
 
 from pyswarm.common.types import Cluster, HttpsSettings
 from pyswarm.common.types.domain_certificate import (
@@ -147,5 +148,5 @@ def test_the_stored_encoding_has_not_changed() -> None:
     )
     keys = HttpsKeys(ca_cert=b"c", ca_key=b"k", acme_account_key=b"a", acme_thumbprint="t")
     for obj, golden in zip((record, Cluster(id="c", https_keys=keys)), GOLDEN.read_text().split(), strict=True):
-        assert bytes(entry.encode_object(obj)).hex() == golden
+        assert is_encoded_as(entry.encode_object(obj), golden)
         assert entry.decode_object(entry.kind_of(obj), msgspec.Raw(bytes.fromhex(golden))) == obj

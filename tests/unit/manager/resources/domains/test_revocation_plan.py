@@ -5,6 +5,7 @@ from pathlib import Path
 
 import msgspec
 from msgspec.structs import replace
+from support.encodings import is_encoded_as
 
 from pyswarm.common.types import EPOCH, Cluster, HttpsSettings
 from pyswarm.common.types.domain_certificate import (
@@ -96,7 +97,7 @@ def test_the_new_account_key_goes_to_the_configured_ca_but_to_none_without_conse
 def test_the_stored_encoding_of_former_account_keys_has_not_changed() -> None:
     cluster = Cluster(id="c", https_keys=HttpsKeys(acme_account_key=b"new", former_account_keys=(b"old",)))
     golden = GOLDEN.with_name("former_account_keys_v9.hex").read_text().strip()
-    assert bytes(entry.encode_object(cluster)).hex() == golden
+    assert is_encoded_as(entry.encode_object(cluster), golden)
     assert entry.decode_object(entry.kind_of(cluster), msgspec.Raw(bytes.fromhex(golden))) == cluster
 
 
@@ -104,5 +105,5 @@ def test_the_stored_encoding_has_not_changed() -> None:
     failure = AcmeFailure(AcmeStep.REVOCATION, "unauthorized", "text", at=NOW, retry_at=NOW)
     record = replace(RECORD, revocable=(RevocableCertificate(certificate(1), True, failure),))
     golden = GOLDEN.read_text().strip()
-    assert bytes(entry.encode_object(record)).hex() == golden
+    assert is_encoded_as(entry.encode_object(record), golden)
     assert entry.decode_object(entry.kind_of(record), msgspec.Raw(bytes.fromhex(golden))) == record

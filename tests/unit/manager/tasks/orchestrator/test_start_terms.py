@@ -5,6 +5,7 @@ from pathlib import Path
 import msgspec
 import pytest
 from msgspec.structs import replace
+from support.encodings import is_encoded_as
 from support.status_world import running, service, task, view_of
 
 from pyswarm.common.docker.labels import EXPOSE_LABEL, HAS_SIDECARS_LABEL, PROJECT_LABEL
@@ -64,12 +65,12 @@ def test_the_encoding_of_the_terms_has_not_changed() -> None:
     past = PastFailure(task_id="p", node_id="n", status=TaskStatus(has_listened=True))
     stored = Task(id="t", must_listen=True, may_start_slowly=True, past_failures=(past,))
     golden = GOLDEN.read_text().strip()
-    assert bytes(entry.encode_object(stored)).hex() == golden
+    assert is_encoded_as(entry.encode_object(stored), golden)
     assert entry.decode_object(entry.kind_of(stored), msgspec.Raw(bytes.fromhex(golden))) == stored
 
 
 def test_the_encoding_of_the_ports_has_not_changed() -> None:
     stored = Task(id="t", inherited_ports=(80, 9100), status=TaskStatus(traits=ContainerTraits(open_ports=(80,))))
     golden = GOLDEN.with_name("inherited_ports_task_v9.hex").read_text().strip()
-    assert bytes(entry.encode_object(stored)).hex() == golden
+    assert is_encoded_as(entry.encode_object(stored), golden)
     assert entry.decode_object(entry.kind_of(stored), msgspec.Raw(bytes.fromhex(golden))) == stored

@@ -3,6 +3,7 @@
 from pathlib import Path
 
 import msgspec
+from support.encodings import is_encoded_as
 
 from pyswarm.common.types import Service, Task, timestamp
 from pyswarm.common.types.service import ServiceStop
@@ -18,5 +19,5 @@ STORED = (
 
 def test_the_encoding_has_not_changed() -> None:
     for obj, golden in zip(STORED, GOLDEN.read_text().split(), strict=True):
-        assert bytes(entry.encode_object(obj)).hex() == golden
+        assert is_encoded_as(entry.encode_object(obj), golden)
         assert entry.decode_object(entry.kind_of(obj), msgspec.Raw(bytes.fromhex(golden))) == obj
