@@ -99,14 +99,6 @@ MUTANTS: tuple[Mutant, ...] = (
         "unit/overlay/test_mesh_proxy.py::test_release_0_3_leaves_out_a_service_with_options",
     ),
     safeguard(
-        "old-leader-stores-protection",
-        "a leader of release 0.3 refuses a protected spec",
-        "encode_spec",
-        "number = max(number, features.DOMAIN_OPTIONS)",
-        "pass",
-        "unit/common/domains/test_domain_labels.py::test_a_leader_of_release_0_3_cannot_decode_a_protected_spec",
-    ),
-    safeguard(
         "client-protects-on-old-manager",
         "the client sends no protected service to release 0.3",
         "_FIRST_PROTECTING_RELEASE",

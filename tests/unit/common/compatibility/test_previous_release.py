@@ -11,9 +11,7 @@ H3 = NodeDescription(hostname="h3")
 
 
 @pytest.mark.parametrize(("described", "release"), [(H3, "0.1"), (with_format(H3, 8), "0.8")])
-def test_an_older_host_is_sent_to_the_previous_release(
-    described: NodeDescription, release: str
-) -> None:
+def test_an_older_host_is_sent_to_the_previous_release(described: NodeDescription, release: str) -> None:
     with pytest.raises(FailedPrecondition, match=f"^h3 runs pyswarm {release}: .*git checkout 5542d402 "):
         previous_release.require_supported_node(described)
 
