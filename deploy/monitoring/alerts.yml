@@ -105,7 +105,7 @@ groups:
           summary: The disk of {{ $labels.node }} is {{ $value | humanizePercentage }} full.
           remedy: See what takes the space with `docker system df` there. `pyswarm image prune` removes unused images.
 
-      # A node renews its certificate while at least a fifth of the lifetime is left. Releases before 0.9 report no lifetime.
+      # A node renews its certificate while at least a fifth of the lifetime is left.
       - alert: PyswarmNodeCertificateExpiring
         expr: |-
           pyswarm_certificate_expiry_timestamp_seconds{certificate="node"} - time() < 7 * 86400
@@ -194,7 +194,7 @@ groups:
           summary: "Domains in the state {{ $labels.state }}: {{ $value }}."
           remedy: "`pyswarm domain ls` names them, with the reason."
 
-      # The swarm renews a certificate when a third of the lifetime is left. Releases before 0.9 report no lifetime.
+      # The swarm renews a certificate when a third of the lifetime is left.
       - alert: PyswarmCertificateExpiring
         expr: |-
           max by (service, domain) (

@@ -20,7 +20,7 @@ from pyswarm.manager.control.validate.thread import run_check
 from pyswarm.manager.nodes.nat import public_addr
 from pyswarm.manager.resources.allocator.ingress import ingress_network
 from pyswarm.manager.resources.allocator.subnets import allocate_network
-from pyswarm.manager.resources.allocator.transports import require_support
+from pyswarm.manager.resources.allocator.transports import require_free_wireguard_port
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
@@ -88,7 +88,7 @@ def encrypt_swarm(tx: Transaction, ingress_id: str) -> None:
     and so would lose its published ports.
     """
     view = tx.view
-    require_support(view, NetworkTransport.ENCRYPTED, "--encrypted")
+    require_free_wireguard_port(view, NetworkTransport.ENCRYPTED, "--encrypted")
     for node in view.nodes.values():
         if node.description.wireguard_error and not node.status.is_away:
             raise FailedPrecondition(

@@ -19,7 +19,7 @@ from pyswarm.manager.control.validate.thread import run_check
 from pyswarm.manager.resources.allocator.ingress import ingress_network
 from pyswarm.manager.resources.allocator.isolation import with_isolation
 from pyswarm.manager.resources.allocator.subnets import allocate_network
-from pyswarm.manager.resources.allocator.transports import require_support
+from pyswarm.manager.resources.allocator.transports import require_free_wireguard_port
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
@@ -41,7 +41,7 @@ def add_network(tx: Transaction, spec: NetworkSpec, network_id: str) -> Network:
         raise AlreadyExists(f"ingress network ({present.id}) is already present")
     visible = callers_view(tx.view)
     network = allocate_network(tx.view, Network(id=network_id, spec=spec), visible)
-    require_support(tx.view, network.transport)
+    require_free_wireguard_port(tx.view, network.transport)
     mode, shared = asked_mode(spec.options), asked_shared(spec.options)
     network = with_isolation(tx.view, visible, network, mode=mode, shared=shared)
     tx.create(network)

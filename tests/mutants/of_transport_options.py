@@ -8,14 +8,6 @@ _KEYS = "component/manager/tasks/dispatcher/test_wireguard_keys.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
-        "encrypted-beside-old-nodes",
-        "no encrypted or routed network is created while a node runs an earlier release",
-        "add_network",
-        "    require_support(tx.view, network.transport)\n",
-        "",
-        f"{_CLIENTS}::test_nodes_of_an_earlier_release_are_named",
-    ),
-    safeguard(
         "network-opts-out-of-encryption",
         "no option weakens an encrypted swarm",
         "choose_transport",

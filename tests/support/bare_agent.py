@@ -137,6 +137,13 @@ async def agent_of(cluster: TestCluster) -> AsyncIterator[BareAgent]:
     await worker.channel.close(grace=None)
 
 
+async def encrypt(cluster: TestCluster) -> None:
+    """Makes the swarm encrypt its traffic."""
+    known = cluster.store.view.cluster
+    assert known is not None
+    await cluster.store.update(lambda tx: tx.update(replace(known, spec=replace(known.spec, encrypted=True))))
+
+
 @pytest.fixture
 async def long_timeout() -> AsyncIterator[TestCluster]:
     """Yields two managers with a long heartbeat period, so that an agent that is silent during the test still

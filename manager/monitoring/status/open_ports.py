@@ -69,6 +69,6 @@ def _ignored_allowlist(service: Service) -> Explanation | None:
     return Explanation(
         "publishes its ports to everybody",
         f"An earlier release of pyswarm has stored the label {PORTS_ALLOW_LABEL} without applying it.",
-        "Once all nodes are upgraded, any update of the service applies the label.",
+        "Any update of the service applies the label.",
         (command_line("pyswarm service update", service.spec.name),),
     )

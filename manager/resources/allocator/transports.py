@@ -67,7 +67,9 @@ def wireguard_port(view: View) -> int:
     return (view.cluster.data_path_port if view.cluster is not None else 4789) + 1
 
 
-def require_support(view: View, transport: NetworkTransport, option: str = "an encrypted network") -> None:
+def require_free_wireguard_port(
+    view: View, transport: NetworkTransport, option: str = "an encrypted network"
+) -> None:
     """Raises FailedPrecondition if ``transport`` encrypts, and a service publishes the port that WireGuard needs.
     ``option`` is what the message names as the reason for the transport, such as ``--encrypted``.
     """

@@ -37,7 +37,7 @@ def loss_warnings(view: View, visible: View, before: Service) -> Iterator[str]:
     ]
     closed = [path.domain for path in closed_paths(view) if path.domain in before.endpoint.domains]
     yield from closed_warnings(closed)
-    # Paths are closed only once all managers can remember them.
+    # A path that another service has taken is not closed.
     yield from exposed_paths(site_of(before).without(closed), sites)
 
 

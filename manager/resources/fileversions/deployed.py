@@ -2,8 +2,8 @@
 
 Clients send every file with each deployment, so an unchanged file would undo ``secret update``. The content that
 was last deployed is that of the newest version that a deployment brought. If that version is removed, a digest of
-it stays with the newest version, provided that all managers can store the digest. The digest is left out of
-replies to clients and of assignments to agents, as it would allow guesses at the content.
+it stays with the newest version. The digest is left out of replies to clients and of assignments to agents,
+as it would allow guesses at the content.
 """
 
 import hmac

@@ -43,7 +43,7 @@ def unmarked_builds(view: View) -> Iterator[tuple[Service, str]]:
     """Yields each service whose image ``pyswarm compose`` has built but whose spec has no ``build_architecture``
     yet, with the CPU architecture to store there.
 
-    Such a service was deployed before all managers could store that field. A service whose image or tasks are on
+    Such a service was deployed before release 0.5 introduced that field. A service whose image or tasks are on
     hosts of two architectures is skipped, so that no task loses its host.
     """
     nodes = view.nodes.values()

@@ -168,7 +168,7 @@ def key_for(view: View, node_id: str, task_id: str, name: str) -> str:
         raise PermissionDenied(f"no task of node {node_id} needs the image {name}")
     if task.image_key:
         return task.image_key
-    # The task was made while a manager had an earlier release, or before any node had the image.
+    # The task was made by a release before 0.3, or before any node had the image.
     service = view.services.get(task.service_id)
     specs = (service.spec, service.previous_spec) if service is not None else ()
     keys = (spec.pyswarm.image_key for spec in specs if spec is not None and spec.image == name)

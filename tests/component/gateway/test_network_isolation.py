@@ -154,12 +154,8 @@ async def test_routed_networks_and_ingress_are_refused(api: UserApi) -> None:
             await update(api, name, isolate="report")
 
 
-@pytest.mark.parametrize(
-    "description", [with_format(NodeDescription(), 8), without_filter(with_format(NodeDescription(), 9))]
-)
-async def test_a_node_that_cannot_filter_is_named_and_gets_no_task(
-    api: UserApi, description: NodeDescription
-) -> None:
+async def test_a_node_that_cannot_filter_is_named_and_gets_no_task(api: UserApi) -> None:
+    description = without_filter(with_format(NodeDescription(), 9))
     await create(api, Options={"isolate": "on"})
     node = Node(id="late", description=description, status=NodeStatus(state=NodeState.READY))
     await api.cluster.store.update(lambda tx: tx.create(node))

@@ -9,11 +9,9 @@ import pytest
 from msgspec.structs import replace
 from support.stack_world import StackWorld, stack_world
 
-from pyswarm.common.compatibility.formats import NEWEST_FORMAT
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.labels import IPV4_ONLY_LABEL, IPV6_ONLY_LABEL
 from pyswarm.common.services.port_families import FAMILY_LABELS
-from pyswarm.common.types import NodeState, NodeStatus, ServiceStatus, Task, TaskState, TaskStatus
+from pyswarm.common.types import ServiceStatus, Task, TaskState, TaskStatus
 from pyswarm.manager.cluster.overlaymap.entries import restricted_ports, service_entry
 from pyswarm.manager.monitoring.status.services import ServiceHealth, service_problem
 from pyswarm.manager.tasks.scheduler.requirements import requirements_of
@@ -26,15 +24,7 @@ LABEL = "pyswarm.ports.allow"
 @pytest.fixture
 async def world(tmp_path: Path) -> AsyncIterator[StackWorld]:
     async with stack_world(tmp_path) as running:
-        await set_format(running, NEWEST_FORMAT)
         yield running
-
-
-async def set_format(world: StackWorld, number: int) -> None:
-    (node,) = world.store.view.nodes.values()
-    description = with_format(replace(node.description, engine=type(node.description.engine)()), number)
-    changed = replace(node, description=description, status=NodeStatus(state=NodeState.DOWN))
-    await world.store.update(lambda tx: tx.update(changed))
 
 
 async def put(world: StackWorld, labels: dict[str, str], query: str = "", **port: Any) -> str:
@@ -158,12 +148,6 @@ async def test_an_ip_version_label_that_would_limit_nothing_is_refused(
 
 async def test_an_entry_without_a_port_gets_a_warning(world: StackWorld) -> None:
     assert "publishes no port 15432/udp" in await put(world, {IPV4_ONLY_LABEL: "15432/udp"})
-
-
-async def test_new_spellings_wait_until_no_leader_would_ignore_them(world: StackWorld) -> None:
-    await set_format(world, 6)
-    assert "needs a newer release" in await put(world, {IPV4_ONLY_LABEL: "15432"})
-    assert "needs a newer release" not in await put(world, {IPV4_ONLY_LABEL: "15432/tcp"})
 
 
 @pytest.mark.parametrize("label", FAMILY_LABELS)

@@ -4,7 +4,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 from support import bare_agent
-from support.bare_agent import BareAgent, node
+from support.bare_agent import BareAgent, encrypt, node
 from support.managers import TestCluster
 
 from pyswarm.common.errors import FailedPrecondition
@@ -22,12 +22,6 @@ PRIVATE = "192.168.1.2"
 def behind_nat(agent: BareAgent) -> BareAgent:
     agent.addr, agent.local_addrs = PRIVATE, [PRIVATE]
     return agent
-
-
-async def encrypt(cluster: TestCluster) -> None:
-    known = cluster.store.view.cluster
-    assert known is not None
-    await cluster.store.update(lambda tx: tx.update(replace(known, spec=replace(known.spec, encrypted=True))))
 
 
 async def promote(cluster: TestCluster, agent: BareAgent) -> None:

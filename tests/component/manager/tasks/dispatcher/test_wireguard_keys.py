@@ -3,9 +3,8 @@
 import base64
 
 import pytest
-from msgspec.structs import replace
 from support import bare_agent
-from support.bare_agent import BareAgent, node
+from support.bare_agent import BareAgent, encrypt, node
 from support.managers import TestCluster
 
 from pyswarm.common.errors import InvalidArgument
@@ -19,12 +18,6 @@ KEY, OTHER_KEY = (base64.b64encode(bytes([byte]) * 32).decode() for byte in (1, 
 
 def having(key: str, hostname: str = "w1") -> NodeDescription:
     return NodeDescription(hostname=hostname, wireguard_key=key)
-
-
-async def encrypt(cluster: TestCluster) -> None:
-    known = cluster.store.view.cluster
-    assert known is not None
-    await cluster.store.update(lambda tx: tx.update(replace(known, spec=replace(known.spec, encrypted=True))))
 
 
 def published(cluster: TestCluster) -> dict[str, str]:

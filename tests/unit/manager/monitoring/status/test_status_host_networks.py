@@ -16,6 +16,7 @@ from pyswarm.common.types.paths import HostNetwork, PathKind, ProbedPaths
 from pyswarm.manager.monitoring.status.host_networks import host_network_problems
 from pyswarm.manager.monitoring.status.observer import NodeObserver
 from pyswarm.manager.nodes.queries.broker import Answers
+from pyswarm.proto.queries import KEEPER_FAULT
 
 
 def host(index: int, at: int = 0, *, is_down: bool = False) -> Node:
@@ -114,7 +115,9 @@ async def test_no_firewall_is_blamed_until_hosts_have_probed_again(fault: HostNe
         H2.id: ProbedPaths(host=fault),
     }
 
-    async def ask_all(_query: object, requests: Mapping[str, None], **_limits: float) -> Answers[ProbedPaths]:
+    async def ask_all(query: object, requests: Mapping[str, None], **_limits: float) -> Answers[ProbedPaths]:
+        if query is KEEPER_FAULT:
+            return Answers({}, {})
         return Answers({each: probed.get(each, ProbedPaths()) for each in requests}, {})
 
     store: Any = SimpleNamespace(view=view_of(H1, H2))

@@ -13,6 +13,7 @@ from pyswarm.common.types.paths import PathKind, ProbedPaths
 from pyswarm.manager.monitoring.status.observer import NodeObserver
 from pyswarm.manager.monitoring.status.report import firewall_problems
 from pyswarm.manager.nodes.queries.broker import Answers, NodeUnreachable
+from pyswarm.proto.queries import KEEPER_FAULT
 
 
 @pytest.mark.parametrize("is_alive", [True, False])
@@ -22,7 +23,9 @@ async def test_a_host_that_has_just_died_is_no_blocked_tunnel(is_alive: bool) ->
     if is_alive:
         probed[h2.id] = ProbedPaths((), b"")
 
-    async def ask_all(_query: object, requests: Mapping[str, None], **_limits: float) -> Answers[ProbedPaths]:
+    async def ask_all(query: object, requests: Mapping[str, None], **_limits: float) -> Answers[ProbedPaths]:
+        if query is KEEPER_FAULT:
+            return Answers({}, {})
         return Answers(
             {each: probed[each] for each in requests if each in probed},
             {each: NodeUnreachable("it does not answer") for each in requests if each not in probed},
@@ -39,7 +42,9 @@ async def test_a_firewall_is_a_problem_until_its_host_reports_it_no_more() -> No
     h1 = node("h1")
     reports = [ProbedPaths(), ProbedPaths(firewall_faults=("the chain forward\ndrops all",))]
 
-    async def ask_all(_query: object, requests: Mapping[str, None], **_limits: float) -> Answers[ProbedPaths]:
+    async def ask_all(query: object, requests: Mapping[str, None], **_limits: float) -> Answers[ProbedPaths]:
+        if query is KEEPER_FAULT:
+            return Answers({}, {})
         return Answers({each: reports.pop() for each in requests if each == h1.id}, {})
 
     store: Any = SimpleNamespace(view=view_of(h1))

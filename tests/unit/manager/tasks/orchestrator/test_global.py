@@ -93,13 +93,12 @@ def test_restarts_are_counted_for_each_node() -> None:
     ]
 
 
-@pytest.mark.parametrize(("order", "stops"), [("stop-first", True), ("start-first", False)])
-def test_an_update_goes_from_node_to_node(order: str, stops: bool) -> None:
+@pytest.mark.parametrize(("order", "desired"), [("stop-first", "ready"), ("start-first", "running")])
+def test_an_update_goes_from_node_to_node(order: str, desired: str) -> None:
     old, new = service_of(GLOBAL), service_of(GLOBAL, "b", config=UpdateConfig(order=order, parallelism=2))
     tasks = [task_of(old, f"t{n}", 0, node=f"n{n}") for n in (1, 2, 3)]
     result = summary(plan_service(new, tasks, ALL, NOW_S))
-    assert [entry[1] for entry in result if entry[0] == "create"] == ["n1", "n2"]
-    assert [entry[1] for entry in result if entry[0] == "change"] == (["t1", "t2"] if stops else [])
+    assert result[1:] == [("create", name, desired, "update") for name in ("n1", "n2")]
     assert result[0] == ("status", "updating")
 
 

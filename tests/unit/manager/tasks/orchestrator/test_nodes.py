@@ -152,7 +152,7 @@ def test_new_constraints_are_rolled_out_rather_than_enforced_at_once() -> None:
     new = service_of(THREE, constraints=("node.labels.disk == ssd",))
     tasks = [task_of(old, f"t{n}", n) for n in (1, 2, 3)]
     result = summary(plan_service(new, tasks, nodes_of(node_of("n1")), NOW_S))
-    assert [entry[:2] for entry in result if entry[0] == "change"] == [("change", "t1")]
+    assert result == [("status", "updating"), ("create", 1, "ready", "update")]
 
 
 def test_a_node_that_became_too_small_gives_up_its_youngest_tasks() -> None:

@@ -357,19 +357,18 @@ def test_a_task_with_other_published_ports_is_replaced() -> None:
     assert plan(service, clean).steps == ()
     for other in ({**fields, "ports": ()}, {**fields, "mesh_network_id": "app"}):
         dirty = [clean[0], make_task(service, 2, **other)]
-        assert ("change", "t2", "shutdown", "update") in summary(plan(service, dirty))
+        assert ("create", 2, "ready", "update") in summary(plan(service, dirty))
 
 
 def test_a_host_port_is_free_before_the_next_task_starts() -> None:
     port = PortConfig(target_port=80, published_port=8080, publish_mode="host")
     first = make_service(1, "a", UpdateConfig(order="start-first"))
     service = make_service(1, "b", UpdateConfig(order="start-first"))
-    for published, stops in ((port, True), (replace(port, published_port=0), False)):
+    for published, desired in ((port, "ready"), (replace(port, published_port=0), "running")):
         endpoint = Endpoint(ports=(published,))
         task = make_task(first, 1, ports=(published,))
         done = summary(plan(replace(service, endpoint=endpoint), [task]))
-        assert (("change", "t1", "shutdown", "update") in done) is stops
-        assert any(step[0] == "create" for step in done)
+        assert done == [("status", "updating"), ("create", 1, desired, "update")]
 
 
 def test_restarts_of_another_spec_do_not_count() -> None:

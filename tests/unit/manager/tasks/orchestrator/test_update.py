@@ -370,11 +370,9 @@ class TestPlaces:
         tasks = [old(1), old(2, node_id="n2")]
         made = [("create", n, "running", "update") for n in (1, 2)]
         assert self.plan(tasks, 4) == made
-        held = [("change", "old2", "shutdown", "update"), ("create", 2, "ready", "update")]
-        assert self.plan(tasks, 3) == [made[0], *held]
-        assert self.plan(tasks, 2) == [
-            ("change", "old1", "shutdown", "update"), ("create", 1, "ready", "update"), *held,
-        ]  # fmt: skip
+        held = [("create", n, "ready", "update") for n in (1, 2)]
+        assert self.plan(tasks, 3) == [made[0], held[1]]
+        assert self.plan(tasks, 2) == held
 
     def test_a_task_without_a_place_takes_that_of_the_one_it_replaces(self) -> None:
         """A node was lost after the new tasks were made."""
@@ -383,9 +381,7 @@ class TestPlaces:
         assert self.plan(tasks, 4) == []
         assert self.plan(tasks, 3) == [("change", "old1", "shutdown", "update")]
         more = [new(n, "pending", node_id="", spec=self.limited, reason="scale") for n in (3, 4)]
-        assert self.plan([old(1), *more], 1, replicas=3) == [
-            ("change", "old1", "shutdown", "update"), ("create", 1, "ready", "update"),
-        ]  # fmt: skip
+        assert self.plan([old(1), *more], 1, replicas=3) == [("create", 1, "ready", "update")]
 
 
 def test_a_node_is_drained_stop_first_if_no_other_place_is_free() -> None:

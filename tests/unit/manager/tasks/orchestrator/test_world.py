@@ -59,7 +59,7 @@ class World:
                     self.tasks[task_id] = Task(
                         id=task_id, service_id="s", slot=action.slot, spec=self.service.spec.task_template,
                         desired_state=action.desired, reason=action.reason, created_at=timestamp(self.now_s),
-                        updated_at=timestamp(self.now_s),
+                        updated_at=timestamp(self.now_s), replaces=action.replaces,
                     )  # fmt: skip
                 elif isinstance(action, ChangeTask):
                     assert self.tasks[action.task.id] == action.task, "two actions for one task"
@@ -91,7 +91,8 @@ class World:
         wanted: dict[int, int] = {}
         running: dict[int, int] = {}
         for task in self.tasks.values():
-            if task.desired_state.rank <= TaskState.RUNNING.rank and not task.status.state.ended:
+            is_only_prepared = task.desired_state is TaskState.READY and task.replaces
+            if task.is_wanted and not task.status.state.ended and not is_only_prepared:
                 wanted[task.slot] = wanted.get(task.slot, 0) + 1
             if task.status.state is TaskState.RUNNING and task.id not in self.were_down:
                 running[task.slot] = running.get(task.slot, 0) + 1
