@@ -9,7 +9,7 @@ from typing import NamedTuple, Protocol
 from msgspec.structs import replace
 
 from pyswarm.common.command_lines import quoted_command
-from pyswarm.common.compatibility.node_formats import read_by
+from pyswarm.common.compatibility.node_formats import reported_format
 from pyswarm.common.errors import FailedPrecondition, NotFound, UpdateOutOfSequence
 from pyswarm.common.types import (
     SECOND_NS,
@@ -181,7 +181,7 @@ class NodeHandlers(ControlHandlers):
         node that has not reported its release yet passes: it notices the problem itself when it becomes a manager.
         """
         description = node.description
-        if has_reported(node) and read_by(description) < self._store.log_format:
+        if has_reported(node) and reported_format(description) < self._store.log_format:
             raise FailedPrecondition(
                 f"the release of pyswarm on {description.hostname} cannot read what the managers of this swarm "
                 "store: upgrade it there first"

@@ -5,7 +5,6 @@ from collections.abc import Sequence
 from ipaddress import ip_address
 from typing import Final
 
-from pyswarm.common.docker.port_pairs import is_address_pair
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import PortConfig
@@ -26,7 +25,7 @@ def check_ports(ports: Sequence[PortConfig], mode: str) -> None:
         if mode == "dnsrr" and port.publish_mode == "ingress":
             raise InvalidArgument("EndpointSpec: port published with ingress mode can't be used with dnsrr mode")
         same_number = published.setdefault((port.protocol, port.published_port), [])
-        if port.published_port and not all(is_address_pair(other, port) for other in same_number):
+        if port.published_port and not all(_is_address_pair(other, port) for other in same_number):
             raise InvalidArgument(
                 f"EndpointSpec: duplicate published ports provided: {port.published_port}/{port.protocol}"
             )
@@ -64,3 +63,10 @@ def _check_address(port: PortConfig) -> None:
         ip_address(port.host_ip)
     except ValueError as exc:
         raise InvalidArgument(f"invalid host_ip {excerpt(port.host_ip)}: expected an IP address") from exc
+
+
+def _is_address_pair(first: PortConfig, second: PortConfig) -> bool:
+    """Returns whether one of two ports is on an IPv4 address and the other on an IPv6 address, so that they can
+    have the same number.
+    """
+    return bool(first.host_ip and second.host_ip) and (":" in first.host_ip) != (":" in second.host_ip)

@@ -4,7 +4,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping, Sequence
 
 from pyswarm.common.compatibility import previous_release
-from pyswarm.common.compatibility.node_formats import read_by
+from pyswarm.common.compatibility.node_formats import reported_format
 from pyswarm.common.drbd.support import why_no_synchronous_volumes
 from pyswarm.common.nodes.engine_support import EngineNeeds, refusal
 from pyswarm.common.nodes.isolation_support import why_no_isolation
@@ -135,7 +135,7 @@ class AgentFilter(Filter):
         return self.requirements.format > previous_release.FORMAT
 
     def check(self, load: NodeLoad) -> bool:
-        return read_by(load.node.description) >= self.requirements.format
+        return reported_format(load.node.description) >= self.requirements.format
 
     def explain(self, nodes: int) -> str:
         return f"pyswarm too old on {count(nodes)}"

@@ -12,7 +12,6 @@ from support.own_certificates import certificate_pem, new_key, own_certificate
 from support.stack_world import Response, StackWorld, file_spec, labels, stack_world
 
 from pyswarm.common.causes import UpdateCause, UpdateFacts
-from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.types import Domain, HttpsSettings, NodeState, NodeStatus, UpdateStatus
@@ -356,17 +355,6 @@ async def test_a_stack_has_a_limited_number_of_closed_paths(world: StackWorld) -
         return await put(world, with_options("shop_adm", paths, allow="192.0.2.1"))
 
     assert ["may have 200 closed paths" in await move(number) for number in range(4)] == [False] * 3 + [True]
-
-
-async def test_before_all_managers_can_close_a_path_a_removal_says_who_gets_it(
-    world: StackWorld, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(world.store, "can_store", lambda number: number < features.CLOSED_PATHS)
-    await put(world, service("blog_web", "a.test"))
-    await put(world, with_options("shop_adm", "a.test/admin", allow="192.0.2.1"))
-    assert outcome(await world.operator("DELETE", "/services/shop_adm")) == (
-        "requests for a.test/admin go to another stack, which serves them without pyswarm.domain.allow"
-    )
 
 
 async def test_grants_are_names_for_limited_users(world: StackWorld, tmp_path: Path) -> None:

@@ -4,12 +4,8 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
 from support.own_certificates import own_certificate
 from support.stack_world import StackWorld, file_spec, labels, stack_world
-
-from pyswarm.common.compatibility import features
-from pyswarm.common.compatibility.node_formats import with_format
 
 ALL = "*.a.test"
 
@@ -17,14 +13,7 @@ ALL = "*.a.test"
 @pytest.fixture
 async def world(tmp_path: Path) -> AsyncIterator[StackWorld]:
     async with stack_world(tmp_path) as running:
-        await upgrade(running, features.WILDCARD_DOMAINS)
         yield running
-
-
-async def upgrade(world: StackWorld, reads: int) -> None:
-    (node,) = world.store.view.nodes.values()
-    plain = replace(node.description, engine=replace(node.description.engine, plugins=()))
-    await world.store.update(lambda tx: tx.update(replace(node, description=with_format(plain, reads))))
 
 
 async def create(world: StackWorld, name: str, domain: str, by: str = "admin", **options: str) -> str:

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility.node_formats import read_by, with_format
+from pyswarm.common.compatibility.node_formats import reported_format, with_format
 from pyswarm.common.types import (
     EngineDescription,
     Node,
@@ -144,7 +144,7 @@ def test_a_node_keeps_its_known_resources_while_its_engine_does_not_answer_yet()
         WHOLE, hostname="b", engine_error="the engine has not answered yet"
     )
     own = described(node, with_format(first, 10), NOW).description
-    assert read_by(own) == 10, "what the agent says of itself is new"
+    assert reported_format(own) == 10, "what the agent says of itself is new"
     smaller = replace(WHOLE, resources=Resources(memory_bytes=1), engine_error="cannot connect")
     assert described(node, smaller, NOW).description == smaller
     assert described(Node(id="new"), first, NOW).description == first
