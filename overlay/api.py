@@ -38,7 +38,7 @@ from pyswarm.overlay.host.leftovers import (
 from pyswarm.overlay.isolation.plan import LocalIsolation, LocalMember
 from pyswarm.overlay.isolation.reconcile import close_networks
 from pyswarm.overlay.isolation.saved import SavedRefusals
-from pyswarm.overlay.linux.address import own_addrs, remove_local_addr
+from pyswarm.overlay.linux.address import own_addrs
 from pyswarm.overlay.linux.netns import entered
 from pyswarm.overlay.linux.tcp_sockets import tcp_listeners
 from pyswarm.overlay.parts import OverlayParts
@@ -201,18 +201,7 @@ class Overlay:
         rules of anti-spoofing and isolation, the network device for DRBD replication, the DNS resolver and the
         WireGuard tunnel. Call it when this host leaves the swarm.
         """
-        if self._parts.proxy is not None:
-            await self._parts.proxy.leave()
-        if self._parts.ipv6_relays is not None:
-            await self._parts.ipv6_relays.leave()
-        await self._parts.forwarding.leave_mesh()
-        await self._parts.antispoof.leave()
-        await self._parts.isolation.leave()
-        await self._parts.replication.leave()
-        await self._parts.name_service.stop(for_good=True)
-        await self._parts.thread.run(lambda: remove_local_addr(self._parts.dns_addr))
-        if self._parts.wireguard is not None:
-            await self._parts.wireguard.leave()
+        await self._parts.leave()
 
     def configure_proxy(self, settings: ProxySettings | None, certificates: Mapping[str, str]) -> None:
         """Gives the HTTPS proxy its settings, and the certificate (PEM) for each domain name. With None as

@@ -38,8 +38,9 @@ from pyswarm.overlay.ipv6.service import Ipv6Relays
 from pyswarm.overlay.isolation.plan import TABLE_PREFIX as ISOLATION_PREFIX
 from pyswarm.overlay.isolation.saved import SavedRefusals
 from pyswarm.overlay.isolation.service import ProjectFilter
-from pyswarm.overlay.linux.address import put_local_addr
+from pyswarm.overlay.linux.address import put_local_addr, remove_local_addr
 from pyswarm.overlay.loops.kernelthread import KernelThread
+from pyswarm.overlay.loops.part import OverlayPart
 from pyswarm.overlay.mesh.reconcile import MeshReconciler
 from pyswarm.overlay.mesh.service import MeshService
 from pyswarm.overlay.proxy.access_log import AccessLog
@@ -69,6 +70,11 @@ from pyswarm.overlay.wireguard.relaying import Relaying, tunnel_probe
 from pyswarm.overlay.wireguard.service import TunnelPaths, WireGuard
 
 RESYNC_S = 30.0
+
+
+def _present(*parts: OverlayPart | None) -> list[OverlayPart]:
+    """Returns the parts that this host has."""
+    return [part for part in parts if part is not None]
 
 
 class OverlayParts:
@@ -105,7 +111,6 @@ class OverlayParts:
         on_applied: Callable[[tuple[int, int], bool], None] = lambda _fence, _asked: None,
     ) -> None:
         self.node_id = node_id
-        self.dns_addr = dns_addr
         self._underlay_addr = underlay_addr
         self._clock = clock
         self._collectors = collectors
@@ -119,7 +124,7 @@ class OverlayParts:
         if tunnel_paths is not None and not self._userspace:
             self._build_tunnel(Encrypted(data_path_port, mtu), tunnel_paths)
         self._tasks = TaskGroupOwner("overlay")
-        self.thread = KernelThread("overlay-netlink")
+        self._thread = KernelThread("overlay-netlink")
         self.desired = DesiredState()
         self.applied_state = AppliedState(on_applied)
         self._metrics = OverlayMetrics(collectors)
@@ -130,7 +135,8 @@ class OverlayParts:
         self.name_service = NameService(
             clock=clock,
             collectors=collectors,
-            put_addr=lambda: self.thread.run(lambda: put_local_addr(dns_addr)),
+            put_addr=lambda: self._thread.run(lambda: put_local_addr(dns_addr)),
+            remove_addr=lambda: self._thread.run(lambda: remove_local_addr(dns_addr)),
             addr=dns_addr,
             port=dns_port,
             holder_socket=dns_holder_socket,
@@ -153,6 +159,23 @@ class OverlayParts:
             names=self.name_service,
         )
         self._build_checks((dns_addr, dns_port))
+        #: The parts in the order in which they start; they stop in the reverse order. The tunnel has to exist
+        #: before the devices that use it, and names come last, as they lead to what the other parts have made.
+        self._parts = _present(
+            self.wireguard,
+            self.ipv6_relays,
+            self.proxy,
+            self.forwarding,
+            self.firewall,
+            self.replication,
+            self._engine_rules,
+            self.isolation,
+            self.antispoof,
+            self.shaping,
+            self.vips,
+            self.name_updates,
+            self.name_service,
+        )
 
     def _build_tunnel(self, encrypted: Encrypted, tunnel_paths: TunnelPaths) -> None:
         """Builds the WireGuard tunnel and its relaying, and adds the ``encrypted`` transport."""
@@ -200,12 +223,12 @@ class OverlayParts:
         """Builds the parts that carry the packets of networks and published ports between hosts."""
         reconciler = Reconciler(self.node_id, self._underlay_addr, self._current_transports)
         self._mesh = MeshService(
-            MeshReconciler(self.node_id, self._underlay_addr, self._current_transports), self.thread.run
+            MeshReconciler(self.node_id, self._underlay_addr, self._current_transports), self._thread.run
         )
         #: Networks and published ports in the kernel.
         self.forwarding = Forwarding(
             clock=self._clock,
-            thread=self.thread,
+            thread=self._thread,
             reconciler=reconciler,
             mesh=self._mesh,
             desired=self.desired,
@@ -296,27 +319,13 @@ class OverlayParts:
             # Containers that the engine has restarted at boot may depend on the tables of isolated networks.
             await asyncio.to_thread(remove_leftover_tables, (ISOLATION_PREFIX,))
         await asyncio.to_thread(remove_devices_of_other_transport, userspace=self._userspace)
-        if self.wireguard is not None:
-            await self.wireguard.start()
-        elif self._userspace:
+        if self._userspace:
             self._on_wireguard("", "it uses the UDP forwarder, which cannot carry encrypted networks")
-        if self.proxy is not None:
-            self.proxy.start()
-        if self.ipv6_relays is not None:
-            self.ipv6_relays.start()
+        self._nft_monitor.start()
+        for part in self._parts:
+            await part.start()
         if self._request_log is not None:
             self._tasks.keep(self._request_log.run, "request-log")
-        self.forwarding.start()
-        self._nft_monitor.start()
-        self._engine_rules.start()
-        self.firewall.start()
-        self.replication.start()
-        self.shaping.start()
-        self.isolation.start()
-        self.antispoof.start()
-        self.vips.start()
-        self.name_updates.start()
-        await self.name_service.start()
         self._tasks.keep(self._resync, "resync")
         self._tasks.keep(self.antispoof.keep_lease, "antispoof-lease")
         self._tasks.keep(self.reachability.run, "reachability")
@@ -328,24 +337,19 @@ class OverlayParts:
         """Stops all components of this host's overlay networking, such as forwarding and DNS, in order. Devices
         and rules stay in the kernel, so containers keep their connections.
         """
-        await self.name_service.stop()
         self._nft_monitor.stop()
         await self._tasks.stop()
-        await self.name_updates.stop()
-        await self.vips.stop()
-        await self.shaping.stop()
-        await self.antispoof.stop()
-        await self.isolation.stop()
-        await self._engine_rules.stop()
-        await self.replication.stop()
-        await self.firewall.stop()
-        await self.forwarding.stop()
-        if self.proxy is not None:
-            await self.proxy.stop()
-        if self.ipv6_relays is not None:
-            await self.ipv6_relays.stop()
-        if self.wireguard is not None:
-            await self.wireguard.stop()
+        for part in reversed(self._parts):
+            await part.stop()
+
+    async def leave(self) -> None:
+        """Has each part remove what it has made, as this host leaves the swarm. The published ports close first,
+        so that no client reaches a host whose filters are gone.
+        """
+        publishing = _present(self.proxy, self.ipv6_relays, self.forwarding)
+        others = [part for part in reversed(self._parts) if part not in publishing]
+        for part in (*publishing, *others):
+            await part.leave()
 
     def _routes_applied(self, routes: tuple[ProxyRoute, ...], synced: Synced | None) -> None:
         """Updates what depends on the routing mesh after it was reconciled. The HTTPS proxy gets its ``routes``
@@ -393,20 +397,14 @@ class OverlayParts:
         """
         while True:
             await self._clock.sleep(self._resync_s)
-            for part in (self.vips, self.shaping, self.isolation, self._engine_rules, self.firewall):
+            for part in self._parts:
                 part.resync()
-            self._resync_tables()
 
     def _tables_changed(self) -> None:
+        """Has the parts with nftables tables on the host repair them, as another program has changed a table."""
         self.isolation.repair()
-        self._resync_tables()
-
-    def _resync_tables(self) -> None:
-        self.forwarding.resync()
-        self.antispoof.resync()
-        self.replication.resync()
-        if self.ipv6_relays is not None:
-            self.ipv6_relays.resync()
+        for part in _present(self.forwarding, self.antispoof, self.replication, self.ipv6_relays):
+            part.resync()
 
     def _engine_repaired(self, found: list[Finding]) -> None:
         """Records that some of Docker's iptables rules were restored, and schedules a reconciliation of networks

@@ -24,6 +24,7 @@ from pyswarm.overlay.linux import rtnetlink
 from pyswarm.overlay.linux.notifications import KernelNotifications
 from pyswarm.overlay.loops.addresswatcher import AddressWatcher, OtherNamespace
 from pyswarm.overlay.loops.kernelthread import KernelThread
+from pyswarm.overlay.loops.part import OverlayPart
 from pyswarm.overlay.loops.passloop import PassLoop
 from pyswarm.overlay.types.findings import FAILED
 
@@ -71,7 +72,7 @@ class BridgeMonitor(KernelNotifications):
                 self._on_change()
 
 
-class AntiSpoofing:
+class AntiSpoofing(OverlayPart):
     """Keeps this host's containers from sending with forged source addresses, by maintaining an nftables table for
     their bridge ports.
 
@@ -101,7 +102,7 @@ class AntiSpoofing:
         self._failures = 0  # in a row
         self._last_error = ""
 
-    def start(self) -> None:
+    async def start(self) -> None:
         """Starts watching bridges and addresses, and starts the background loop, whose first run loads the
         anti-spoofing nftables table.
         """

@@ -9,6 +9,7 @@ last. On an isolated network, the filter knows a task before names lead to it.
 from pyswarm.overlay.dns.service import NameService
 from pyswarm.overlay.forwarding.service import Forwarding
 from pyswarm.overlay.isolation.service import ProjectFilter
+from pyswarm.overlay.loops.part import OverlayPart
 from pyswarm.overlay.loops.passloop import PassLoop
 from pyswarm.overlay.state.applied import AppliedState
 from pyswarm.overlay.state.desired import DesiredState
@@ -16,7 +17,7 @@ from pyswarm.overlay.state.order import UpdateOrder
 from pyswarm.overlay.vips.service import VipService
 
 
-class NameUpdates:
+class NameUpdates(OverlayPart):
     """Runs a loop that applies each new desired state to this host's virtual IPs and DNS names."""
 
     def __init__(
@@ -39,7 +40,7 @@ class NameUpdates:
         self._names = names
         self._passes = PassLoop("names", self._pass, after_failure=vips.resync)
 
-    def start(self) -> None:
+    async def start(self) -> None:
         """Starts the loop that applies the desired state to virtual IPs and DNS names."""
         self._passes.start()
 

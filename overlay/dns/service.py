@@ -19,6 +19,7 @@ from pyswarm.overlay.dns.server import DnsServer
 from pyswarm.overlay.dns.upstream import PORT, ResolvConf, Upstream
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState
+from pyswarm.overlay.loops.part import OverlayPart
 from pyswarm.overlay.types.network import RESOLVER_ADDR, RESOLVER_PORT
 
 log = get_logger("dns")
@@ -32,11 +33,11 @@ _LISTENING = "overlay.dns-listener"
 _CONTAINERS_HOLDER = "dns.sock"
 
 
-class NameService:
+class NameService(OverlayPart):
     """This host's DNS service for containers. It runs the resolver in each registered container and on the host's
     address ``addr``.
 
-    - ``put_addr`` adds that address to the host, and is called regularly.
+    - ``put_addr`` adds that address to the host, and is called regularly. ``remove_addr`` removes the address.
     - ``upstream_dns``, if not empty, are asked instead of the name servers in ``resolv_conf``.
     - ``holder_socket`` is the Unix socket of the process that holds the host's sockets while the daemon restarts.
       The holder of the sockets in containers listens in the same directory.
@@ -50,6 +51,7 @@ class NameService:
         clock: Clock,
         collectors: CollectorRegistry | None,
         put_addr: Callable[[], Awaitable[None]],
+        remove_addr: Callable[[], Awaitable[None]],
         addr: str = RESOLVER_ADDR,
         port: int = RESOLVER_PORT,
         holder_socket: Path | None = None,
@@ -61,6 +63,7 @@ class NameService:
         metrics = DnsMetrics(collectors)
         self._clock = clock
         self._put_addr = put_addr
+        self._remove_addr = remove_addr
         self._saved = saved
         given = [(server, PORT) for server in upstream_dns]
         servers = (lambda: given) if given else ResolvConf(resolv_conf, addr)
@@ -96,6 +99,11 @@ class NameService:
         if self._listening:
             self._listening = False
             await self._server.stop()
+
+    async def leave(self) -> None:
+        """Stops answering DNS queries for good, and removes the resolver's address from the host."""
+        await self.stop(for_good=True)
+        await self._remove_addr()
 
     def update(self, state: OverlayState) -> None:
         """Sets the cluster state from which DNS queries are answered."""

@@ -31,6 +31,7 @@ from pyswarm.overlay.linux.address import device_subnets, own_addrs
 from pyswarm.overlay.linux.conntrack import delete_flows
 from pyswarm.overlay.linux.dockerd import EngineProcess, engine_process
 from pyswarm.overlay.loops.kernelthread import KernelThread
+from pyswarm.overlay.loops.part import OverlayPart
 from pyswarm.overlay.loops.passloop import PassLoop
 from pyswarm.overlay.types.findings import FAILED, MISSING
 from pyswarm.overlay.types.flows import engine_search
@@ -88,7 +89,7 @@ class DurationTracker(Generic[T]):
         self._found = self._nothing
 
 
-class EngineRules:
+class EngineRules(OverlayPart):
     """Remembers the engine's iptables rules, and restores them when somebody else has removed them on a large
     scale (`plan.is_damage`).
 
@@ -121,7 +122,7 @@ class EngineRules:
         #: A message about rules that cannot be restored, with the remedy. It is empty when nothing is wrong.
         self._problem = ""
 
-    def start(self) -> None:
+    async def start(self) -> None:
         """Starts the loop that watches and restores the engine's rules, and schedules the first comparison."""
         self._thread.start()
         self._passes.start()

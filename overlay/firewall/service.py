@@ -10,6 +10,7 @@ from pyswarm.common.types import Finding
 from pyswarm.overlay.firewall import plan
 from pyswarm.overlay.firewall.host import change_firewalls, has_replication_device, outer_interfaces
 from pyswarm.overlay.loops.kernelthread import KernelThread
+from pyswarm.overlay.loops.part import OverlayPart
 from pyswarm.overlay.loops.passloop import PassLoop
 from pyswarm.overlay.types.findings import FAILED
 
@@ -19,7 +20,7 @@ log = get_logger("overlay")
 _PAUSE_S = 1.0
 
 
-class HostFirewall:
+class HostFirewall(OverlayPart):
     """Adds the accept rules that containers need to the host's firewall, and describes in ``faults`` the necessary
     traffic that is still blocked. A background loop does so after `start`, and again after each call of `resync`.
     """
@@ -33,7 +34,7 @@ class HostFirewall:
         #: its table ``filter``.
         self.faults: tuple[str, ...] = ()
 
-    def start(self) -> None:
+    async def start(self) -> None:
         """Starts the background loop that adds missing accept rules to the host's firewall, and requests its first
         run.
         """

@@ -31,6 +31,7 @@ from pyswarm.overlay.forwarding.reconcile import NetworkOutcome, Reconciler
 from pyswarm.overlay.forwarding.reports import ProblemLog
 from pyswarm.overlay.linux.conntrack import delete_flows
 from pyswarm.overlay.loops.kernelthread import KernelThread
+from pyswarm.overlay.loops.part import OverlayPart
 from pyswarm.overlay.loops.passloop import PassLoop
 from pyswarm.overlay.mesh.reconcile import MeshOutcome
 from pyswarm.overlay.mesh.service import MeshService
@@ -88,7 +89,7 @@ def pass_findings(
     return PassFindings(outcome.compared + mesh.compared, outcome.repaired + mesh.repaired, found)
 
 
-class Forwarding:
+class Forwarding(OverlayPart):
     """Runs the loop that keeps this host's networks and published ports in the kernel equal to the desired state.
 
     The loop calls ``on_routes`` with the HTTPS proxy's routes (domains and the tasks behind them) after each
@@ -149,7 +150,7 @@ class Forwarding:
         #: The state with which a pass has failed last.
         self._failed_state: OverlayState | None = None
 
-    def start(self) -> None:
+    async def start(self) -> None:
         """Starts the listener for kernel notifications, the worker threads and the reconciliation loops. The loops
         reconcile a network only once `attach` was called for it.
         """
@@ -257,7 +258,7 @@ class Forwarding:
         if removed:
             log.info("removed leftover network devices", devices=removed)
 
-    async def leave_mesh(self) -> None:
+    async def leave(self) -> None:
         """Removes the published ports for good, as this host leaves the swarm."""
         async with self._passes.turn:
             if (reconciler := self._mesh.leave()) is not None:

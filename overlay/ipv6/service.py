@@ -19,6 +19,7 @@ from pyswarm.overlay.ipv6.own_connections import OwnConnections
 from pyswarm.overlay.ipv6.plan import RelayPort, plan_relays, ports_with_allowlist, wanted_ports
 from pyswarm.overlay.ipv6.process import RelayProcesses, host_has_ipv6
 from pyswarm.overlay.ipv6.tcp_relay import MAX_CONNECTIONS
+from pyswarm.overlay.loops.part import OverlayPart
 from pyswarm.overlay.loops.passloop import PassLoop
 from pyswarm.overlay.state.containment import PlanContainment
 from pyswarm.overlay.state.shares import StateSplitter
@@ -33,7 +34,7 @@ _PART = "overlay.relayed-ports"
 _BEYOND_LIMIT = f"a host relays at most {MAX_IPV6_PORTS} ports"
 
 
-class Ipv6Relays:
+class Ipv6Relays(OverlayPart):
     """Relays each published port that should answer over IPv6 to the IPv4 routing mesh. At most ``MAX_IPV6_PORTS``
     are relayed, and no relay is started while the host has no IPv6 address.
 
@@ -61,7 +62,7 @@ class Ipv6Relays:
         #: reason.
         self.faults: tuple[str, ...] = ()
 
-    def start(self) -> None:
+    async def start(self) -> None:
         """Takes over the relay processes of an earlier daemon, and starts the background loop that starts and
         stops relays.
         """

@@ -32,6 +32,7 @@ from pyswarm.overlay.isolation.reconcile import FilterReconciler, NotYetKnown
 from pyswarm.overlay.isolation.record import RefusalRecord
 from pyswarm.overlay.isolation.saved import SavedRefusals
 from pyswarm.overlay.loops.kernelthread import KernelThread
+from pyswarm.overlay.loops.part import OverlayPart
 from pyswarm.overlay.loops.passloop import PassLoop
 from pyswarm.overlay.reporting.metrics import OverlayMetrics
 from pyswarm.overlay.state.desired import DesiredState
@@ -47,7 +48,7 @@ UPKEEP_S = 2.0
 _SETTINGS_TIMEOUT_S = 8.0
 
 
-class ProjectFilter:
+class ProjectFilter(OverlayPart):
     """Maintains the nftables tables of this host's isolated networks, and its record of refused packets.
 
     ``on_repaired`` receives the outside changes that were repaired. ``saved`` keeps the record for the next
@@ -88,7 +89,7 @@ class ProjectFilter:
         self._is_compare_due = self._is_removal_due = True
         self._has_left = False
 
-    def start(self) -> None:
+    async def start(self) -> None:
         """Starts the loops that keep the tables and read their counts."""
         self._wake_from_thread = partial(asyncio.get_running_loop().call_soon_threadsafe, self._passes.wake)
         if self._saved is not None:

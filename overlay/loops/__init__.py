@@ -1,1 +1,1 @@
-"""The loop and the threads in which the parts of the overlay do their work."""
+"""The lifecycle, the loop and the threads that the parts of the overlay share."""

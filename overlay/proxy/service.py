@@ -12,6 +12,7 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types.proxy import ProxySettings
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import Synced
+from pyswarm.overlay.loops.part import OverlayPart
 from pyswarm.overlay.proxy import plan
 from pyswarm.overlay.proxy.certificates import CertificateFilter
 from pyswarm.overlay.proxy.drain import SHORT_DRAIN_S, Drains, being_replaced, draining_tasks
@@ -31,7 +32,7 @@ _CHECK_S = 2.0
 _RETRY_FIRST_S, _RETRY_LONGEST_S = 0.25, 5.0
 
 
-class ProxyService:
+class ProxyService(OverlayPart):
     """Runs this host's HTTPS proxy: a background loop that applies routes (each service's domains and tasks),
     settings and certificates to haproxy, and reports the progress through callbacks.
 
@@ -82,7 +83,7 @@ class ProxyService:
         self._has_changed = False
         self._error = ""
 
-    def start(self) -> None:
+    async def start(self) -> None:
         """Starts the background loop that keeps haproxy up to date. A haproxy that an earlier daemon left running
         is taken over.
         """

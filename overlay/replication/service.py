@@ -10,6 +10,7 @@ from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState, replicates
 from pyswarm.overlay.firewall.firewalld import trust_device
 from pyswarm.overlay.loops.kernelthread import KernelThread
+from pyswarm.overlay.loops.part import OverlayPart
 from pyswarm.overlay.loops.passloop import PassLoop
 from pyswarm.overlay.replication.reconcile import PathReconciler
 from pyswarm.overlay.transport.base import Transport
@@ -23,7 +24,7 @@ RESYNC_S = 2.0
 _PATH = "overlay.replication-path"
 
 
-class ReplicationService:
+class ReplicationService(OverlayPart):
     """Runs the loop that maintains the network path for DRBD replication (a device, routing rules and an nftables
     table) while the swarm has a synchronously replicated volume, and removes it afterwards.
 
@@ -55,7 +56,7 @@ class ReplicationService:
         self._failure = ""
         self._left = False
 
-    def start(self) -> None:
+    async def start(self) -> None:
         """Starts the loop that maintains the network device, routing and firewall table for DRBD replication, with
         its thread and its timer.
         """

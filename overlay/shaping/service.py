@@ -16,6 +16,7 @@ from pyswarm.common.types import Finding
 from pyswarm.common.types.failures import FailedObject
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.loops.kernelthread import KernelThread
+from pyswarm.overlay.loops.part import OverlayPart
 from pyswarm.overlay.loops.passloop import PassLoop
 from pyswarm.overlay.shaping.plan import (
     IN,
@@ -54,7 +55,7 @@ class ShapingPass(msgspec.Struct):
     failures: dict[str, str] = msgspec.field(default_factory=dict)
 
 
-class ShapingService:
+class ShapingService(OverlayPart):
     """Applies and maintains the bandwidth limits of this host's tasks. ``on_repaired`` receives the outside
     changes that were repaired.
     """
@@ -83,7 +84,7 @@ class ShapingService:
             registry=collectors,
         )
 
-    def start(self) -> None:
+    async def start(self) -> None:
         """Starts the background loop that maintains bandwidth limits. Its first pass removes the devices that
         ended containers left behind.
         """

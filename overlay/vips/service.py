@@ -27,6 +27,7 @@ from pyswarm.common.runtime.pace import Pace
 from pyswarm.common.types import Finding
 from pyswarm.overlay.etcd.model import EndpointEntry, OverlayState, endpoint_name
 from pyswarm.overlay.loops.kernelthread import KernelThread
+from pyswarm.overlay.loops.part import OverlayPart
 from pyswarm.overlay.loops.passloop import PassLoop
 from pyswarm.overlay.state.containment import PlanContainment
 from pyswarm.overlay.state.shares import StateSplitter
@@ -57,7 +58,7 @@ _RETRY_FIRST_S, _RETRY_LONGEST_S = 0.5, 10.0
 BATCH = 100
 
 
-class VipService:
+class VipService(OverlayPart):
     """Maintains, in each container of this host, the nftables table that translates services' virtual IPs to task
     addresses.
 
@@ -125,7 +126,7 @@ class VipService:
             "pyswarm_vip_load_seconds", "Time to bring all tables up to date.", registry=collectors
         )
 
-    def start(self) -> None:
+    async def start(self) -> None:
         """Starts the threads and background loops that load containers' tables of virtual IPs."""
         self._loop = asyncio.get_running_loop()
         self._thread.start()

@@ -21,6 +21,7 @@ from pyswarm.overlay.etcd.model import OverlayState, needs_tunnel, replicates
 from pyswarm.overlay.linux.links import find_underlay
 from pyswarm.overlay.linux.rtnetlink import RouteSocket
 from pyswarm.overlay.loops.kernelthread import KernelThread
+from pyswarm.overlay.loops.part import OverlayPart
 from pyswarm.overlay.loops.passloop import PassLoop
 from pyswarm.overlay.transport.encrypted import Encrypted
 from pyswarm.overlay.types.wireguard import DeviceStatus
@@ -52,7 +53,7 @@ class TunnelPaths(NamedTuple):
     run_dir: Path
 
 
-class WireGuard:
+class WireGuard(OverlayPart):
     """Runs this host's end of the WireGuard tunnel while the swarm needs it, and manages its keys.
 
     ``key`` is the host's public key. If that is empty, ``error`` says why. ``on_change`` is called with both when

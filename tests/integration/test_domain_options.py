@@ -114,7 +114,7 @@ async def test_logins_outlast_a_restart_of_the_daemon(bench: ProxyBench) -> None
     assert (await status(bench, login()), await status(bench)) == (200, 401)
     # Release 0.9 stores a state with domain options in this form.
     bench.process.write("state.json", f"options:{bench.process.read('state.json')}")
-    bench.new_service()  # which hears nothing of a leader
+    await bench.new_service()  # which hears nothing of a leader
     assert await first_time == [200, 401]
 
 
@@ -354,6 +354,6 @@ async def test_a_route_that_cannot_be_written_keeps_its_password_while_others_ch
     assert failing_objects() == {("service", "id-admin")}
 
     await bench.service.stop()
-    bench.new_service()
+    await bench.new_service()
     await bench.serve(route("shop", SHOP, old), admin)
     assert (await bench.task_of(SHOP), await status(bench, path="/admin")) == ("old", 403)

@@ -82,7 +82,7 @@ def doctor(space: Space, **facts: Any) -> list[HostProblem]:
 def faults_for_status(space: Space) -> tuple[str, ...]:
     async def checked() -> tuple[str, ...]:
         firewall = HostFirewall(SystemClock())
-        firewall.start()
+        await firewall.start()
         await firewall.check()
         await firewall.stop()
         return firewall.faults

@@ -56,7 +56,7 @@ async def run_dir(machine: None, tmp_path: Path) -> AsyncIterator[Path]:
 @asynccontextmanager
 async def daemon(run_dir: Path) -> AsyncIterator[Ipv6Relays]:
     relays = Ipv6Relays(run_dir, SystemClock())
-    relays.start()
+    await relays.start()
     try:
         yield relays
     finally:

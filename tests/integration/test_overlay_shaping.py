@@ -95,7 +95,7 @@ def repaired() -> list[Finding]:
 @pytest.fixture
 async def service(container: Container, repaired: list[Finding]) -> AsyncIterator[ShapingService]:
     made = ShapingService(CollectorRegistry(), repaired.extend)
-    made.start()
+    await made.start()
     yield made
     await made.stop()
 
@@ -231,13 +231,13 @@ async def test_devices_that_limit_bandwidth_are_removed_with_their_container(
 
 async def test_a_restarted_daemon_keeps_the_limits(container: Container) -> None:
     first = ShapingService(None, lambda _found: None)
-    first.start()
+    await first.start()
     await first.limit(TASK, container.pid, BandwidthLimits(10_000_000, 10_000_000))
     await first.stop()
     before = sh("ip", "-o", "link", "show", "type", "ifb")
     assert complete(container), rules(container)
     second = ShapingService(None, lambda _found: None)
-    second.start()
+    await second.start()
     try:
         await second.limit(TASK, container.pid, BandwidthLimits(10_000_000, 10_000_000))
         assert sh("ip", "-o", "link", "show", "type", "ifb") == before

@@ -80,7 +80,7 @@ async def test_the_table_of_virtual_ips_is_loaded_before_a_container_has_a_proce
     expected, other = sandboxes
     loaded: list[str] = []
     service = VipService(None, loaded.append)
-    service.start()
+    await service.start()
     try:
         service.set_client("t1", [ADDR], ["app"], 0)
         await service.apply(state())
@@ -103,7 +103,7 @@ async def test_a_table_that_was_loaded_early_is_not_read_when_the_container_runs
 ) -> None:
     sandbox, loaded, read = sandboxes[0], list[str](), list[str]()
     service = VipService(None, loaded.append)
-    service.start()
+    await service.start()
     process = await asyncio.create_subprocess_exec("nsenter", f"--net={sandbox.path}", "sleep", "60")
     try:
         service.set_client("t1", [ADDR], ["app"], 0)

@@ -74,7 +74,7 @@ async def test_tables_of_virtual_ips_are_kept_and_repaired(container: Container)
     collectors = CollectorRegistry()
     loaded: list[str] = []
     service = VipService(collectors, loaded.append)
-    service.start()
+    await service.start()
     try:
         service.set_client("t1", ADDRS, ["app"], 0)
         await service.apply(state(ADDRS[0]))
@@ -95,7 +95,7 @@ async def test_tables_of_virtual_ips_are_kept_and_repaired(container: Container)
     # The next process finds the table in order, and repairs nothing.
     collectors = CollectorRegistry()
     second = VipService(collectors, loaded.append)
-    second.start()
+    await second.start()
     second.set_client("t1", ADDRS, ["app"], container.pid)
     await second.apply(state(ADDRS[1]))
     assert namespace.read() == {VIP: ADDRS[1:]}
@@ -169,7 +169,7 @@ async def test_a_table_of_another_form_is_replaced_if_no_service_is_left(contain
     with entered(container.netns), Nft() as nft:
         nft.run(f"add table ip {TABLE}; add set ip {TABLE} refused {{ type ipv4_addr; elements = {{ {VIP} }}; }}")
     service = VipService(None, lambda _client: None)
-    service.start()
+    await service.start()
     service.set_client("t1", ADDRS, ["app"], container.pid)
     try:
         await service.apply(OverlayState())

@@ -78,7 +78,7 @@ async def test_more_containers_than_fit_into_a_batch_are_loaded(
     others = [Container() for _ in range(4)]
     loaded: list[str] = []
     service = VipService(None, loaded.append)
-    service.start()
+    await service.start()
     try:
         for number, each in enumerate([container, *others]):
             service.set_client(f"t{number}", ADDRS, ["app"], each.pid)
@@ -100,7 +100,7 @@ async def test_while_many_tasks_are_added_a_table_follows_later(
     monkeypatch.setattr("pyswarm.overlay.vips.service._ADDITION_S", 0.1)  # as if there were many containers
     clock = VirtualClock()
     service = VipService(None, lambda _client: None, clock=clock)
-    service.start()
+    await service.start()
     service.set_client("t1", ADDRS, ["app"], container.pid)
     namespace = Namespace.of_process(container.pid, ADDRS)
     more = (*ADDRS, "10.9.0.7")

@@ -111,7 +111,7 @@ async def test_many_removed_certificates_cause_a_reload_that_loses_nothing(
             await bench.serve(shop)
             workers.append(await bench.worker())
             await bench.service.stop()  # the count outlasts the daemon
-            bench.new_service()
+            await bench.new_service()
     assert [workers.count(worker) for worker in dict.fromkeys(workers)] == [2, 3]
     assert (set(answers), bench.errors) == ({"shop"}, [])
 
@@ -173,7 +173,7 @@ async def test_a_drain_goes_on_across_a_reload_and_a_restart_of_the_daemon(
         assert bench.draining == {"old"}
         await bench.service.stop()
         bench.draining = frozenset()
-        bench.new_service()
+        await bench.new_service()
         await until(lambda: bench.draining == {"old"}, "the next daemon knows the drain")
         old.release.set()
         assert await response.read() == b"first\nlast\n"
@@ -423,7 +423,7 @@ async def test_a_new_daemon_goes_on_without_a_leader_and_without_a_reload(bench:
     await bench.serve(route("shop", SHOP, old))
     worker = await bench.worker()
     await bench.service.stop()
-    bench.new_service()
+    await bench.new_service()
     await bench.reported(bench.update(route("shop", SHOP, new)))
     assert await bench.task_of(SHOP) == "new"
     await bench.serve(route("shop", SHOP, new))

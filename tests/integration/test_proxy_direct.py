@@ -57,7 +57,7 @@ async def test_without_the_kernel_s_support_only_haproxy_2_6_12_goes_directly(
     await bench.serve(shop)
     await bench.service.stop()
     monkeypatch.setattr(reconcile, "can_abort_connections", lambda: False)
-    bench.new_service()
+    await bench.new_service()
     await bench.serve(shop)
     expected_passes = 0 if "\nVersion: 2.6.12" in await bench.ask("show info") else 1
     assert (await bench.task_of(SHOP), await second_passes(bench)) == ("app", expected_passes)

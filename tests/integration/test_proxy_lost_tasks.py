@@ -131,7 +131,7 @@ async def test_many_gets_are_retried_by_a_restarted_daemon(bench: ProxyBench, cl
     await withdraw(bench, clock, route("shop", SHOP, new))
     await bench.service.stop()
     clock.now_s += DELETE_AFTER_S
-    bench.new_service()
+    await bench.new_service()
     assert {reply.status for reply in await asyncio.gather(*requests)} == {200}
     assert (len(new.requests), await bench.worker()) == (len(requests), worker)
 

@@ -183,19 +183,21 @@ class ProxyBench:
         self.session = aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=tls()))
         self._clock = clock
         self._fence = 0
-        self.service = self.new_service()
+        self.service = self._make_service()
 
-    def new_service(self) -> ProxyService:
-        """Starts and returns a new `ProxyService` for the same haproxy, as a restarted daemon does."""
-        self.service = ProxyService(
+    def _make_service(self) -> ProxyService:
+        return ProxyService(
             self.process,
             self._clock,
             on_applied=self._applied,
             on_error=self.errors.append,
             on_draining=self._draining,
         )
-        self.service.start()
-        return self.service
+
+    async def new_service(self) -> None:
+        """Starts a new `ProxyService` for the same haproxy, as a restarted daemon does."""
+        self.service = self._make_service()
+        await self.service.start()
 
     async def app(self, task_id: str) -> App:
         self.apps.append(app := App(task_id))
@@ -321,6 +323,7 @@ async def proxy_bench(clock: Clock | None = None, address: str = LOOPBACK) -> As
         Path(run_dir).chmod(0o711)  # haproxy's user cannot enter pytest's directories
         bench = ProxyBench(Path(run_dir), clock or SystemClock(), address)
         try:
+            await bench.service.start()
             yield bench
         finally:
             await bench.session.close()

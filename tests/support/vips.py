@@ -96,7 +96,7 @@ async def started(container: Container, *addrs: str, collectors: CollectorRegist
     IP.
     """
     service = VipService(collectors, lambda _client: None)
-    service.start()
+    await service.start()
     service.set_client("t1", ADDRS, ["app"], container.pid)
     await service.apply(state(*addrs))
     return service

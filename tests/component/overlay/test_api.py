@@ -34,7 +34,7 @@ def calls(monkeypatch: pytest.MonkeyPatch) -> Calls:
         def resync(_self: object) -> None:
             made.compared.append(kind.__name__)
 
-        quiet = {"start": lambda _self: None, "stop": nothing, "resync": resync}
+        quiet = {"start": nothing, "stop": nothing, "resync": resync}
         monkeypatch.setattr(parts, kind.__name__, type(kind.__name__, (kind,), quiet | methods))
 
     for kind in (VipService, ShapingService, EngineRules, parts.HostFirewall, NameUpdates):
@@ -42,8 +42,8 @@ def calls(monkeypatch: pytest.MonkeyPatch) -> Calls:
     part(parts.AntiSpoofing, keep_lease=nothing)
     part(Forwarding, follow=lambda _self, *, at_once: made.followed_at_once.append(at_once))
     monkeypatch.setattr(parts, "remove_leftover_tables", lambda _kept: None)
-    part(NameService, start=nothing)
-    part(NftMonitor, stop=lambda _self: None)
+    part(NameService)
+    part(NftMonitor, start=lambda _self: None, stop=lambda _self: None)
     part(parts.SelfCheck, run=nothing)
     return made
 
@@ -88,6 +88,8 @@ async def test_everything_in_the_kernel_is_compared_regularly(calls: Calls) -> N
                 "EngineRules",
                 "Forwarding",
                 "HostFirewall",
+                "NameService",
+                "NameUpdates",
                 "ShapingService",
                 "VipService",
             ]

@@ -182,10 +182,10 @@ async def test_published_ports_that_could_not_be_removed_are_removed_the_next_ti
     host.desired.take(WITH_A_PORT)
     host.reconciler.refusals = [OverlayError("iptables refused it")]
     with pytest.raises(OverlayError):
-        await host.forwarding.leave_mesh()
+        await host.forwarding.leave()
     await host.forwarding.check()
     assert host.reconciler.state is None, "no pass brings them back"
-    await host.forwarding.leave_mesh()
+    await host.forwarding.leave()
     assert host.reconciler.removed
 
 
@@ -215,7 +215,7 @@ async def following(clock, monkeypatch):
     """A host that follows its desired state, in virtual time. It hears nothing of this machine's kernel."""
     monkeypatch.setattr(Monitor, "start", lambda _self: None)
     made = Host(clock, clock)
-    made.forwarding.start()
+    await made.forwarding.start()
     yield made
     made.reconciler.searches_end.set()
     await made.forwarding.stop()

@@ -46,7 +46,7 @@ async def test_names_follow_each_state_at_once_though_many_tasks_start() -> None
         vips=parts,  # type: ignore[arg-type]
         names=parts,  # type: ignore[arg-type]
     )
-    updates.start()
+    await updates.start()
     try:
         for count in range(1, 6):
             desired.take(state(*TASKS[:count], ending=()))

@@ -19,7 +19,7 @@ class CountedPasses(VipService):
 async def test_tables_that_keep_changing_are_not_read_continuously() -> None:
     clock = VirtualClock()
     service = CountedPasses(None, lambda _client: None, clock=clock)
-    service.start()
+    await service.start()
     try:
         service.damaged()
         await clock.settle()

@@ -79,7 +79,7 @@ def clock() -> Clock:
 @pytest.fixture
 async def service(table: Table, clock: VirtualClock) -> AsyncIterator[VipService]:
     made = VipService(None, lambda _client: None, clock=clock)
-    made.start()
+    await made.start()
     made.set_client("c", [CLIENT], ["app"], pid=1)
     yield made
     await made.stop()
@@ -250,7 +250,7 @@ async def test_a_container_that_starts_or_ends_does_not_have_the_others_looked_a
 ) -> None:
     loaded: list[str] = []
     service = VipService(None, loaded.append, clock=clock)
-    service.start()
+    await service.start()
     try:
         same = state(*TASKS, ending=())
         service.set_client("first", [CLIENT], ["app"], pid=1)
