@@ -5,6 +5,7 @@ apply such changes without reading the kernel.
 """
 
 import socket
+from collections import defaultdict
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 
@@ -30,6 +31,7 @@ from pyswarm.overlay.linux.networks import Devices, Kernel
 from pyswarm.overlay.reachability.tables import RoutedTables
 from pyswarm.overlay.state.containment import PlanContainment
 from pyswarm.overlay.state.shares import StateSplitter
+from pyswarm.overlay.state.unrepaired import Unrepaired
 from pyswarm.overlay.transport.base import Transport
 from pyswarm.overlay.transport.choice import Transports
 from pyswarm.overlay.types.findings import network_findings
@@ -70,8 +72,7 @@ class Reconciler:
         self._transports = transports
         self.routed = RoutedTables(node_id)
         self._applied: dict[str, DesiredNetwork] = {}
-        #: The applied state of each network whose repair has failed, so that the next attempt counts as a repair.
-        self._unrepaired: dict[str, DesiredNetwork] = {}
+        self._unrepaired: defaultdict[str, Unrepaired[DesiredNetwork]] = defaultdict(Unrepaired)
         self._indexes: dict[str, tuple[int, int]] = {}  # network id -> (port, bridge)
         self._bridges: frozenset[int] = frozenset()
         self._underlay: Underlay | None = None  # as of the last comparison with the kernel
@@ -214,10 +215,7 @@ class Reconciler:
     def _note_failure(self, want: DesiredNetwork) -> None:
         """Records that the kernel's state of a network is unknown, because applying ``want`` has failed."""
         network_id = want.network.network_id
-        unrepaired = self._unrepaired.pop(network_id, None)
-        # What a half-applied change has left cannot be told from damage by another program.
-        if self._applied.pop(network_id, unrepaired) == want:
-            self._unrepaired[network_id] = want
+        self._unrepaired[network_id].note_failure(self._applied.pop(network_id, None), want)
 
     def _compare_routes(self, want: DesiredNetwork, state: OverlayState | None, outcome: NetworkOutcome) -> None:
         """Compares a routed network's table with the kernel, and adds the repairs or the error to ``outcome``."""
@@ -244,7 +242,8 @@ class Reconciler:
         if ops:
             kernel.apply(ops)
             outcome.operations += len(ops)
-            repairs = repairs_among(ops, self._applied.get(network_id, self._unrepaired.get(network_id)), want)
+            before = self._unrepaired[network_id].baseline(self._applied.get(network_id))
+            repairs = repairs_among(ops, before, want)
             outcome.repairs += len(repairs)
             outcome.repaired += network_findings(repairs, have, want.network.name)
             port_index, bridge_index = kernel.index_of(want.device) or 0, kernel.index_of(want.bridge) or 0

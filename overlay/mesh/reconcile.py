@@ -32,6 +32,7 @@ from pyswarm.overlay.mesh.ruleset import TIMEOUTS
 from pyswarm.overlay.mesh.stale import targets_of
 from pyswarm.overlay.state.containment import PlanContainment
 from pyswarm.overlay.state.shares import StateSplitter
+from pyswarm.overlay.state.unrepaired import Unrepaired
 from pyswarm.overlay.transport.choice import Transports
 from pyswarm.overlay.types import names
 from pyswarm.overlay.types.findings import MISSING, mesh_findings
@@ -86,8 +87,7 @@ class MeshReconciler:
         self._underlay_addr = underlay_addr
         self._transports = transports
         self._applied: Mesh | None = None  # None: not known
-        #: The applied state whose repair has failed, so that the next attempt counts as a repair.
-        self._unrepaired: Mesh | None = None
+        self._unrepaired = Unrepaired[Mesh]()
         self._seen: SeenHost | None = None  # as of the last `_inspect`
         self._table = TableReconciler(names.NFT_TABLE)
         self._guard = TableReconciler(names.GUARD_TABLE)
@@ -272,11 +272,11 @@ class MeshReconciler:
 
     def _reconcile_all(self, want: Mesh) -> MeshOutcome:
         """Reads the whole mesh from the kernel, compares it with ``want``, and applies the differences."""
-        known = self._applied
+        known, self._applied = self._applied, None
         outcome = MeshOutcome()
         # If the desired state has changed, repairs cannot be told from new entries.
-        is_unchanged = want in (known, self._unrepaired)
-        self._applied, self._unrepaired = None, want if is_unchanged else None
+        is_unchanged = self._unrepaired.baseline(known) == want
+        self._unrepaired.note_failure(known, want)  # until the end is reached
         # Without the mesh's table, the guard refuses packets from the mesh. So it is closed before the table is
         # removed, and opened after it is there.
         has_no_table = want.table is None
@@ -308,7 +308,8 @@ class MeshReconciler:
             chains = [Finding("rule", MISSING, f"in iptables' chain {CHAIN}")] if engine_rules_damaged else []
             outcome.repaired += [*mesh_findings(repairs, have), *chains]
         outcome.compared = _size(want)
-        self._applied, self._unrepaired = applied, None
+        self._applied = applied
+        self._unrepaired.clear()
         return outcome
 
     def _remove_unused(self, kernel: MeshNetlink, want: Mesh, ops: list[MeshOp]) -> tuple[list[MeshOp], Mesh]:

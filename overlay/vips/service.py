@@ -401,9 +401,7 @@ class VipService(OverlayPart):
         """
         starts = {}
         for client_id, client in self._clients.items():
-            if not client.exists and (
-                table := self._wanted_of_peers.get(client_id) or self._wanted.get(client.networks)
-            ):
+            if not client.exists and client.networks in self._wanted and (table := self._want(client_id)):
                 starts[client_id] = ExpectedStart(client.addrs, table)
         self._starts.expect(starts)
 
