@@ -87,7 +87,9 @@ class RelayProcesses:
     @property
     def running(self) -> frozenset[RelayPort]:
         """The published ports that are relayed. Those of an adopted UDP relay are known after `refresh`."""
-        udp_ports = {RelayPort("udp", number) for number in self._udp.numbers}
+        # The UDP relay's last reply may be read after its end was noticed.
+        numbers = self._udp.numbers if _ALL_UDP in self._relays else ()
+        udp_ports = {RelayPort("udp", number) for number in numbers}
         return frozenset(self._relays.keys() - {_ALL_UDP, *self._own_relays()} | udp_ports)
 
     @property

@@ -6,6 +6,7 @@ import os
 import re
 import signal
 import socket
+import threading
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
 from pathlib import Path
@@ -25,6 +26,7 @@ from pyswarm.overlay.host.leftovers import remove_leftover_relays
 from pyswarm.overlay.ipv6 import process, service
 from pyswarm.overlay.ipv6.plan import RelayPort
 from pyswarm.overlay.ipv6.service import Ipv6Relays
+from pyswarm.overlay.ipv6.udp_control import UdpControl
 from pyswarm.overlay.types.mesh import MeshBackend, Publication
 from pyswarm.overlay.types.names import OWN_IPV6_TABLE, OWN_RELAY_TARGET, RELAY_TARGET
 from pyswarm.overlay.types.proxy import RELAY_UID
@@ -183,6 +185,25 @@ async def test_the_next_daemon_takes_over_the_udp_ports(run_dir: Path) -> None:
         assert Path(f"/proc/{first}").stat().st_uid == RELAY_UID
         os.kill(first, signal.SIGKILL)
         await until(lambda: len(relay_pids()) == 2 and first not in relay_pids().values(), "it is started again")
+
+
+async def test_a_udp_relay_that_ends_just_after_its_reply_has_no_ports(
+    run_dir: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    has_ended = threading.Event()
+    processes = process.RelayProcesses(run_dir, lambda _port: has_ended.set())
+    await processes.start(RelayPort("udp", NAMES.published))
+    pid, exchange = relay_pids()[NAMES.published], UdpControl._exchange
+
+    def reply_and_end(*args: object) -> object:
+        reply = exchange(*args)
+        os.kill(pid, signal.SIGKILL)
+        assert has_ended.wait(30)
+        return reply
+
+    monkeypatch.setattr(UdpControl, "_exchange", reply_and_end)
+    await processes.refresh()
+    assert processes.running == frozenset()
 
 
 async def test_the_connections_beyond_the_limit_that_have_been_idle_longest_end(run_dir: Path) -> None:
