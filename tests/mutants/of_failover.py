@@ -38,14 +38,14 @@ MUTANTS: tuple[Mutant, ...] = (
     _rule(
         "standby-not-apart",
         "the standby has disconnected before it wins",
-        "_can_take_over",
+        "_can_promote",
         " or standby.connection is not DrbdConnection.STANDALONE",
         "",
     ),
     _rule(
         "outdated-wins",
         "a standby wins only while it is current",
-        "_can_take_over",
+        "_can_promote",
         " and state.is_current",
         "",
     ),
@@ -54,7 +54,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "a group fails over only if all its volumes can",
         (
             Edit("_should_fail_over", "not all(", "not any("),
-            Edit("_hand_over", "all(map(_can_take_over", "any(map(_can_take_over"),
+            Edit("_hand_over", "all(map(_can_promote", "any(map(_can_promote"),
         ),
         (MODEL,),
     ),

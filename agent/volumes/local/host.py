@@ -76,7 +76,6 @@ class HostVolumes:
         use a volume or a path.
         """
         handlers.register(queries.LIST_VOLUMES, lambda query: self.all(query.name))
-        handlers.register(queries.INSPECT_VOLUME, lambda query: self.all(query.name))
         handlers.register(queries.GROW_VOLUME, lambda order: self.grow(order.name, order.size_bytes))
         handlers.register(queries.REMOVE_VOLUME, self._remove_as_asked)
         handlers.register(queries.LIST_TRASH, lambda _: self.deleted())

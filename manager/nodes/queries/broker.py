@@ -71,7 +71,7 @@ class _Stream(NamedTuple):
         That process remembers the leader's queries that came on ``other``, so they can be resent without being
         carried out twice.
         """
-        return self.number > other.number and self.listener == other.listener != ""
+        return self.number > other.number and self.listener == other.listener
 
 
 @dataclass

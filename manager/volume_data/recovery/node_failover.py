@@ -179,7 +179,7 @@ def next_step(view: View, op: Operation) -> Run | WaitForChange:
     for group in state.groups:
         if (step := _step_of(view, op, state, group, restoring)) is not None:
             return step
-    moves = (_move_in_the_way(view, group) for group in state.groups)
+    moves = (_blocking_move(view, group) for group in state.groups)
     if awaited := [*running, *filter(None, moves)]:
         return WaitForChange(f"the {steps.title(awaited[0])}")
     ended = steps.aborted(op, "; ".join(state.errors)) if state.errors else steps.completed(op, op.result)
@@ -245,7 +245,7 @@ def _step_of(
         return _end_group(without, f"{op.spec.name} is back, and keeps it")
     if part is not None and part.state is not OperationState.COMPLETED:
         return _end_group(without, part.error or f"the {steps.title(part)} was cancelled")
-    if (move := _move_in_the_way(view, group)) is not None:
+    if (move := _blocking_move(view, group)) is not None:
         is_running = move.state is OperationState.RUNNING
         return Run((), lambda tx, _results: _interrupt(tx, op, move.id)) if is_running else None
     volume = _next_volume(view, left)
@@ -265,7 +265,7 @@ def _next_volume(view: View, left: Sequence[VolumePlan]) -> VolumePlan:
     return min(left, key=lambda volume: (volume.source == "standby", volume.large_bytes, volume.is_cache))
 
 
-def _move_in_the_way(view: View, group: _Group) -> Operation | None:
+def _blocking_move(view: View, group: _Group) -> Operation | None:
     """Returns the unfinished move that was bringing one of a group's lost volumes to the node on which a backup of
     that volume is to be restored. Returns None if there is no such move, or if that node is lost too.
     """

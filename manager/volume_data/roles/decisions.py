@@ -361,9 +361,9 @@ def _hand_over(members: Sequence[GroupMember]) -> list[Synchronous]:
     change their primary together, or none does.
     """
     states = [member.state for member in members]
-    if all(map(_can_take_over, members)) and len({state.roles.standby_id for state in states}) == 1:
+    if all(map(_can_promote, members)) and len({state.roles.standby_id for state in states}) == 1:
         return [_switched(state) for state in states]
-    if any(map(_cannot_take_over, members)):
+    if any(map(_cannot_promote, members)):
         # A standby that connects is no longer current, so it stays apart while the primary is down.
         stays = all(member.is_primary_down and member.state.intent is Intent.TAKE_OVER for member in members)
         return states if stays else [_with_intent(state, Intent.NONE) for state in states]
@@ -377,7 +377,7 @@ def _is_demoted(member: GroupMember) -> bool:
     return _is_primary_lost(member) or (primary is not None and primary.role is not Role.PRIMARY)
 
 
-def _can_take_over(member: GroupMember) -> bool:
+def _can_promote(member: GroupMember) -> bool:
     """Returns whether the volume's DRBD standby may become the primary now. It must be StandAlone in DRBD's terms,
     as it then cannot connect again without asking the managers, which makes its present report outdated.
     """
@@ -389,9 +389,9 @@ def _can_take_over(member: GroupMember) -> bool:
     return state.intent is Intent.TAKE_OVER and state.is_current and _is_intact(standby)
 
 
-def _cannot_take_over(member: GroupMember) -> bool:
-    """Returns whether the standby's takeover has become impossible. It is not the opposite of ``_can_take_over``:
-    while both are false, the takeover waits.
+def _cannot_promote(member: GroupMember) -> bool:
+    """Returns whether the standby's promotion has become impossible. It is not the opposite of ``_can_promote``:
+    while both are false, the promotion waits.
     """
     state, standby = member.state, _standby(member)
     if state.intent not in _HANDING_OVER or member.is_standby_down:

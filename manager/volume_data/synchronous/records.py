@@ -214,8 +214,8 @@ def _announce_failover(tx: Transaction, volumes: Sequence[Volume], primary_id: s
     """
     first, cluster = volumes[0], tx.view.cluster
     before = first.replication.synchronous or Synchronous()
-    is_taken_over = before.intent is Intent.TAKE_OVER and primary_id != before.roles.primary_id
-    if cluster is None or not is_taken_over or steps.running_on(tx.view, first.id) is not None:
+    is_promoted = before.intent is Intent.TAKE_OVER and primary_id != before.roles.primary_id
+    if cluster is None or not is_promoted or steps.running_on(tx.view, first.id) is not None:
         return
     names = abridged(sorted(volume.spec.name for volume in volumes))
     way = f"from {hostname_of(tx.view, first)} to {tx.view.nodes.display_name(primary_id)}"

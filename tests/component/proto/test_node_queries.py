@@ -84,14 +84,13 @@ async def test_a_question_outlasts_its_session_and_is_carried_out_once(done_in_b
         await eventually(lambda: not one.feed._answers, "the answer is forgotten")
 
 
-@pytest.mark.parametrize(("first", "second"), [("a", "b"), ("", "")], ids=["restarted", "older release"])
-async def test_a_question_is_not_repeated_to_an_agent_that_would_do_it_twice(first: str, second: str) -> None:
+async def test_a_question_is_not_repeated_to_an_agent_that_would_do_it_twice() -> None:
     async with running(1) as (cluster, (one,)):
         one.disconnect()
         queries, node_id = cluster.managers[0].queries, one.identity.node_id
         await eventually(lambda: not queries.listening(), "the node listens no more")
         asking = []
-        for listener, kind in ((first, "volume.remove"), (second, "volume.list")):
+        for listener, kind in (("a", "volume.remove"), ("b", "volume.list")):
             asking.append(asyncio.ensure_future(queries._send(node_id, kind, b"", extra_s=20.0)))
             async with one.identity.channel(cluster.managers[0].addr) as channel:
                 stub: Any = nodequery_pb2_grpc.NodeQueriesStub(channel)

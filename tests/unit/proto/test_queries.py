@@ -33,7 +33,7 @@ def test_the_queries_keep_their_names() -> None:
         "bind.inspect", "container.listeners", "engine.link", "exec.signal", "image.find", "image.give",
         "image.list", "image.prune", "image.push", "image.volumes", "job.run", "network.check", "network.paths",
         "node.ping",
-        "node.proofs", "node.report", "repository.request", "usage.read", "volume.grow", "volume.inspect",
+        "node.proofs", "node.report", "repository.request", "usage.read", "volume.grow",
         "volume.list", "volume.prune", "volume.remove",
     ]  # fmt: skip
 

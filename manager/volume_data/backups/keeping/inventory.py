@@ -57,7 +57,7 @@ class StoreInventory:
         changes the managers' list of backups to agree with them.
         """
         files = await self._read_records()
-        await self._take_over(files.values())
+        await self._reassign_stranded(files.values())
         known = self.backups()
         newest = {b.id: self._as_here(b) for b in sorted(files.values(), key=reconcile.recency)}
         snapshots = await self._snapshots({backup.repository for backup in (*known, *newest.values())})
@@ -132,7 +132,7 @@ class StoreInventory:
                 found[repository] = names
         return found
 
-    async def _take_over(self, files: Iterable[Backup]) -> None:
+    async def _reassign_stranded(self, files: Iterable[Backup]) -> None:
         """Reassigns to the node whose disk is scanned the restic repositories of nodes that are down or removed.
         The node must have joined after a repository's newest backup, and its disk must have that backup's snapshot
         or a record file for the repository (in ``files``). That happens when a host joins again as a new node.

@@ -1,14 +1,12 @@
 """On a simulated swarm: ``compose down -v`` removes what Docker Compose would remove, and nothing else."""
 
-from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 from unittest import mock
 
 import pytest
 from msgspec.structs import replace
 from support.simulated.host import Directory, Host
-from support.simulated.world import PROJECT, World, simulated_swarm
+from support.simulated.world import PROJECT, World
 
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.ownership import COMPOSE_PROJECT_LABEL
@@ -19,12 +17,6 @@ pytestmark = pytest.mark.slow
 
 NAME = f"{PROJECT}_data"
 EXTERNAL = {"name": NAME, "external": True}
-
-
-@pytest.fixture
-def world(tmp_path: Path) -> Iterator[World]:
-    with simulated_swarm(tmp_path, 1, mock.Mock()) as made:
-        yield made
 
 
 def run(world: World, command: str, *, is_ok: bool = True) -> str:

@@ -2,7 +2,6 @@
 
 import re
 import shlex
-from collections.abc import Iterator
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
@@ -12,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 from support.simulated.agents import IMAGE_PATH, IMAGE_WITH_VOLUME
 from support.simulated.host import Data, Directory, Host
-from support.simulated.world import World, simulated_swarm
+from support.simulated.world import World
 
 from pyswarm.common.types import Volume, timestamp
 from pyswarm.manager.resources.volume_records import removed
@@ -24,12 +23,6 @@ pytestmark = pytest.mark.slow
 
 NAMES = ("app_data", "app_files")
 HOURLY = {"pyswarm.backup-every": "1h", "pyswarm.backup-max-pause": "30s"}
-
-
-@pytest.fixture
-def world(tmp_path: Path) -> Iterator[World]:
-    with simulated_swarm(tmp_path, 1, mock.Mock()) as made:
-        yield made
 
 
 def run(world: World, command: str, *, is_ok: bool = True) -> str:

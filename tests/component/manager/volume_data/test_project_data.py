@@ -36,12 +36,6 @@ NAMES = ("app_data", "app_wal", "app_files")
 HOURLY = {"pyswarm.backup-every": "1h", "pyswarm.backup-max-pause": "5s"}
 
 
-@pytest.fixture
-def world(tmp_path: Path) -> Iterator[World]:
-    with simulated_swarm(tmp_path, 1, mock.Mock()) as made:
-        yield made
-
-
 def up(world: World, *options: str, image: str = "web:1", labels: Any = HOURLY, **web: Any) -> str:
     services = {
         "db": {"image": "db", "volumes": ["data:/data", "wal:/wal"]},

@@ -1,23 +1,13 @@
 """On a simulated swarm: a backup counts only for the data that it was made of, and a restore expires none."""
 
-from collections.abc import Iterator
-from pathlib import Path
-from unittest import mock
-
 import pytest
 from support.simulated.host import Data, Directory, Host
-from support.simulated.world import World, simulated_swarm
+from support.simulated.world import World
 
 from pyswarm.manager.volume_data.backups import records
 
 NAME = "app_data"
 PAUSE = {"pyswarm.backup-max-pause": "5s"}
-
-
-@pytest.fixture
-def world(tmp_path: Path) -> Iterator[World]:
-    with simulated_swarm(tmp_path, 1, mock.Mock()) as made:
-        yield made
 
 
 def run(world: World, command: str) -> str:

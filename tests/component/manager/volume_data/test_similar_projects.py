@@ -1,12 +1,8 @@
 """On a simulated swarm: the projects ``shop`` and ``shop_old`` do not get each other's data."""
 
-from collections.abc import Iterator
-from pathlib import Path
-from unittest import mock
-
 import pytest
 from msgspec.structs import replace
-from support.simulated.world import World, simulated_swarm
+from support.simulated.world import World
 
 from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
 from pyswarm.common.types import Service, ServiceSpec
@@ -19,12 +15,6 @@ from pyswarm.manager.volume_data.projects.data import volumes_of
 
 DATA = "/srv/shop/data"
 PROJECTS = ("shop", "shop_old")
-
-
-@pytest.fixture
-def world(tmp_path: Path) -> Iterator[World]:
-    with simulated_swarm(tmp_path, 1, mock.Mock()) as made:
-        yield made
 
 
 def compose(world: World, project: str, *arguments: str) -> None:

@@ -1,25 +1,16 @@
 """On a simulated swarm: the volumes that one task writes share the rounds of their standbys."""
 
-from collections.abc import Iterator
-from pathlib import Path
 from unittest import mock
 
-import pytest
 from support.simulated.host import Host
 from support.simulated.jobs import Job
-from support.simulated.world import World, simulated_swarm
+from support.simulated.world import World
 
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.types.replication import ReplicaOrder
 
 NAMES = ("app_data", "app_wal")
 LABELS = {"pyswarm.size": "1G", "pyswarm.standby": "1", "pyswarm.backup-every": "0"}
-
-
-@pytest.fixture
-def world(tmp_path: Path) -> Iterator[World]:
-    with simulated_swarm(tmp_path, 1, mock.Mock()) as made:
-        yield made
 
 
 def deployed(world: World, wal: str = "wal:/wal") -> Host:

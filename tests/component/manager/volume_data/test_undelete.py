@@ -1,8 +1,6 @@
 """On a simulated swarm: a deletion goes into the trash, and the command that it prints brings the volume back."""
 
 import re
-from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 from unittest import mock
 
@@ -10,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 from support.simulated.agents import IMAGE_PATHS
 from support.simulated.host import Directory, Host
-from support.simulated.world import PROJECT, World, simulated_swarm
+from support.simulated.world import PROJECT, World
 
 from pyswarm.common.docker.ownership import COMPOSE_PROJECT_LABEL
 from pyswarm.common.errors import AlreadyExists, Unavailable
@@ -22,12 +20,6 @@ pytestmark = pytest.mark.slow
 NAME, WAL = f"{PROJECT}_data", f"{PROJECT}_wal"
 OLD, NEW = (1, 2), (7,)
 SIZED = {"driver_opts": {"size": "1G"}}
-
-
-@pytest.fixture
-def world(tmp_path: Path) -> Iterator[World]:
-    with simulated_swarm(tmp_path, 1, mock.Mock()) as made:
-        yield made
 
 
 def run(world: World, command: str, *, is_ok: bool = True) -> str:

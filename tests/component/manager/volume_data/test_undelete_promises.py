@@ -1,8 +1,6 @@
 """On a simulated swarm: what the commands say about deleted data is true, and their advice gets the right data."""
 
 import re
-from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 from unittest import mock
 
@@ -10,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 from support.simulated.agents import IMAGE_PATH, IMAGE_WITH_VOLUME
 from support.simulated.host import Directory, Host
-from support.simulated.world import World, simulated_swarm
+from support.simulated.world import World
 
 from pyswarm.common.types import VolumeInfo, VolumeQuery, timestamp
 from pyswarm.common.types.copies import SetAside, SetAsideReason
@@ -20,12 +18,6 @@ pytestmark = pytest.mark.slow
 NAME = "app_data"
 OLD, NEW = (1,), (2,)
 CREATE = "service create -d --no-resolve-image --name db --mount src=data,dst=/data --constraint node.hostname=="
-
-
-@pytest.fixture
-def world(tmp_path: Path) -> Iterator[World]:
-    with simulated_swarm(tmp_path, 1, mock.Mock()) as made:
-        yield made
 
 
 def run(world: World, command: str, *, is_ok: bool = True) -> str:

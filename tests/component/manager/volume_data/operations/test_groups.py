@@ -250,6 +250,6 @@ def test_a_job_that_completed_under_the_constraint_stays_complete_when_its_node_
     assert not is_clean(job, replace(task, node_id=""), None)
 
 
-def test_the_awaited_services_are_stored_in_format_4() -> None:
+def test_the_encoding_of_the_awaited_services_has_not_changed() -> None:
     extras = ServiceExtras(placed_with=("shop_web", "shop_worker"))
     assert msgspec.msgpack.decode(bytes.fromhex(GOLDEN.read_text()), type=ServiceExtras) == extras

@@ -10,7 +10,7 @@ from support.swarm import service_spec
 
 from pyswarm.common.causes import Stage
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition
-from pyswarm.common.types import NodeAvailability, ServiceExtras, TaskState
+from pyswarm.common.types import NodeAvailability, NodeStatus, ServiceExtras, TaskState
 from pyswarm.common.types.operation import OperationState
 from pyswarm.manager.volume_data.operations import move
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -117,6 +117,7 @@ async def test_a_target_that_is_drained_meanwhile_stops_no_task(hosts: Hosts) ->
 async def test_what_cannot_work_is_refused_before_anything_is_copied(hosts: Hosts) -> None:
     await hosts.add()
     await hosts.agents.add_node("new")
+    await hosts.store.update(lambda tx: tx.update(replace(tx.view.nodes.find("node-new"), status=NodeStatus())))
     for target, refusal in (("h1", "is on h1 already"), ("new", "new has not connected")):
         with pytest.raises(FailedPrecondition, match=refusal):
             await hosts.move(target)

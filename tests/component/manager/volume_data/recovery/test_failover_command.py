@@ -2,7 +2,6 @@
 
 import asyncio
 import re
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -20,12 +19,6 @@ pytestmark = pytest.mark.slow
 
 STANDBY = {"pyswarm.size": "1G", "pyswarm.standby": "1"}
 NO_BACKUPS, CACHE = {"pyswarm.backup-every": "0"}, {"pyswarm.cache": "true"}
-
-
-@pytest.fixture
-def world(tmp_path: Path) -> Iterator[World]:
-    with simulated_swarm(tmp_path, 1, mock.Mock()) as made:
-        yield made
 
 
 def run(world: World, command: str, *, is_ok: bool = True) -> str:

@@ -1,6 +1,5 @@
 """On a simulated swarm: a database in two volumes comes back from one backup set."""
 
-from collections.abc import Iterator
 from pathlib import Path
 from unittest import mock
 
@@ -13,12 +12,6 @@ from pyswarm.manager.volume_data.backups import records
 NAMES = ("app_data", "app_wal")
 SCHEDULED = {"pyswarm.size": "1G", "pyswarm.backup-every": "10m"}
 COMMANDS = [("node", "failover", "--force"), ("backup", "recover", "--force")]
-
-
-@pytest.fixture
-def world(tmp_path: Path) -> Iterator[World]:
-    with simulated_swarm(tmp_path, 1, mock.Mock()) as made:
-        yield made
 
 
 def backed_up(world: World, **data_labels: str) -> Host:

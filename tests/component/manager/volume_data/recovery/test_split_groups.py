@@ -2,14 +2,10 @@
 standby of a second volume on another host, and only a backup of a third volume.
 """
 
-from collections.abc import Iterator
-from pathlib import Path
-from unittest import mock
-
 import pytest
 from support.simulated.admin import suggested_in
 from support.simulated.host import Host
-from support.simulated.world import World, simulated_swarm
+from support.simulated.world import World
 
 VOLUMES = {"data": {"labels": {"pyswarm.size": "1G", "pyswarm.standby": "1"}}, "files": {}, "logs": {}}
 
@@ -19,12 +15,6 @@ def run(world: World, *argv: str) -> str:
     assert outcome.is_ok, outcome.output
     world.wait(15)
     return outcome.output
-
-
-@pytest.fixture
-def world(tmp_path: Path) -> Iterator[World]:
-    with simulated_swarm(tmp_path, 1, mock.Mock()) as made:
-        yield made
 
 
 @pytest.fixture
