@@ -59,7 +59,7 @@ class DrbdStep(StrEnum):
     #: ``disconnect --force``.
     DISCONNECT = "disconnect"
     #: ``primary``. Without a peer, DRBD calls the handler and waits for it.
-    TAKE_OVER = "promote"
+    PROMOTE = "promote"
     #: ``primary --force``.
     FORCE_PROMOTE = "force-promote"
     #: ``secondary``.
