@@ -136,8 +136,7 @@ class ProjectLocks(ControlHandlers):
 
     async def _grant(self, project: str, token: str, holder: str, *, store: bool) -> None:
         """Grants or renews the project's lock for ``LOCK_TIMEOUT_S`` seconds, in the leader's memory. With
-        ``store``, the lock is also written to the swarm's replicated state, provided that all managers can read
-        locks.
+        ``store``, the lock is also written to the swarm's replicated state.
         """
         now = timestamp(self._clock.now())
         lock = ProjectLock(

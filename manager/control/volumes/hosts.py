@@ -134,6 +134,7 @@ def _host_answer(
         state=why_closed(node),
         fits=tuple(fits),
         keeps_paths=has_reported(node),
+        # A client of release 0.9 takes a swarm without these two answers for one with older managers.
         keeps_groups=True,
         keeps_any_spelling=True,
     )

@@ -2,12 +2,11 @@
 
 import asyncio
 import threading
-from collections.abc import AsyncIterator
 
 import pytest
 from msgspec.structs import replace
 from support.control import service_spec, with_replicas
-from support.managers import TestCluster, running_cluster
+from support.managers import TestCluster
 
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.ids import new_id
@@ -15,12 +14,6 @@ from pyswarm.common.security.origin import ORIGIN, Origin
 from pyswarm.common.types import ContainerSpec, NetworkAttachmentConfig, NetworkSpec, Policy, Service, TaskSpec
 from pyswarm.manager.control.validate import specs
 from pyswarm.manager.control.validate.thread import run_check
-
-
-@pytest.fixture
-async def cluster() -> AsyncIterator[TestCluster]:
-    async with running_cluster() as running:
-        yield running
 
 
 async def test_no_spec_is_checked_on_the_event_loop(cluster: TestCluster, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,7 +1,6 @@
 """Secrets and configs through the Control service, which never returns a secret's payload."""
 
 import asyncio
-from collections.abc import AsyncIterator
 from typing import Any
 
 import msgspec
@@ -33,12 +32,6 @@ from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2
 
 PAYLOAD = b"hunter2\x00\xff"
-
-
-@pytest.fixture
-async def cluster() -> AsyncIterator[TestCluster]:
-    async with running_cluster() as running:
-        yield running
 
 
 def service_spec(name: str, *files: SecretReference | ConfigReference) -> ServiceSpec:

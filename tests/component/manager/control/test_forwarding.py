@@ -1,7 +1,7 @@
 """Calls of the Control service over real gRPC, which any manager forwards to the leader."""
 
 import asyncio
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 import grpc
@@ -36,18 +36,6 @@ from pyswarm.proto.control.calls import CREATE_SERVICE, GET, LIST_OPERATIONS
 from pyswarm.proto.errors import error_from_rpc, was_never_sent
 from pyswarm.proto.roles import RoleInterceptor
 from pyswarm.proto.v1 import control_pb2
-
-
-@pytest.fixture
-async def cluster() -> AsyncIterator[TestCluster]:
-    async with running_cluster() as running:
-        yield running
-
-
-@pytest.fixture
-async def three() -> AsyncIterator[TestCluster]:
-    async with running_cluster(managers=3) as running:
-        yield running
 
 
 async def test_a_follower_passes_calls_on_and_errors_back(three: TestCluster) -> None:

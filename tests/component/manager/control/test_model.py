@@ -1,6 +1,5 @@
 """Services through the Control service with a real store: policy, credentials, warnings, counts."""
 
-from collections.abc import AsyncIterator
 from typing import Any
 
 import msgspec
@@ -8,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 from support.bad_services import BAD_SERVICES, whole
 from support.control import put_task, service_spec, with_replicas
-from support.managers import TestCluster, running_cluster
+from support.managers import TestCluster
 from support.plans import mode_of
 
 from pyswarm.common.errors import InvalidArgument, PermissionDenied, PyswarmError
@@ -34,12 +33,6 @@ from pyswarm.common.types import (
     TaskState,
     TaskStatus,
 )
-
-
-@pytest.fixture
-async def cluster() -> AsyncIterator[TestCluster]:
-    async with running_cluster() as running:
-        yield running
 
 
 def template(spec: ServiceSpec, **changes: Any) -> ServiceSpec:

@@ -1,12 +1,11 @@
 """Networks and published ports through the control service, over real gRPC."""
 
 import asyncio
-from collections.abc import AsyncIterator
 from typing import Any
 
 import pytest
 from support.control import put_task, service_spec
-from support.managers import TestCluster, eventually, running_cluster
+from support.managers import TestCluster, eventually
 
 from pyswarm.common.errors import (
     AlreadyExists,
@@ -30,12 +29,6 @@ from pyswarm.common.types import (
     timestamp,
 )
 from pyswarm.manager.resources.allocator.attachments import AttachmentRequest, attachment
-
-
-@pytest.fixture
-async def cluster() -> AsyncIterator[TestCluster]:
-    async with running_cluster() as running:
-        yield running
 
 
 async def test_networks_are_allocated_at_once_and_kept_while_used(cluster: TestCluster) -> None:

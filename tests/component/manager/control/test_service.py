@@ -1,6 +1,5 @@
 """The control service over real gRPC: what is created, shown and refused, and who may ask."""
 
-from collections.abc import AsyncIterator
 from typing import Any
 
 import grpc
@@ -9,7 +8,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 from support.control import put_task, service_spec, with_replicas
-from support.managers import TestCluster, running_cluster
+from support.managers import TestCluster
 from support.pki import Pki
 
 from pyswarm.common.errors import (
@@ -43,18 +42,6 @@ from pyswarm.manager.consensus.state import Transaction
 from pyswarm.proto.control import calls
 from pyswarm.proto.errors import error_from_rpc
 from pyswarm.proto.v1 import control_pb2
-
-
-@pytest.fixture
-async def cluster() -> AsyncIterator[TestCluster]:
-    async with running_cluster() as running:
-        yield running
-
-
-@pytest.fixture
-async def three() -> AsyncIterator[TestCluster]:
-    async with running_cluster(managers=3) as running:
-        yield running
 
 
 async def test_a_service_is_created_read_updated_rolled_back_and_removed(cluster: TestCluster) -> None:
