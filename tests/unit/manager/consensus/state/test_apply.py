@@ -5,6 +5,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from support.encodings import is_encoded_as
 from support.state_objects import add, network, service
 from support.store import LocalProposer, local_store
 from support.virtual_clock import VirtualClock
@@ -236,15 +237,9 @@ def test_entries_of_version_1_can_still_be_read() -> None:
 
 
 def test_entries_are_written_as_version_1() -> None:
-    """Fails when the written form changes: then SCHEMA must change, too, or older managers misread it.
-
-    (v1b: objects that now have more than 15 fields begin with another kind of map header, which every reader
-    knows.)
-    """
-    assert (
-        entry.encode_entry([entry.encode_record(golden_record())]).hex()
-        == (GOLDEN / "entry_v1b.hex").read_text().strip()
-    )
+    """Fails when the written form changes: then SCHEMA must change, too, or older managers misread it."""
+    golden = (GOLDEN / "entry_v1b.hex").read_text().strip()
+    assert is_encoded_as(entry.encode_entry([entry.encode_record(golden_record())]), golden)
 
 
 def files_record() -> entry.TransactionRecord:
@@ -267,7 +262,7 @@ def files_record() -> entry.TransactionRecord:
 
 def test_the_encoding_of_secrets_and_configs_has_not_changed() -> None:
     golden = (GOLDEN / "entry_files_v1.hex").read_text().strip()
-    assert entry.encode_entry([entry.encode_record(files_record())]).hex() == golden
+    assert is_encoded_as(entry.encode_entry([entry.encode_record(files_record())]), golden)
     machine = Machine()
     machine.apply(1, bytes.fromhex(golden))
     assert machine.view.secrets.find("tok").spec.data == b"\x00\xff"
