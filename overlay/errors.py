@@ -1,5 +1,7 @@
 """Defines `OverlayError`, the usual error of the overlay's data plane."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import ClassVar
 
 from pyswarm.common.errors import PyswarmError
@@ -13,3 +15,12 @@ class OverlayError(PyswarmError):
     http_status: ClassVar[int] = 500
     code: ClassVar[str] = "overlay"
     retryable: ClassVar[bool] = True
+
+
+@contextmanager
+def netlink_errors() -> Iterator[None]:
+    """Raises an OSError from the block, which talks to the kernel over netlink, as an OverlayError."""
+    try:
+        yield
+    except OSError as exc:
+        raise OverlayError(f"netlink failed: {exc}") from exc

@@ -9,7 +9,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pyswarm.common.types import Finding
 from pyswarm.overlay.antispoof import kernel, plan
 from pyswarm.overlay.antispoof.plan import Bridge, BridgePort, Elements, LinkReport, Mode, Sender
-from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.errors import OverlayError, netlink_errors
 from pyswarm.overlay.linux.links import index_of
 from pyswarm.overlay.linux.nft import Nft
 from pyswarm.overlay.linux.nftmessages import TableSocket
@@ -112,11 +112,8 @@ class PortReconciler:
 
     @contextmanager
     def _turn(self) -> Iterator[RouteSocket]:
-        try:
-            with self._lock, RouteSocket() as route:
-                yield route
-        except OSError as exc:
-            raise OverlayError(f"netlink failed: {exc}") from exc
+        with netlink_errors(), self._lock, RouteSocket() as route:
+            yield route
 
     def _forget_removed(self, reports: Collection[LinkReport]) -> None:
         """Forgets the reported ports whose devices are gone, which spares a reading of all devices."""

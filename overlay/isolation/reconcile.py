@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from pyswarm.common.text import is_number
 from pyswarm.common.types import Finding
 from pyswarm.overlay.antispoof.plan import BridgePort
-from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.errors import OverlayError, netlink_errors
 from pyswarm.overlay.isolation import kernel, plan
 from pyswarm.overlay.isolation.plan import LocalIsolation, PortOwner, ProjectGroups
 from pyswarm.overlay.isolation.record import CountedPackets
@@ -98,7 +98,7 @@ class FilterReconciler:
         own = [port for port in ports if port.bridge == bridge]
         namespaces = {}
         if asked := plan.unconfirmed(own, kept.owners, members):
-            with _netlink_errors(), RouteSocket() as route:
+            with netlink_errors(), RouteSocket() as route:
                 found = {member.task_id: kernel.namespace_of(route, member.pid) for member in asked}
             namespaces = {task_id: number for task_id, number in found.items() if number is not None}
         names = {port.name for port in own}
@@ -196,14 +196,6 @@ def close_networks(networks: Iterable[LocalIsolation]) -> None:
         if wanted.network.vni not in _loaded_vnis():
             reconciler = TableReconciler(plan.table_name(wanted.network.vni), plan.FAMILY)
             reconciler.keep(plan.table(wanted, ProjectGroups({}, {}), (), {}))
-
-
-@contextmanager
-def _netlink_errors() -> Iterator[None]:
-    try:
-        yield
-    except OSError as exc:
-        raise OverlayError(f"netlink failed: {exc}") from exc
 
 
 def _loaded_ports(vni: int) -> set[str]:

@@ -3,7 +3,7 @@
 import ipaddress
 import socket
 
-from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.errors import OverlayError, netlink_errors
 from pyswarm.overlay.linux.linkchanges import LinkChanges
 from pyswarm.overlay.linux.rtnetlink import RouteSocket
 
@@ -35,7 +35,7 @@ def remove_local_addr(addr: str) -> None:
 
 def device_subnets() -> dict[str, set[str]]:
     """Returns each device of the host with its IPv4 subnets. Blocking. Raises OverlayError."""
-    try:
+    with netlink_errors():
         names = dict(socket.if_nameindex())
         found: dict[str, set[str]] = {name: set() for name in names.values()}
         with RouteSocket() as route:
@@ -43,16 +43,11 @@ def device_subnets() -> dict[str, set[str]]:
                 if (name := names.get(index)) is not None:
                     found[name].add(str(ipaddress.ip_network(f"{addr}/{prefix_length}", strict=False)))
         return found
-    except OSError as exc:
-        raise OverlayError(f"netlink failed: {exc}") from exc
 
 
 def _change(verb: str, addr: str, ignored_errno: int) -> None:
     """Adds (``add``) or removes (``del``) an address of the loopback device. ``ignored_errno`` means that this was
     done already, and is no error.
     """
-    try:
-        with LinkChanges() as changes:
-            changes.change_addr(verb, "lo", addr, ignored_errno)
-    except OSError as exc:
-        raise OverlayError(f"netlink failed: {exc}") from exc
+    with netlink_errors(), LinkChanges() as changes:
+        changes.change_addr(verb, "lo", addr, ignored_errno)

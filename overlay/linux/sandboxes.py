@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 
 from pyswarm.common.system.mount_table import MOUNTINFO, parse_mounts
-from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.errors import OverlayError, netlink_errors
 from pyswarm.overlay.linux import nsid, rtnetlink
 
 _RTM_NEWNSID, _RTM_GETNSID = 88, 90
@@ -87,14 +87,11 @@ class Sandboxes:
         """Returns the path at which the engine has mounted the network namespace with this ID (nsid), or None if
         this process cannot see it. Raises OverlayError.
         """
-        try:
-            with rtnetlink.RouteSocket() as route:
-                # The kernel takes milliseconds to list the mounts of a host with many containers.
-                found = self._search(route, _files_in(self._folder), number) or self._search(
-                    route, _mounted_namespaces(), number
-                )
-        except OSError as exc:
-            raise OverlayError(f"netlink failed: {exc}") from exc
+        with netlink_errors(), rtnetlink.RouteSocket() as route:
+            # The kernel takes milliseconds to list the mounts of a host with many containers.
+            found = self._search(route, _files_in(self._folder), number) or self._search(
+                route, _mounted_namespaces(), number
+            )
         if found is not None:
             self._folder = os.path.dirname(found)
         return found

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterator
 from contextlib import contextmanager, suppress
 from typing import Self
 
-from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.errors import OverlayError, netlink_errors
 from pyswarm.overlay.linux.conntrack import Conntrack, keep_half_closed
 from pyswarm.overlay.linux.descriptors import with_high_descriptor
 from pyswarm.overlay.linux.netns import entered
@@ -134,14 +134,14 @@ class Namespace:
         """
         if self._nft_generation is None or self._last_content != have:
             return False
-        with _translated_errors(), self._netfilter() as tables:
+        with netlink_errors(), self._netfilter() as tables:
             return tables.nft_generation() == self._nft_generation
 
     def read(self) -> VipTable | None:
         """Reads the container's nftables table for virtual IPs from the kernel, and returns the task addresses of
         each virtual IP. Returns None if the table is missing, or lacks the structure that pyswarm gives it.
         """
-        with _translated_errors(), self._netfilter() as tables:
+        with netlink_errors(), self._netfilter() as tables:
             self._nft_generation = tables.nft_generation()
         self._last_content, self.is_misshapen = None, False
         with self._entered():
@@ -165,7 +165,7 @@ class Namespace:
             self._last_content = want
             return False
         self._nft_generation = None
-        with _translated_errors():
+        with netlink_errors():
             self._commit(changes.between(None, want))
         self.is_misshapen = False
         return True
@@ -248,13 +248,5 @@ def _addresses() -> set[str]:
 
 @contextmanager
 def _route() -> Iterator[RouteSocket]:
-    with _translated_errors(), RouteSocket() as route:
+    with netlink_errors(), RouteSocket() as route:
         yield route
-
-
-@contextmanager
-def _translated_errors() -> Iterator[None]:
-    try:
-        yield
-    except OSError as exc:
-        raise OverlayError(f"netlink failed: {exc}") from exc
