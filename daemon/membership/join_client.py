@@ -86,8 +86,7 @@ async def join_cluster(
     is called with the swarm's VXLAN port before the token is sent, so this host has not joined if it raises.
 
     Raises a PyswarmError, for example InvalidArgument for a malformed token or address, PermissionDenied for
-    another swarm's token, FailedPrecondition if the manager's release is too old for ``data_path_addr``, or
-    Unavailable if no manager answers.
+    another swarm's token, or Unavailable if no manager answers.
     """
     digest = token_digest(token)
     for remote in remote_addrs:

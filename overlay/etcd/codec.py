@@ -11,28 +11,18 @@
 Hosts take no state from an etcd without ``complete``. After a wipe that key is absent until all entries are
 written again, so that no host mistakes an empty or half-filled etcd for an empty cluster and removes its mappings.
 
-Some values are changed so that hosts of earlier releases, which ignore unknown fields, do no harm:
-
-- Release 0.2 would send unencrypted what has to be encrypted. But it treats a value that it cannot read as absent.
-  So ``encrypted:`` precedes the values of encrypted networks, of their endpoints, and of the nodes of an encrypted
-  swarm.
-- Release 0.3 would serve a domain without its options, such as a password. But its proxy leaves out a service that
-  has an invalid domain name, while the host still takes other proxies' requests for the service's tasks. So a
-  service with options gets the further domain ``!``. So does a service that shares a name with a protected path,
-  as it would get that path's requests.
-- Release 0.4 would publish a restricted port to everybody, so such ports are in a field that it does not know.
-- Release 0.5 would open an IPv6-only port to IPv4 clients, so such ports are left out of the field ``ports``.
+In etcd, a service's IPv6-only ports are only in ``ipv6_only_ports``. In memory, they are in ``ports`` too.
 """
 
 from collections.abc import Iterable, Mapping
-from typing import TypeVar
+from typing import TypeVar, cast
 
 import msgspec
 from msgspec.structs import replace
 
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.network.fence import Fence
-from pyswarm.common.types import Domain, NetworkTransport
+from pyswarm.overlay.etcd import previous_values
 from pyswarm.overlay.etcd.model import (
     EndpointEntry,
     EntryKey,
@@ -45,8 +35,6 @@ from pyswarm.overlay.etcd.model import (
 
 PREFIX = "/pyswarm/v1"
 _KINDS = ("nodes", "networks", "services", "endpoints")
-_ENCRYPTED = b"encrypted:"
-_NOT_FOR_0_3 = Domain("!")
 K = TypeVar("K")
 V = TypeVar("V")
 
@@ -67,9 +55,7 @@ class KeyLayout:
     def flatten(self, state: OverlayState) -> dict[bytes, bytes]:
         """Returns the etcd key and encoded value of every node, network, service and endpoint of ``state``."""
         return {
-            self.of((kind, key)): _encode(entry, state)
-            for kind in _KINDS
-            for key, entry in getattr(state, kind).items()
+            self.of((kind, key)): _encode(entry) for kind in _KINDS for key, entry in getattr(state, kind).items()
         }
 
     def flatten_some(self, state: OverlayState, entries: Iterable[EntryKey]) -> dict[bytes, bytes | None]:
@@ -79,7 +65,7 @@ class KeyLayout:
         found = {}
         for kind, key in entries:
             entry = getattr(state, kind).get(key)
-            found[self.of((kind, key))] = None if entry is None else _encode(entry, state)
+            found[self.of((kind, key))] = None if entry is None else _encode(entry)
         return found
 
     def of(self, entry: EntryKey) -> bytes:
@@ -100,28 +86,22 @@ class KeyLayout:
         return key.startswith(self.root + b"endpoints/")
 
 
-def _encode(entry: object, state: OverlayState) -> bytes:
-    """Returns the etcd value of a node, network, service or endpoint: JSON, altered so that a host with an older
-    pyswarm, which ignores unknown fields, does not expose what should be protected.
-
-    - A service with domain options, such as a password, gets the invalid domain ``!``, so that old proxies skip
-      it.
-    - Ports that are IPv6-only or restricted to some clients are taken out of the field ``ports``.
-    - Encrypted networks, their endpoints and the nodes of an encrypted swarm get the prefix ``encrypted:``, which
-      makes them unreadable for a release without encryption.
-    """
-    if isinstance(entry, ServiceEntry) and entry.domain_options is not msgspec.UNSET:
-        entry = replace(entry, domains=(*(entry.domains or ()), _NOT_FOR_0_3))
+def _encode(entry: object) -> bytes:
+    """Returns the etcd value of a node, network, service or endpoint, which is JSON."""
     if isinstance(entry, ServiceEntry) and entry.ipv6_only_ports:
         entry = replace(entry, ports=tuple(port for port in entry.ports if port not in entry.ipv6_only_ports))
-    if isinstance(entry, ServiceEntry) and entry.ports_allow:
-        entry = replace(entry, ports=(), restricted_ports=entry.ports)
-    if isinstance(entry, NetworkEntry | EndpointEntry):
-        network = state.networks.get(entry.network_id)
-        encrypted = network is not None and network.transport is NetworkTransport.ENCRYPTED
-    else:
-        encrypted = isinstance(entry, NodeEntry) and entry.encrypted
-    return (_ENCRYPTED if encrypted else b"") + msgspec.json.encode(entry)
+    return msgspec.json.encode(entry)
+
+
+def _decode(value: bytes, kind: type[V]) -> V:
+    """Returns the node, network, service or endpoint in an etcd value. Raises one of ``UNREADABLE_DATA``."""
+    entry = msgspec.json.decode(value.removeprefix(previous_values.ENCRYPTED_PREFIX), type=kind)
+    if not isinstance(entry, ServiceEntry):
+        return entry
+    service = previous_values.restored_service(entry)
+    if service.ipv6_only_ports:
+        service = replace(service, ports=(*service.ports, *service.ipv6_only_ports))
+    return cast(V, service)
 
 
 def encode_fence(fence: Fence) -> bytes:
@@ -223,15 +203,9 @@ class Mirror:
         self._invalid.discard((kind, name))
         if value is not None:
             try:
-                entry = msgspec.json.decode(value.removeprefix(_ENCRYPTED), type=kind)
+                entry = _decode(value, kind)
             except UNREADABLE_DATA:
                 self._invalid.add((kind, name))
-        if isinstance(entry, ServiceEntry) and entry.domains and entry.domains[-1] == _NOT_FOR_0_3:
-            entry = replace(entry, domains=entry.domains[:-1])
-        if isinstance(entry, ServiceEntry) and entry.restricted_ports is not msgspec.UNSET:
-            entry = replace(entry, ports=entry.restricted_ports, restricted_ports=msgspec.UNSET)
-        if isinstance(entry, ServiceEntry) and entry.ipv6_only_ports:
-            entry = replace(entry, ports=(*entry.ports, *entry.ipv6_only_ports))
         if entry is None:
             return entries.pop(name, None) is not None
         if entries.get(name) == entry:

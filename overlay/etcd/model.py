@@ -196,12 +196,11 @@ class ServiceEntry(msgspec.Struct, frozen=True):
     scaled_to_zero: bool | msgspec.UnsetType = msgspec.UNSET
     #: The subnets of the clients that may reach its published ports. Written only if access is restricted.
     ports_allow: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
-    #: Only in etcd, where it takes the place of ``ports`` if there is ``ports_allow``.
+    #: Only in the values that the previous release writes to etcd. See `previous_values`.
     restricted_ports: tuple[PublishedPort, ...] | msgspec.UnsetType = msgspec.UNSET
     #: Those of ``ports`` that answer over IPv6. Written only if there are any.
     ipv6_ports: tuple[PublishedPort, ...] | msgspec.UnsetType = msgspec.UNSET
-    #: Those of ``ports`` that are closed to IPv4 clients. Written only if there are any. In etcd, ``ports`` lacks
-    #: them, because a host of release 0.5 would open them.
+    #: Those of ``ports`` that are closed to IPv4 clients. Written only if there are any.
     ipv6_only_ports: tuple[PublishedPort, ...] | msgspec.UnsetType = msgspec.UNSET
     #: The service's stack or Compose project. Written only if it has one.
     stack: str | msgspec.UnsetType = msgspec.UNSET

@@ -91,14 +91,6 @@ MUTANTS: tuple[Mutant, ...] = (
         f"{_PROXY}::test_a_proxy_that_cannot_apply_a_protection_stops",
     ),
     safeguard(
-        "old-host-reads-protected-routes",
-        "a host of release 0.3 serves no service with options",
-        "_NOT_FOR_0_3",
-        'Domain("!")',
-        'Domain("x")',
-        "unit/overlay/test_mesh_proxy.py::test_release_0_3_leaves_out_a_service_with_options",
-    ),
-    safeguard(
         "client-protects-on-old-manager",
         "the client sends no protected service to release 0.3",
         "_FIRST_PROTECTING_RELEASE",

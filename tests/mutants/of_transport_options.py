@@ -32,14 +32,6 @@ MUTANTS: tuple[Mutant, ...] = (
         f"{_UNIT}::test_an_unable_node_gets_no_container",
     ),
     safeguard(
-        "old-node-reads-encrypted-entries",
-        "an earlier release learns nothing by which it could send encrypted networks' packets in clear",
-        "_encode",
-        '(_ENCRYPTED if encrypted else b"") + ',
-        "",
-        f"{_UNIT}::test_only_this_release_reads_the_entries_of_what_is_encrypted",
-    ),
-    safeguard(
         "wireguard-key-copied",
         "no two nodes have one WireGuard key",
         "without_copied_key",

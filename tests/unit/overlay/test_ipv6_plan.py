@@ -77,7 +77,7 @@ def test_a_port_on_ipv6_alone_admits_no_ipv4_client_whatever_its_list_says() -> 
     assert lists("tcp_8081") == [[], ["192.0.2.0/24"], ["2001:db8::/32"], ["::/0"]]
 
 
-def test_an_earlier_host_does_not_learn_of_a_port_on_ipv6_alone() -> None:
+def test_a_port_on_ipv6_alone_is_listed_once_in_etcd() -> None:
     keys = KeyLayout()
     ((key, value),) = keys.flatten(OverlayState(services={"s": SERVICE})).items()
     assert [port["published"] for port in msgspec.json.decode(value)["ports"]] == [8080]

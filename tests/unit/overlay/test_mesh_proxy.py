@@ -3,14 +3,12 @@
 from socket import IPPROTO_TCP
 from typing import Any
 
-import msgspec
 import pytest
 from msgspec.structs import replace
 from support.mesh_plans import UNDERLAY, desired, endpoint, state
 
 from pyswarm.common.types import Domain, DomainOptions, DomainTarget, NetworkTransport
-from pyswarm.overlay.etcd.codec import KeyLayout, Mirror
-from pyswarm.overlay.etcd.model import EndpointEntry, OverlayState, ServiceEntry
+from pyswarm.overlay.etcd.model import EndpointEntry, OverlayState
 from pyswarm.overlay.mesh.operations import only_tasks_differ
 from pyswarm.overlay.mesh.plan import MeshHost, desired_mesh
 from pyswarm.overlay.mesh.proxy import PROXY_RULES
@@ -115,18 +113,6 @@ def test_each_domain_leads_to_the_port_that_each_task_has_for_it() -> None:
     assert len({each.service_id for each in mesh.proxy_routes}) == 3
     assert mesh.table is not None
     assert list(mesh.table.sets["targets"].elements) == ["10.0.0.5 . tcp . 8000", "10.0.0.5 . tcp . 9001"]
-
-
-def test_release_0_3_leaves_out_a_service_with_options() -> None:
-    written = with_options(with_domain(), domain_options=DomainOptions(auth="secret"))
-    keys = KeyLayout()
-    values, mirror = keys.flatten(written), Mirror(keys)
-    mirror.load(values.items())
-    assert mirror.snapshot().services == written.services
-    # It has the same filter, and decodes nothing but the JSON.
-    domains = msgspec.json.decode(values[keys.of(("services", "web"))], type=ServiceEntry).domains
-    assert domains
-    assert not is_plain_route(ProxyRoute("web", "web", domains))
 
 
 def test_an_encrypted_task_is_reached_through_the_tunnel_or_not_at_all() -> None:

@@ -1,6 +1,5 @@
 """``pyswarm.ports.allow`` fails closed, and open ports of databases are named."""
 
-import json
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -14,9 +13,6 @@ from pyswarm.common.services.port_families import FAMILY_LABELS
 from pyswarm.common.types import ServiceStatus, Task, TaskState, TaskStatus
 from pyswarm.manager.cluster.overlaymap.entries import restricted_ports, service_entry
 from pyswarm.manager.monitoring.status.services import ServiceHealth, service_problem
-from pyswarm.manager.tasks.scheduler.requirements import requirements_of
-from pyswarm.overlay.etcd.codec import KeyLayout, Mirror
-from pyswarm.overlay.etcd.model import OverlayState
 
 LABEL = "pyswarm.ports.allow"
 
@@ -185,19 +181,6 @@ async def test_a_rollback_to_a_port_that_the_label_cannot_protect_is_refused(wor
     await put(world, {}, PublishMode="host", PublishedPort=0)
     await put(world, {LABEL: "10.0.0.1"}, PublishMode="host")
     assert "cannot protect port 5432" in await put(world, {}, "&rollback=previous")
-
-
-async def test_a_downgraded_host_learns_of_no_restricted_port_and_gets_no_task_with_one(world: StackWorld) -> None:
-    await put(world, {LABEL: "10.0.0.1"})
-    service = world.store.view.services.find("db")
-    state = OverlayState(services={service.id: service_entry(service)})
-    written, mirror = KeyLayout().flatten(state), Mirror(KeyLayout())
-    mirror.load(written.items())
-    assert mirror.snapshot() == state
-    assert [json.loads(value)["ports"] for value in written.values()] == [[]]
-
-    ports = tuple(replace(port, publish_mode="host") for port in service.endpoint.ports)
-    assert requirements_of(Task(id="t", ports=ports, service_labels=service.spec.labels)).format == 5
 
 
 async def test_a_label_that_an_earlier_release_has_ignored_is_a_problem(world: StackWorld) -> None:

@@ -1,6 +1,5 @@
 """A network's transport and MTU, and which nodes run it."""
 
-import msgspec
 import pytest
 from msgspec.structs import replace
 from support.state_objects import add
@@ -33,8 +32,6 @@ from pyswarm.manager.resources.allocator.transports import choose_transport
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
 from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot
 from pyswarm.manager.tasks.scheduler.why import why_task
-from pyswarm.overlay.etcd.codec import KeyLayout, Mirror
-from pyswarm.overlay.etcd.model import EndpointEntry, NetworkEntry, NodeEntry, OverlayState
 
 VXLAN, ROUTED, ENCRYPTED = NetworkTransport.VXLAN, NetworkTransport.ROUTED, NetworkTransport.ENCRYPTED
 
@@ -121,23 +118,3 @@ async def test_an_unable_node_gets_no_container() -> None:
     assert reason in rejection.hint
     able = replace(node, description=replace(node.description, wireguard_key="k"))
     assert not why_task(task, SchedulerSnapshot(ClusterLoad([able]), networks=[network(transport)])).rejections
-
-
-def test_only_this_release_reads_the_entries_of_what_is_encrypted() -> None:
-    clear = NetworkEntry("clear", "clear", 4097, "10.1.0.0/24", "10.1.0.1", 1450)
-    state = OverlayState(
-        nodes={"h1": NodeEntry("h1", "h1", "192.0.2.1", encrypted=True)},
-        networks={"clear": clear, "safe": replace(clear, network_id="safe", transport=ENCRYPTED)},
-        endpoints={(n, "t"): EndpointEntry("t", n, "10.1.0.2", "", "h1") for n in ("clear", "safe")},
-    )
-    keys = KeyLayout("")
-    entries = keys.flatten(state)
-    for key, value in entries.items():
-        if b"clear" in key:
-            assert msgspec.json.decode(value)["network_id"] == "clear"
-        else:
-            with pytest.raises(msgspec.DecodeError):
-                msgspec.json.decode(value)
-    mirror = Mirror(keys)
-    mirror.load(entries.items())
-    assert mirror.snapshot() == state
