@@ -1,12 +1,9 @@
-"""Reads the causes of the texts in the API's objects. A gateway of release 0.8 or earlier sends only the texts.
-Pure.
-"""
+"""Reads the causes of the texts in the API's objects. Pure."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from pyswarm.common import older_texts
 from pyswarm.common.causes import DecisionCause, NodeCause, TaskCause, UpdateFacts
 from pyswarm.common.services.update_messages import facts_from_json
 
@@ -16,27 +13,21 @@ if TYPE_CHECKING:
 
 def task_causes(task: Task) -> frozenset[TaskCause]:
     """Returns what the message and the error of a task's status say."""
-    status = task["Status"]
-    if sent := status.get("Pyswarm", {}).get("Causes"):
-        return frozenset(map(TaskCause, sent))
-    return frozenset(older_texts.task_causes(status.get("Message", ""), status.get("Err", "")))
+    return frozenset(map(TaskCause, task["Status"].get("Pyswarm", {}).get("Causes", ())))
 
 
 def has_stop_cause(task: Task, cause: DecisionCause) -> bool:
     """Returns whether the managers have told the task to stop for this cause."""
-    extras = task.get("Pyswarm") or {}
-    return cause == (extras.get("StopCause") or older_texts.decision_cause(extras.get("StopReason", "")))
+    return cause == (task.get("Pyswarm") or {}).get("StopCause")
 
 
 def node_cause(node: Node) -> NodeCause | None:
     """Returns what the message of a node's status says."""
-    status = node["Status"]
-    sent = status.get("Pyswarm", {}).get("Cause")
-    return NodeCause(sent) if sent else older_texts.node_cause(status.get("Message", ""))
+    sent = node["Status"].get("Pyswarm", {}).get("Cause")
+    return NodeCause(sent) if sent else None
 
 
 def update_facts(status: UpdateStatus) -> UpdateFacts:
     """Returns what the message of a service's update status says."""
-    if sent := status.get("Pyswarm"):
-        return facts_from_json(sent)
-    return older_texts.update_facts(status.get("State", ""), status.get("Message", ""))
+    sent = status.get("Pyswarm")
+    return facts_from_json(sent) if sent else UpdateFacts()

@@ -26,6 +26,7 @@ from pyswarm.cli.api.http import (
     SocketLike,
     WriteBody,
 )
+from pyswarm.cli.api.releases import require_supported_daemon
 from pyswarm.cli.api.resend import ChangeRequest, CheckOf, Resender
 from pyswarm.cli.shared.errors import (
     CliError,
@@ -77,7 +78,8 @@ class Client:
 
     Before a change is requested, an answer on the same connection must have shown that the server is pyswarm,
     because a plain Docker Engine would make the change in its own swarm. Most commands have read something by
-    then; otherwise the client sends a ping first.
+    then; otherwise the client sends a ping first. A daemon that is older than the previous release is refused
+    (``releases.py``).
 
     If ``host`` stands for all managers of a Docker context (``DaemonHost`` with ``any_manager``), a read is sent
     to another known manager when the current one is unreachable or cannot serve. A change is sent once, unless the
@@ -93,6 +95,8 @@ class Client:
         self._connection = HttpConnection(self._open, timeout_s)
         #: The socket of the last answer that came from pyswarm.
         self._verified_socket: object = None
+        #: The ``Server`` header of that answer.
+        self._server = ""
         self._answered_at_s = 0.0
         #: The last connection that was opened through a context. It knows which manager it leads to.
         self._link: FailoverConnection | None = None
@@ -171,7 +175,9 @@ class Client:
         def send(sent_query: list[tuple[str, str]]) -> Any:
             url = prefix + path + (f"?{urlencode(sent_query)}" if sent_query else "")
             if method == "GET":
-                return self._decoded(*self._exchange(method, url, data, headers))
+                reply, text = self._exchange(method, url, data, headers)
+                require_supported_daemon(reply.headers.get("server", ""), str(self.host), path)
+                return self._decoded(reply, text)
             return self._send_change(path, sent_query, lambda: self._exchange(method, url, data, headers))
 
         if method == "GET":
@@ -185,7 +191,7 @@ class Client:
         self, path: str, query: list[tuple[str, str]], exchange: Callable[[], tuple[HttpReply, bytes]]
     ) -> Any:
         """Sends a request other than a ``GET`` once, and returns the answer's decoded JSON."""
-        self._verify_server()
+        self._verify_server(path)
         if not path.startswith(_UNANNOUNCED_PATHS):
             self.host.announce()
         if not asks_for_change(path, query):
@@ -245,9 +251,9 @@ class Client:
         """
         return self._link is not None and self._link.fail_over()
 
-    def _verify_server(self) -> None:
+    def _verify_server(self, path: str) -> None:
         """Pings the daemon, unless an answer on this connection has already shown that it is pyswarm. Raises
-        NotPyswarm if another server answers.
+        NotPyswarm if another server answers, and CliError if the daemon is too old for a request for ``path``.
 
         If the client can switch between the managers of a Docker context, it also pings when the last answer is
         older than ``_IDLE_S``. A server that closes the connection after each answer is pinged on every call.
@@ -256,6 +262,7 @@ class Client:
         if self._verified_socket is None or self._connection.sock is not self._verified_socket or is_idle:
             # An answer to a ping does not end an outage of the managers, so the resender does not see it.
             self._read_from_any_manager(lambda: self._decoded(*self._exchange("HEAD", f"/v{API_VERSION}/_ping")))
+        require_supported_daemon(self._server, str(self.host), path)
 
     def _exchange(
         self, method: str, url: str, data: bytes | None = None, headers: dict[str, str] | None = None
@@ -284,7 +291,7 @@ class Client:
         server = reply.headers.get("server", "")
         if not server.startswith("pyswarm/"):
             raise self._not_pyswarm_error(server)
-        self._verified_socket, self._answered_at_s = self._connection.sock, time.monotonic()
+        self._verified_socket, self._server, self._answered_at_s = self._connection.sock, server, time.monotonic()
         if self._resender is not None:
             self._resender.has_answered = True
         try:
@@ -362,11 +369,17 @@ class Client:
         """Sends a ``GET`` whose answer may be endless, and returns the reply with its body unread. Raises CliError
         if the connection fails, or if the reply is an error or is not from pyswarm.
         """
-        return self._read(lambda: self._stream(f"/v{API_VERSION}{path}?{urlencode(query)}"))
+        return self._read(lambda: self._stream(path, urlencode(query)))
 
-    def _stream(self, url: str) -> HttpReply:
+    def _stream(self, path: str, query: str) -> HttpReply:
         try:
-            return self._streaming(self._connection.request("GET", url, {}, None))
+            reply = self._connection.request("GET", f"/v{API_VERSION}{path}?{query}", {}, None)
+            require_supported_daemon(reply.headers.get("server", ""), str(self.host), path)
+            return self._streaming(reply)
+        except CliError:
+            # The reply's body may be unread.
+            self._connection.close()
+            raise
         except OSError as exc:
             self._connection.close()
             is_closed = isinstance(exc, BrokenPipeError | ConnectionResetError)
@@ -379,7 +392,7 @@ class Client:
         unread. Reading that body has no timeout. Raises CliError if the connection fails, or if the reply is an
         error or is not from pyswarm.
         """
-        self._verify_server()
+        self._verify_server(path)
         url, headers = f"/v{API_VERSION}{path}?{urlencode(query)}", {**headers, "Content-Type": _TAR}
         try:
             return self._streaming(self._connection.upload("POST", url, headers, write_body))
@@ -400,7 +413,7 @@ class Client:
         """Sends a ``PUT`` with the tar archive that ``write_body`` produces, and returns the answer's decoded
         JSON. Raises CliError if the connection fails, or if the reply is an error or is not from pyswarm.
         """
-        self._verify_server()
+        self._verify_server(path)
         url = f"/v{API_VERSION}{path}?{urlencode(query)}"
         try:
             reply = self._connection.upload("PUT", url, {"Content-Type": _TAR}, write_body)
@@ -426,7 +439,7 @@ class Client:
         from, and the socket to send on. Raises CliError if the connection fails, or if the server does not upgrade
         it.
         """
-        self._verify_server()
+        self._verify_server(path)
         headers = {"Content-Type": "application/json", "Connection": "Upgrade", "Upgrade": "tcp"}
         data = b"" if body is None else json.dumps(body).encode()
         try:

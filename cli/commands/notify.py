@@ -16,7 +16,6 @@ from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, read_input
 from pyswarm.cli.shared.output import each, emit, emit_lines, list_rows, warn
 from pyswarm.cli.shared.units import ago, parse_duration, parse_time
-from pyswarm.cli.specs.release import is_before
 from pyswarm.common.command_lines import command_line
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.system.text_files import text_of
@@ -26,7 +25,6 @@ from pyswarm.common.types.notify import HEARTBEAT, check_name, check_url
 T = TypeVar("T")
 
 _PATH = "/pyswarm/notify"
-_FIRST_RELEASE = (0, 5)
 _COLUMNS = {"Name": "NAME", "Scheme": "SCHEME", "Status": "STATUS"}
 _NOBODY = "nobody is told when something breaks: add a target with 'pyswarm notify add NAME URL'"
 
@@ -93,10 +91,8 @@ def set_heartbeat(client: Client, url: str) -> None:
 
 def print_receivers(client: Client) -> None:
     """Prints the names of the notification targets (the URLs to which the swarm sends its problems), or that there
-    are none. Prints nothing if the swarm's release has no notifications.
+    are none.
     """
-    if is_before(client, _FIRST_RELEASE):
-        return
     if names := [name for name in _names(client) if name != HEARTBEAT]:
         emit(f"Problems are sent to: {', '.join(names)}. 'pyswarm notify test' tries that.")
     else:
@@ -165,7 +161,5 @@ def silence(client: Client, duration_ns: int) -> None:
 
 
 def silence_reboot(client: Client, node_id: str, duration_s: int) -> None:
-    """Suppresses for ``duration_s`` the notifications of the problems that a node's reboot causes. While the swarm
-    has a manager of release 0.5, the notifications of all problems are suppressed for that time instead.
-    """
+    """Suppresses for ``duration_s`` the notifications of the problems that a node's reboot causes."""
     client.post(f"{_PATH}/silence", {"Seconds": duration_s}, reboot=node_id)

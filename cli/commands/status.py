@@ -173,7 +173,6 @@ def _merged_problems(found: Any) -> list[Any]:
 
 def _notice_lines(found: Any, rights: Rights) -> list[str]:
     """Returns the paragraph with the hints that are no problems, and with what the loss of a host would cost."""
-    # Managers of release 0.3 report none of these.
     lines = _unprotected_lines(found.get("Unprotected", ())) + _open_port_lines(found.get("OpenPorts", ()))
     if names := found.get("RebootRequired"):
         lines += _wrapped("NOTICE", f"Updates on {abridged(names)} need a reboot")

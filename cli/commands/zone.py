@@ -10,14 +10,12 @@ from pyswarm.cli.api.polling import polls
 from pyswarm.cli.parsing.base import LazyCommand, LazyGroup, command, may_be_stale, pass_client
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import Row, each, emit, emit_lines, list_rows, warn
-from pyswarm.cli.specs.release import require_release
 from pyswarm.common.domains.dns_providers import DNS_PROVIDERS
 from pyswarm.common.text import abridged
 
 _PATH = "/pyswarm/zones"
 _DEFAULT = {"Name": "NAME", "Provider": "PROVIDER", "Domains": "DOMAINS", "Hosts": "HOSTS", "Status": "STATUS"}
 _COLUMNS = {**_DEFAULT, "Secret": "SECRET", "Server": "SERVER"}
-_FIRST_RELEASE = (0, 5)
 #: How long ``zone add`` waits for the first check. It is longer than the leader waits for one call to a provider.
 _WAIT_S = 180.0
 _POLL_S = 0.25
@@ -53,7 +51,6 @@ def add(client: Client, name: str, provider: str, secret: str, server: str) -> N
     changes its settings."""
     from pyswarm.common.domains.labels import parse_name  # the stored types make each command start slower
 
-    require_release(client, _FIRST_RELEASE, "keep no DNS records")
     client.post(_PATH, {"Name": name, "Provider": provider, "Secret": secret, "Server": server})
     added = _wait_until_checked(client, parse_name(name))
     if added["Error"]:

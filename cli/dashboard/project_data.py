@@ -6,14 +6,12 @@ from __future__ import annotations
 
 import json
 from collections.abc import Collection, Mapping, Sequence
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from pyswarm.cli.api.rights import rights_of
 from pyswarm.cli.api.stack_objects import filters_of, listed
 from pyswarm.cli.api.volume_names import display_name, largest_first
 from pyswarm.cli.dashboard.request import PageRequest, PageRoute
-from pyswarm.cli.shared.errors import Unsupported
 from pyswarm.cli.shared.node_refs import node_ref
 from pyswarm.common.command_lines import command_line, option
 from pyswarm.common.docker.labels import STACK_LABEL
@@ -36,8 +34,7 @@ def project_data(request: PageRequest) -> Any:
         service_ids = {service["ID"] for service in listed(client, "services", project)}
         hostnames = {node["ID"]: node["Description"]["Hostname"] for node in client.get("/nodes")}
         if rights_of(client).role == "admin":
-            with suppress(Unsupported):
-                trash = client.get("/pyswarm/trash", filters=json.dumps(filters_of(project)))
+            trash = client.get("/pyswarm/trash", filters=json.dumps(filters_of(project)))
     volumes = volumes_of_project(project, service_ids, listing["Volumes"])
     return {
         **data_items(project, volumes, trash["Entries"], hostnames),

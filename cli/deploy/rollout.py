@@ -27,7 +27,7 @@ from pyswarm.cli.deploy.reporting.addresses import addresses_of, swarm_address
 from pyswarm.cli.deploy.storage.data_guard.apply import apply_renames
 from pyswarm.cli.shared.output import emit, table, warn
 from pyswarm.cli.specs.digests import ImageResolver
-from pyswarm.cli.specs.domains import warn_if_not_served, warn_if_unavailable
+from pyswarm.cli.specs.domains import warn_if_unavailable
 from pyswarm.cli.tasks.states import is_stopped
 from pyswarm.common.text import escaped
 
@@ -154,7 +154,6 @@ def print_addresses(client: Client, names: list[str], snapshot: ProjectSnapshot)
     domains that do not work.
     """
     for name in names:
-        warn_if_not_served(snapshot.services[name])
         warn_if_unavailable(client, snapshot.services[name])
     url = client.host.endpoint.url
     host = direct_hostname(url) if url.startswith("ssh://") else urlsplit(url).hostname or ""

@@ -4,7 +4,7 @@
   the trash early. Only a ``--timeout`` also takes plain seconds, as in Docker Compose.
 - A boolean is written as the value of Docker's flags.
 - A list of names is given by repeating the option, or with commas.
-- A value that the managers parse is sent in a spelling that all releases read.
+- A value that the managers parse is sent in a spelling that the previous release reads too.
 """
 
 from collections.abc import Callable, Iterable

@@ -7,7 +7,7 @@ start slower.
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from pyswarm.cli.api.client import Client
@@ -16,12 +16,10 @@ from pyswarm.cli.parsing.spellings import duration_type
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import warn
 from pyswarm.cli.specs.certificates import warn_if_untrusted
-from pyswarm.cli.specs.release import require_release
 from pyswarm.common.docker.labels import (
     DOMAIN_AUTH_LABEL,
     DOMAIN_LABEL,
     DOMAIN_LABELS,
-    PORTS_ALLOW_LABEL,
     PROTECTION_LABELS,
 )
 from pyswarm.common.errors import InvalidArgument
@@ -36,9 +34,6 @@ if TYPE_CHECKING:
 _SETTINGS = {
     label.removeprefix("pyswarm.").replace(".", "_"): label for label in DOMAIN_LABELS if label != DOMAIN_LABEL
 }
-_FIRST_RESTRICTING_RELEASE = (0, 5)
-#: The first release that acts on ``PROTECTION_LABELS``. Managers of earlier releases store them, and ignore them.
-_FIRST_PROTECTING_RELEASE = (0, 4)
 
 
 def _parse_domain(text: str) -> str:
@@ -135,18 +130,6 @@ def _value(given: str | bool | tuple[str, ...]) -> str:
     return given if isinstance(given, str) else ",".join(filter(None, given))
 
 
-def require_protection(client: Client, specs: Iterable[ServiceSpec]) -> None:
-    """Raises CliError if a spec restricts who may use its domains or ports, and the daemon's release would ignore
-    that.
-    """
-    label_sets = list(map(labels_in, specs))
-    used = [label for label in PROTECTION_LABELS if any(labels.get(label) for labels in label_sets)]
-    if used:
-        require_release(client, _FIRST_PROTECTING_RELEASE, f"ignore {' and '.join(used)}, and serve everybody")
-    if any(labels.get(PORTS_ALLOW_LABEL) for labels in label_sets):
-        require_release(client, _FIRST_RESTRICTING_RELEASE, f"ignore {PORTS_ALLOW_LABEL}, and let everybody in")
-
-
 def domains_in(spec: ServiceSpec) -> list[str]:
     """Returns the HTTPS domains in the label ``pyswarm.domain`` of a service's spec, as ``NAME[:PORT][/PATH]``.
     Raises CliError for an invalid label.
@@ -179,16 +162,6 @@ def url_of(domain: str) -> str:
     return f"https://{domain}"
 
 
-def warn_if_not_served(service: Service) -> None:
-    """Warns if the service's label asks for domains, and the swarm serves none of them.
-
-    Managers of release 0.2 store the labels, and ignore them.
-    """
-    if service["Spec"].get("Labels", {}).get(DOMAIN_LABEL, "").strip(", ") and not served_domains(service):
-        name = service["Spec"]["Name"]
-        warn(None, [f"this swarm's release ignores the domains of {name}: upgrade it, then update the service"])
-
-
 def warn_if_unavailable(client: Client, service: Service) -> bool:
     """Warns if requests for the service's domains do not reach its healthy tasks, as with a wrong port. Returns
     whether it has warned.
@@ -214,12 +187,11 @@ def address_lines(client: Client, service_id: str, added: Sequence[str]) -> list
     """Returns a line "Serving URL" for each added domain that is served, for the end of ``service create`` and
     ``service update``.
 
-    It also warns if the domains are ignored, or if browsers will reject their certificates.
+    It also warns if browsers will reject their certificates.
     """
     if not added:
         return []
     service = client.one("services", service_id)
-    warn_if_not_served(service)
     warn_if_untrusted(client, [service["Spec"]])
     served = [domain for domain in served_domains(service) if domain in map(without_port, added)]
     return [f"Serving {url_of(domain)} (certificate: `pyswarm domain ls`)" for domain in served]

@@ -2,22 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
-from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.units import parse_time
-from pyswarm.cli.specs.release import require_release
 from pyswarm.common.docker.labels import SCHEDULE_LABEL, SCHEDULE_LABELS, SCHEDULE_TIMEZONE_LABEL
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
     from pyswarm.cli.api.types.specs import ServiceSpec
-
-#: The first release that runs jobs by a schedule. Earlier managers store the labels, and ignore them.
-_FIRST_RELEASE = (0, 4)
 
 
 def apply_schedule(spec: ServiceSpec, given: Mapping[str, Any], *, is_new: bool) -> None:
@@ -43,14 +38,6 @@ def has_schedule(spec: ServiceSpec) -> bool:
     like a cron job.
     """
     return SCHEDULE_LABEL in (spec.get("Labels") or {})
-
-
-def require_schedules(client: Client, specs: Iterable[ServiceSpec]) -> None:
-    """Raises CliError if a spec has a schedule, and the daemon's release would ignore it and run the job at
-    once.
-    """
-    if any(map(has_schedule, specs)):
-        require_release(client, _FIRST_RELEASE, "ignore the schedule, and run the job at once")
 
 
 def is_scheduled(service: Service) -> bool:

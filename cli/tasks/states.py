@@ -101,9 +101,7 @@ def is_running(task: Task) -> bool:
 
 
 def has_process(task: Task) -> bool:
-    """Returns whether the task's container runs, even if it is not healthy yet. Nodes of release 0.3 do not report
-    a container before it is healthy.
-    """
+    """Returns whether the task's container runs, even if it is not healthy yet."""
     has_pid = bool(task["Status"].get("ContainerStatus", {}).get("PID"))
     return is_running(task) or (state_of(task) == "starting" and has_pid)
 

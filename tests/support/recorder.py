@@ -8,6 +8,8 @@ from typing import Any
 
 from aiohttp import web
 
+from pyswarm.common.docker.raw_errors import SERVER
+
 #: Newer than the gateway's version, so that the stock client sends everything that it can.
 API_VERSION = "1.47"
 
@@ -26,10 +28,12 @@ class Recorder:
     async def answer(self, request: web.Request) -> web.Response:
         """Records and accepts a POST to Docker's API, and answers other requests from ``answers``, or with 404."""
         path = "/" + request.path.partition("/v")[2].partition("/")[2]
-        headers = {"Server": "pyswarm/0 (linux)", "Api-Version": API_VERSION}
+        headers = {"Server": SERVER, "Api-Version": API_VERSION}
         if request.path.endswith("/_ping"):
             return web.Response(text="OK", headers=headers)
-        # It has none of pyswarm's own routes, and says so as a gateway does.
+        if path == "/pyswarm/stacks/check":
+            return web.json_response({}, headers=headers)
+        # It has no other of pyswarm's own routes, and says so as a gateway does.
         value: Any = {"message": "page not found" if "/pyswarm/" in path else f"{path} is not here"}
         status = 404
         if request.method == "POST" and "/pyswarm/" not in request.path:

@@ -47,9 +47,7 @@ class _Unwrapper:
                 first = archive.next()
         except tarfile.TarError as exc:
             raise CliError(f"the archive cannot be read: {exc}") from exc
-        if first is None or first.name == ".":
-            raise CliError("--path needs a newer release of pyswarm on the managers: upgrade them")
-        if first.isreg() and not self._keeps_archive:
+        if first is not None and first.isreg() and not self._keeps_archive:
             self._left_bytes, start = first.size, start[first.offset_data :]
         self.write(start)
 

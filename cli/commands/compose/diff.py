@@ -36,7 +36,7 @@ def diff(client: Client, exit_code: bool, **options: Any) -> None:
     planner = Planner(client, project, translation, choices)
     plan = planner.plan()
     builds = [] if options["no_build"] else outdated(client, project)
-    warnings = [*plan.warnings, *removed_protection(client, plan.before.services, plan.steps)]
+    warnings = [*plan.warnings, *removed_protection(plan.before.services, plan.steps)]
     try:
         planner.guard_data(plan)
     except CliError as exc:

@@ -48,7 +48,7 @@ def down(client: Client, services: tuple[str, ...], timeout: int | None, volumes
     if services and volumes:
         raise UsageError("--volumes is for the whole project; remove single volumes with 'pyswarm volume rm'")
     name = project_name()
-    lock = click.get_current_context().with_resource(project_lock(client, name, "compose down"))
+    click.get_current_context().with_resource(project_lock(client, name, "compose down"))
     present = {service["Spec"]["Name"]: service for service in listed(client, "services", name)}
     if is_foreign(present):
         raise CliError(
@@ -77,8 +77,7 @@ def down(client: Client, services: tuple[str, ...], timeout: int | None, volumes
     external = external_volumes(declared, present.values())
     # Data that comes back from the trash or from a backup must not meet a newer image.
     remove_project(client, name, timeout, keeps_images=True)
-    if lock.token:
-        client.delete(project_path(name, "deployments"))
+    client.delete(project_path(name, "deployments"))
     is_in_swarm = bool(present) or (move is not None and move.is_finished)
     warn_of_unlabelled(client, own_volumes(declared, present.values()))
     fail_with(remove_volumes(client, name, external=external, is_in_swarm=is_in_swarm))

@@ -136,7 +136,7 @@ def _show_result(result: Any) -> None:
     if result["Outcome"] == "not run":
         raise CliError(f"the drill could not run on {plan['Hostname']}: {result['Error']}")
     _show_copies(result)
-    # A swarm with a manager of release 0.7 does not count.
+    # A result without counts has no summary.
     summary = result.get("Summary") or f"It reached the level '{result['Level']}'"
     if result["Outcome"] == "passed":
         conclude(f"The drill passed{' in part' if result.get('Partial') else ''}. {summary}.")

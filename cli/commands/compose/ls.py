@@ -10,7 +10,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.compose.ps import container_state
 from pyswarm.cli.deploy.current.snapshot import take_snapshot
 from pyswarm.cli.parsing.base import command, may_be_stale, pass_client
-from pyswarm.cli.shared.errors import CliError, Unsupported
+from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import emit, emit_lines, parse_filters, table
 from pyswarm.cli.shared.units import parse_time
 from pyswarm.cli.tasks.states import is_stopped
@@ -54,12 +54,8 @@ def ls(client: Client, every: bool, filters: tuple[str, ...], form: str, quiet: 
 
 def _last_drills(client: Client) -> dict[str, str]:
     """Returns the result and the date of each project's last drill, such as ``checked, 2026-05-01 12:00``."""
-    try:
-        drills = client.get("/pyswarm/drills")
-    except Unsupported:
-        return {}
     texts = {}
-    for last in drills:
+    for last in client.get("/pyswarm/drills"):
         level = f"{last['Level']} in part" if last.get("Partial") else last["Level"]
         result = level if last["Outcome"] == "passed" else last["Outcome"]
         if left_out := last["Plan"].get("LeftOut"):

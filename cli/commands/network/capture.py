@@ -224,7 +224,6 @@ class NetworkNames:
         self.name, self.vni = str(found["Name"]), int(found["VNI"])
         self.device, self.port = str(found.get("Device", "")), int(found["Port"])
         self.here = bool(found.get("Here"))
-        # Daemons of earlier releases know only VXLAN.
         self.encrypted = found.get("Transport") == "encrypted"
         self.routed_subnet = ip_network(found["Subnet"]) if found.get("Transport") == "routed" else None
         self._hosts: dict[str, str] = found.get("Hosts", {})

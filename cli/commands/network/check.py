@@ -50,7 +50,7 @@ def _probes(node: Any) -> dict[str, Any]:
 
 def _transports(probe: Any) -> list[str]:
     """Returns the names of the transports that worked in a probe of another host, each with the path's MTU if that
-    is too small. Managers before release 0.3 report no transports.
+    is too small.
     """
     working = []
     for transport in probe.get("Transports", ()):
@@ -224,7 +224,7 @@ def verdict(found: Any) -> str:
     probes = [probe for node in nodes for probe in node["Reached"]]
     good = sum(1 for probe in probes if probe["Ok"])
     compared = sum(node["Compared"] for node in nodes)
-    asked = sum(node.get("Asked", 0) for node in nodes)  # missing from managers of the first release
+    asked = sum(node["Asked"] for node in nodes)
     repaired = sum(1 for node in nodes for finding in node["Findings"] if finding["Repaired"])
     return (
         f"{good} of {len(nodes) * (len(nodes) - 1)} ways between {len(nodes)} hosts work, "

@@ -78,7 +78,7 @@ def _begin(client: Client, ref: str, query: dict[str, str], *, force: bool) -> t
         if plan["IsDown"]:
             emit_lines(plan_lines(plan))
             warn(None, unread_store_warnings(plan))
-            if not plan["NeedsUpgrade"] and _loses_data(plan):
+            if _loses_data(plan):
                 _confirm(client, escaped(plan["Hostname"]), force=force)
         try:
             return plan, client.post(f"/pyswarm/nodes/{plan['NodeID']}/failover", token=plan["Token"], **query)

@@ -33,8 +33,8 @@ def is_complete(plan: Any) -> bool:
 
 def plan_lines(plan: Any) -> list[str]:
     """Returns the plan for the loss of a host as lines to print: a table that says what becomes of each service,
-    and further lines for volumes that no service mounts, a lost quorum, DNS names that resolve to that host alone,
-    and a needed upgrade.
+    and further lines for volumes that no service mounts, a lost quorum, and DNS names that resolve to that host
+    alone.
     """
     rows = _rows(plan)
     lines = table([("SERVICE", "PLAN"), *rows]).splitlines() if rows else []
@@ -46,8 +46,6 @@ def plan_lines(plan: Any) -> list[str]:
             f"{name} resolves to {plan['Hostname']} only: add a DNS record for each host, or use a load balancer."
         )
     others += [f"Afterwards, {text}." for text in plan.get("Mismatches") or ()]
-    if plan["NeedsUpgrade"] and plan["Groups"]:
-        others.append("'pyswarm node failover' works only after all managers are upgraded.")
     return lines + [escaped(line) for line in others] or [f"No service depends on {escaped(plan['Hostname'])}."]
 
 

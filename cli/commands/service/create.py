@@ -19,7 +19,6 @@ from pyswarm.cli.specs.domains import (
     address_lines,
     apply_domains,
     refuse_empty_protection,
-    require_protection,
 )
 from pyswarm.cli.specs.flags import REFUSED, shared_options
 from pyswarm.cli.specs.help_groups import SERVICE_OPTION_GROUPS
@@ -28,7 +27,7 @@ from pyswarm.cli.specs.mode import is_job, mode_of, new_mode
 from pyswarm.cli.specs.networks import attachments
 from pyswarm.cli.specs.ports import ports_to_publish
 from pyswarm.cli.specs.registry_auth import registry_auth
-from pyswarm.cli.specs.schedule import apply_schedule, require_schedules
+from pyswarm.cli.specs.schedule import apply_schedule
 from pyswarm.cli.specs.secrets_configs import CONFIG, SECRET, change
 from pyswarm.cli.specs.spec import apply_shared
 from pyswarm.cli.specs.values import LABEL
@@ -90,8 +89,6 @@ if TYPE_CHECKING:
 def create(client: Client, image: str, args: tuple[str, ...], **given: Any) -> None:
     """Create a new service."""
     spec = _spec(image, args, given)
-    require_protection(client, [spec])
-    require_schedules(client, [spec])
     container = spec["TaskTemplate"]["ContainerSpec"]
     change(client, container, "secret", (), given["secret"])
     change(client, container, "config", (), given["config"])

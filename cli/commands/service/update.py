@@ -17,7 +17,6 @@ from pyswarm.cli.specs.domains import (
     address_lines,
     apply_domains,
     domains_in,
-    require_protection,
     without_port,
 )
 from pyswarm.cli.specs.flags import REFUSED, SHELL_WORDS, shared_options
@@ -27,7 +26,7 @@ from pyswarm.cli.specs.mode import updated_mode
 from pyswarm.cli.specs.networks import changed_attachments
 from pyswarm.cli.specs.ports import changed_ports, ports_to_publish, ports_to_remove, unpublished
 from pyswarm.cli.specs.registry_auth import registry_auth
-from pyswarm.cli.specs.schedule import apply_schedule, require_schedules
+from pyswarm.cli.specs.schedule import apply_schedule
 from pyswarm.cli.specs.secrets_configs import CONFIG, SECRET, change
 from pyswarm.cli.specs.spec import apply_shared
 from pyswarm.cli.specs.values import LABEL
@@ -111,8 +110,6 @@ def update(client: Client, service: str, **given: Any) -> None:
         spec["Mode"] = updated_mode(spec, given)
         apply_updated(spec, given)
         _apply(client, spec, given)
-        require_protection(client, [spec])
-        require_schedules(client, [spec])
     auth = ""
     if given["with_registry_auth"]:
         auth = registry_auth(given["image"] or template["ContainerSpec"]["Image"])

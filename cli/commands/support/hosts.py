@@ -107,7 +107,7 @@ def _own_report(client: Client, state: SwarmAnswers) -> str:
     if state.answers or not run_dir:
         try:
             return str(client.get(_PATH)["Report"])
-        except CliError:  # the daemon is down, or of an earlier release
+        except CliError:  # the daemon is down, or too old
             if not run_dir:
                 raise
     return collect_report(run_dir).decode(errors="replace")

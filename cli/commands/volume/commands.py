@@ -84,8 +84,7 @@ def _last_backup(volume: Volume) -> str:
     are scheduled, and otherwise empty.
     """
     made_at, now = volume["Pyswarm"].get("LastBackupAt"), datetime.now(UTC)
-    # Managers of release 0.3 report only the settings.
-    every_s = (volume["Pyswarm"].get("Protection") or volume["Pyswarm"].get("Settings", {})).get("BackupEvery", 0)
+    every_s = volume["Pyswarm"].get("Protection", {}).get("BackupEvery", 0)
     if made_at is None:
         return "none yet" if every_s else ""
     is_overdue = every_s and (now - parse_time(made_at)).total_seconds() > 2 * every_s

@@ -40,7 +40,6 @@ def rm(client: Client, refs: tuple[str, ...], force: bool, all_nodes: bool, purg
 
     def remove(ref: str) -> None:
         node, name = split_ref(ref)
-        # Each of these has a path of its own, because a manager of release 0.6 would ignore a new parameter.
         if deleted:
             client.delete(f"/pyswarm/trash/{quote(name, safe='')}", node=node, **flags)
         elif purge:

@@ -10,7 +10,7 @@ from pyswarm.cli.api.polling import polls
 from pyswarm.cli.deploy.current.dependencies import dependencies_of, in_groups
 from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot, poll_snapshot, take_snapshot
 from pyswarm.cli.deploy.planning.databases import require_known_end
-from pyswarm.cli.shared.errors import CliError, Unsupported
+from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import emit, note, warn
 from pyswarm.cli.tasks.states import is_live, is_stopped, may_run
 
@@ -26,7 +26,7 @@ _REPORT_S = 60.0
 
 def request(client: Client, service: Service, verb: str, **query: str) -> None:
     """Sends the request ``verb`` (``stop``, ``start``, ``signal`` or ``pull``) for a service, and prints the
-    answer's warnings. Raises Unsupported if the swarm runs a release of pyswarm that is too old for the request.
+    answer's warnings.
     """
     warn(client.post(f"/pyswarm/services/{service['ID']}/{verb}", **query))
 
@@ -82,8 +82,7 @@ def stop_at_once(
 
 def stop_before_removal(client: Client, stack: str, names: Collection[str] | None, timeout_s: int | None) -> None:
     """Stops the stack's services ``names``, or all for None, in the reverse order of their dependencies. Without
-    ``timeout_s``, it does nothing if the services have no dependencies, and only warns if the swarm's release is
-    too old to stop services.
+    ``timeout_s``, it does nothing if the services have no dependencies.
 
     Removing the services together would end all their tasks at once. Removing one after the other is unsafe: the
     requests for a URL path that a removed service has protected, for example by a login, would go to the service
@@ -91,14 +90,8 @@ def stop_before_removal(client: Client, stack: str, names: Collection[str] | Non
     """
     before = take_snapshot(client, stack)
     names = [name for name in before.services if names is None or name in names]
-    if timeout_s is None and not any(dependencies_of(before.services[name]) for name in names):
-        return
-    try:
+    if timeout_s is not None or any(dependencies_of(before.services[name]) for name in names):
         stop_services(client, stack, before, names, timeout_s)
-    except Unsupported as exc:
-        if timeout_s is not None:
-            raise
-        warn(None, [f"the services end at once, not in the reverse order of depends_on: {exc}"])
 
 
 def stop_databases(client: Client, stack: str, names: Collection[str], replaced: Collection[str]) -> None:

@@ -58,8 +58,8 @@ class ProjectBackup(_OperationCheck):
         operation_ids = []
         for operation in self._begun_since("backup"):
             is_of_project = (operation["Labels"] or {}).get(STACK_LABEL) == self._name
-            # A schedule may have begun a backup meanwhile. Release 0.5 does not show the difference.
-            if is_of_project and operation.get("IsForDeployment", is_for_deployment) == is_for_deployment:
+            # A schedule may have begun a backup meanwhile.
+            if is_of_project and operation["IsForDeployment"] == is_for_deployment:
                 operation_ids.append(operation["ID"])
         if not operation_ids:
             return None

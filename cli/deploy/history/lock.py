@@ -12,7 +12,7 @@ from urllib.parse import quote
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.deploy.elections.checks import outlast_elections
-from pyswarm.cli.shared.errors import CliError, Unsupported
+from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import note
 from pyswarm.cli.shared.pacing import rounds
 from pyswarm.common.ids import new_id
@@ -24,9 +24,7 @@ _REQUEST_TIMEOUT_S = 5.0
 
 
 class HeldProjectLock(NamedTuple):
-    """The lock that this command holds on a project. ``token`` identifies the holder to the leader, and is empty
-    if the managers have a release without locks and histories.
-    """
+    """The lock that this command holds on a project. ``token`` identifies the holder to the leader."""
 
     project: str
     token: str
@@ -53,9 +51,8 @@ def project_lock(
     client: Client, project: str, command: str, *, may_change_nothing: bool = False
 ) -> Iterator[HeldProjectLock]:
     """Waits for the project's lock, and holds and renews it during the ``with`` block. Other commands that ask for
-    the lock wait meanwhile. If the managers' release has no locks, the block runs without a lock. Also sets
-    ``client`` up to wait for a new leader when an election leaves a request without an answer
-    (``outlast_elections``).
+    the lock wait meanwhile. Also sets ``client`` up to wait for a new leader when an election leaves a request
+    without an answer (``outlast_elections``).
 
     With ``may_change_nothing``, the leader keeps the lock in memory, and writes it to the Raft log only once it is
     renewed or a deployment begins.
@@ -63,9 +60,7 @@ def project_lock(
     outlast_elections(client)
     path = project_path(project, "lock")
     lock = HeldProjectLock(project, new_id(), command, set())
-    if (granted := _acquire(client, path, _query(lock, store=not may_change_nothing))) is None:
-        yield lock._replace(token="")
-        return
+    granted = _acquire(client, path, _query(lock, store=not may_change_nothing))
     known = set(granted.get("ShownNotices", ()))
     lock.shown_notices.update(known)
     ended = threading.Event()
@@ -100,19 +95,16 @@ def _query(lock: HeldProjectLock, *, store: bool) -> dict[str, str]:
 
 def _acquire(client: Client, path: str, query: dict[str, str]) -> Any:
     """Asks for a project's lock until it is granted, and meanwhile prints who holds it. Returns the answer that
-    grants the lock, or None if the managers' release has no project locks.
+    grants the lock.
     """
     shown = ""
-    try:
-        for _ in rounds(_POLL_S):
-            answer = client.request("POST", path, query)
-            if not answer["Holder"]:
-                break
-            if answer["Holder"] != shown:
-                shown = answer["Holder"]
-                note(f"Waiting for {shown}")
-    except Unsupported:
-        return None
+    for _ in rounds(_POLL_S):
+        answer = client.request("POST", path, query)
+        if not answer["Holder"]:
+            break
+        if answer["Holder"] != shown:
+            shown = answer["Holder"]
+            note(f"Waiting for {shown}")
     return answer
 
 

@@ -35,19 +35,17 @@ class Recorder:
         return self._lock.is_half_done
 
     def begin(self, described: dict[str, Any], backups: Sequence[str] = ()) -> None:
-        """Adds the deployment to the project's history. Call it before the first change. Does nothing if the
-        managers' release has no histories.
+        """Adds the deployment to the project's history. Call it before the first change.
 
         ``described`` is the summary of the changes, as fields of ``DeploymentNote``, and ``backups`` are the ids
         of the backups that were taken just before.
         """
-        if self._lock.token:
-            # So far, the lock may have been only in the memory of a leader that was lost.
-            renew(self._client, self._lock)
-            path = project_path(self._lock.project, "deployments")
-            body = {"Note": {**described, "Client": machine_name()}, "Backups": list(backups)}
-            self._client.post(path, body, token=self._lock.token)
-            self._has_begun = True
+        # So far, the lock may have been only in the memory of a leader that was lost.
+        renew(self._client, self._lock)
+        path = project_path(self._lock.project, "deployments")
+        body = {"Note": {**described, "Client": machine_name()}, "Backups": list(backups)}
+        self._client.post(path, body, token=self._lock.token)
+        self._has_begun = True
 
     @contextmanager
     def applying(self) -> Iterator[None]:

@@ -2,11 +2,10 @@
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.deploy.project_data.requests import ask, operation
-from pyswarm.cli.shared.errors import CliError, Detached, NoDaemon, Unsupported
+from pyswarm.cli.shared.errors import CliError, Detached, NoDaemon
 from pyswarm.cli.shared.messages import warn_last
 from pyswarm.cli.shared.output import emit
 from pyswarm.cli.tasks.progress.operation import wait_ended
-from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.text import escaped
 
 
@@ -36,13 +35,7 @@ def _try_backup(client: Client, project: str) -> list[str]:
     """
     answer = ask(client, project, "backup", {"IsForDeployment": True}, gives_up=True)
     if not any(answer.get(key) for key in ("Parts", "LeftOut", "Operations")):
-        try:
-            answer = ask(client, project, "first-backup", None, gives_up=True)
-        except Unsupported:
-            return [
-                "the managers' release cannot leave large data out; to back up all data, whatever its size, run "
-                f"{quoted_command('pyswarm compose', option('-p', project), 'backup')}"
-            ]
+        answer = ask(client, project, "first-backup", None, gives_up=True)
     problems = [f"{part['Volume']}: {part['Reason']}" for part in answer.get("LeftOut", ())]
     if awaited := answer.get("WaitsFor"):
         problems.append(f"the {awaited} is still in progress")

@@ -17,7 +17,7 @@ from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.deploy.move_in.hosts import NodeEngine, foreign_hosts
 from pyswarm.cli.deploy.stack.takeover import Takeover
-from pyswarm.cli.shared.errors import CliError, DaemonError, Unsupported
+from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import emit, warn
 from pyswarm.cli.tasks.states import is_stopped
 from pyswarm.common.command_lines import option, quoted_command
@@ -55,8 +55,7 @@ def require_no_other(
 ) -> Takeover:
     """Raises CliError if a service would start beside Docker Compose's containers of the project, or beside
     another writer of its data (see ``require_no_writers``). An ordinary update, which starts no further service
-    and mounts no new source, is checked only after an interrupted ``--move-in``. Nothing is checked if the
-    manager's release is too old to look for such containers.
+    and mounts no new source, is checked only after an interrupted ``--move-in``.
 
     ``command`` is ``up`` as the user has typed it. Returns a ``Takeover`` for the deployment, which has the names
     of the unused networks that Docker Compose has left behind for the project, and a callback that removes those
@@ -73,7 +72,7 @@ def require_no_other(
     if not (is_new or is_interrupted or any(_mount_sources(spec) - in_use for spec in specs)):
         return _NOTHING
     query = query_of(translation, in_use)
-    hosts = _foreign_hosts_if_supported(client, query)
+    hosts = foreign_hosts(client, query)
     move_in = quoted_command(command, option("--move-in"))
     if is_interrupted:
         remedy = f"its move was interrupted, and {move_in} continues it"
@@ -95,10 +94,10 @@ def require_no_other(
 
 
 def require_no_compose(client: Client, project: str, remedy: str) -> None:
-    """Raises CliError if Docker Compose has containers of the project. Hosts that do not answer are not checked,
-    and nothing is checked if the manager's release is too old to look for such containers.
+    """Raises CliError if Docker Compose has containers of the project. Hosts that do not answer are not
+    checked.
     """
-    _require_no_containers(_foreign_hosts_if_supported(client, ForeignQuery(project)), project, remedy)
+    _require_no_containers(foreign_hosts(client, ForeignQuery(project)), project, remedy)
 
 
 def require_vacated(client: Client, host: ForeignHost, query: ForeignQuery) -> None:
@@ -111,16 +110,6 @@ def require_vacated(client: Client, host: ForeignHost, query: ForeignQuery) -> N
     now = [replace(host, containers=running)]
     _require_no_containers(now, query.project, "they have started during the move")
     require_no_writers(now, query)
-
-
-def _foreign_hosts_if_supported(client: Client, query: ForeignQuery) -> list[ForeignHost]:
-    """Returns all nodes, each with its containers and networks outside the swarm that match the query. The list is
-    empty if the manager's release is too old to say.
-    """
-    try:
-        return foreign_hosts(client, query)
-    except Unsupported:
-        return []  # Releases before 0.5 cannot look for the containers of Docker Compose.
 
 
 def _require_no_containers(hosts: list[ForeignHost], project: str, remedy: str) -> None:

@@ -16,8 +16,6 @@ _EVERYTHING = ForeignQuery()
 def foreign_hosts(client: Client, query: ForeignQuery = _EVERYTHING) -> list[ForeignHost]:
     """Returns all nodes, sorted by name, each with its containers outside the swarm that match the query. An admin
     also gets each node's networks outside the swarm. A node that cannot be asked has the reason in ``error``.
-
-    Raises Unsupported if the manager's release is too old for this request.
     """
     found = msgspec.convert(client.post("/pyswarm/stacks/foreign", msgspec.to_builtins(query)), list[ForeignHost])
     return sorted(found, key=lambda host: host.hostname)

@@ -14,7 +14,7 @@ from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot, take_snapshot
 from pyswarm.cli.deploy.history.record import deployments
 from pyswarm.cli.deploy.move_in.hosts import NodeEngine
 from pyswarm.cli.deploy.move_out.tags import HostImage, LastImage, ReturnHost, TagAction, TagChange, plan_tags
-from pyswarm.cli.shared.errors import DaemonError, Unsupported
+from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import emit_lines, note, truncated_id, warn
 from pyswarm.cli.shared.units import parse_time
 from pyswarm.cli.tasks.progress.images import push_progress
@@ -176,9 +176,7 @@ def _is_any_undeployed(client: Client, project: str, images: Sequence[HostImage]
     """
     if not images:
         return False
-    history = []
-    with suppress(Unsupported):
-        history = deployments(client, project)
+    history = deployments(client, project)
     if not history:
         return True  # Nothing says that the project has ever had these images.
     deployed_at = parse_time(history[-1]["CreatedAt"])

@@ -9,7 +9,6 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import listed
 from pyswarm.cli.deploy.stack.deployment import StackFile
 from pyswarm.cli.deploy.stack.leader_check import by_field, in_batches
-from pyswarm.cli.shared.errors import Unsupported
 from pyswarm.cli.specs.file_references import REFERENCE_KEYS, references_in
 from pyswarm.cli.specs.file_versions import newest_version
 
@@ -26,14 +25,12 @@ class ContentChanges(NamedTuple):
     ``versions`` maps the kind and name of each secret and config to the number of its newest version in the swarm,
     or to None if a deployment would create it or give it a new version. A content that was updated by hand stays
     until its file changes. The files in ``same`` need no update at all. ``rebuilt`` are the services whose image
-    has a new build. ``is_certain`` is False if the managers are too old to compare, and all contents then count as
-    new.
+    has a new build.
     """
 
     versions: dict[FileKey, int | None]
     same: set[FileKey]
     rebuilt: set[str]
-    is_certain: bool
 
     def outdated_in(self, spec: ServiceSpec) -> list[FileKey]:
         """Returns the kinds and names of the project's secrets and configs of which a service with this spec has
@@ -55,11 +52,7 @@ def compare_contents(
             stored[kind, found["Spec"]["Name"]] = found
     existing = [file for file in files if file.key in stored]
     versions: dict[FileKey, int | None] = dict.fromkeys(file.key for file in files)
-    try:
-        changed, rebuilt = _ask_leader(client, existing, sorted(services))
-    except Unsupported:
-        # The manager has release 0.2, which takes no new build without --force-recreate either.
-        return ContentChanges(versions, set(), set(), is_certain=False)
+    changed, rebuilt = _ask_leader(client, existing, sorted(services))
     kept = [file for file in existing if file.key not in changed]
     versions |= {file.key: newest_version(stored[file.key]) for file in kept}
     # A secret or config that was updated by hand is sent too: only the answer to that request tells whether it
@@ -70,7 +63,7 @@ def compare_contents(
         if stored[file.key]["Spec"]["Labels"] == file.spec["Labels"]
         and not stored[file.key].get("Pyswarm", {}).get("ChangedSinceDeploy")
     }
-    return ContentChanges(versions, same, rebuilt, is_certain=True)
+    return ContentChanges(versions, same, rebuilt)
 
 
 def _ask_leader(client: Client, files: list[StackFile], services: list[str]) -> tuple[set[FileKey], set[str]]:

@@ -267,7 +267,7 @@ class Planner:
         warnings = [
             *notices,
             *skipped,
-            *self._warnings(networks, orphaned, contents.is_certain),
+            *self._warnings(networks, orphaned),
             *left_unprotected(self._client, self._project, before.services, steps),
         ]
         return ProjectPlan(
@@ -537,9 +537,9 @@ class Planner:
             if name not in changed and "@" in image_of(request.spec):
                 yield from request.unresolved
 
-    def _warnings(self, networks: list[Network], orphaned: list[Service], is_compared: bool) -> Iterator[str]:
-        """Yields the warnings about services that the Compose files no longer define, networks that exist with
-        other settings, and secrets and configs that the managers could not compare.
+    def _warnings(self, networks: list[Network], orphaned: list[Service]) -> Iterator[str]:
+        """Yields the warnings about services that the Compose files no longer define, and about networks that
+        exist with other settings.
 
         A network with other settings raises CliError instead, unless existing services are to stay as they are.
         """
@@ -550,8 +550,6 @@ class Planner:
             if not self._choices.keep_existing:
                 raise CliError(line)
             yield line
-        if self._files and not is_compared:
-            yield "secrets and configs count as changed, as a manager of an earlier release cannot compare them"
 
 
 def _built_images(project: Project, specs: Iterable[ServiceSpec]) -> set[str]:

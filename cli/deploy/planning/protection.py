@@ -15,7 +15,6 @@ from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.deploy.stack.deployment import DeploymentSteps
 from pyswarm.cli.specs.domains import labels_in
-from pyswarm.cli.specs.release import is_before
 from pyswarm.common.domains.labels import read_labels
 from pyswarm.common.domains.protection import Site, closed_warnings, dropped_labels, exposed_paths, paths_to_close
 from pyswarm.common.errors import InvalidArgument
@@ -25,8 +24,6 @@ from pyswarm.common.types import Domain, DomainOptions, ServiceSpec
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
     from pyswarm.cli.api.types.specs import ServiceSpec as ServiceSpecJson
-
-_FIRST_CLOSING_RELEASE = (0, 5)
 
 
 def left_unprotected(
@@ -48,7 +45,7 @@ def left_unprotected(
                 yield f"{name} is not deployed, so {warning}"
 
 
-def removed_protection(client: Client, present: Mapping[str, Service], steps: DeploymentSteps) -> Iterator[str]:
+def removed_protection(present: Mapping[str, Service], steps: DeploymentSteps) -> Iterator[str]:
     """Yields warnings like those that the leader gives when the deployment's ``steps`` are carried out: about
     services that lose a login or a limit on who reaches their domains or ports, and about protected URL paths that
     lose their service. Such a path then answers 403, or goes to a service with less protection.
@@ -63,8 +60,6 @@ def removed_protection(client: Client, present: Mapping[str, Service], steps: De
     changed = {spec["Name"] for spec in steps.services} | _gone(steps)
     for site in _sites(service["Spec"] for name, service in present.items() if name in changed):
         closing = paths_to_close(site, sites)
-        if closing and is_before(client, _FIRST_CLOSING_RELEASE):
-            closing = []
         yield from closed_warnings(closing)
         yield from exposed_paths(site.without(closing), sites)
 
@@ -101,6 +96,6 @@ def _site(name: str, labels: Mapping[str, str]) -> Site:
     try:
         read = read_labels(labels)
     except InvalidArgument:
-        # Earlier releases store any value, and the labels of services that are left out are not checked.
+        # Earlier releases have stored any value, and the labels of services that are left out are not checked.
         return Site(f"service {name}", (), DomainOptions())
     return Site(f"service {name}", read.domains, read.options)

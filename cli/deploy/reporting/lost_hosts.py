@@ -17,8 +17,7 @@ def lost_host_warnings(client: Client, snapshot: ProjectSnapshot, names: Collect
     try:
         plans = client.get("/pyswarm/host-loss")
     except DaemonError:
-        # Managers of release 0.3 have no plans for lost hosts, and the deployment has succeeded without this
-        # warning.
+        # The deployment has succeeded without this warning.
         return []
     warnings = []
     for plan in plans:

@@ -22,10 +22,8 @@ from pyswarm.cli.shared.messages import warn_last
 from pyswarm.cli.shared.output import emit, fail_with, warn
 from pyswarm.cli.shared.pacing import rounds
 from pyswarm.cli.specs.digests import unless_spread
-from pyswarm.cli.specs.domains import require_protection
 from pyswarm.cli.specs.file_references import REFERENCE_KEYS, references_in
 from pyswarm.cli.specs.file_versions import newest_version
-from pyswarm.cli.specs.schedule import require_schedules
 from pyswarm.common.command_lines import command_line, option
 from pyswarm.common.docker.encrypted_option import asks_encryption
 from pyswarm.common.docker.labels import DOMAIN_AUTH_LABEL, DOMAIN_CERTIFICATE_LABEL, STACK_LABEL
@@ -124,8 +122,6 @@ class StackDeployer:
         """
         self._check_external(wanted.external_networks, wanted.external_files)
         missing = self._missing_files(files)
-        require_protection(self._client, wanted.services)
-        require_schedules(self._client, wanted.services)
         _check_domain_secrets(missing, files, wanted.services)
         updated = [file for file in files if file.key in self._files and file.key not in kept]
         require_full_names(wanted.networks, self._stack, {*self.services, *(s["Name"] for s in wanted.services)})
@@ -140,9 +136,9 @@ class StackDeployer:
         return steps
 
     def apply(self, steps: DeploymentSteps, request_of: RequestOf) -> list[str]:
-        """Carries out a deployment's ``steps``: updates the isolation of networks, updates and creates secrets
-        and configs, removes services, creates networks, and creates or updates services. Returns the ids of the
-        created and updated services.
+        """Carries out a deployment's ``steps``: updates the isolation of networks, updates secrets and
+        configs, removes services, creates networks, secrets and configs, and creates or updates services. Returns
+        the ids of the created and updated services.
 
         ``request_of`` makes the request for a service from its new and its present spec.
         """
@@ -150,12 +146,9 @@ class StackDeployer:
             self._await_takeover(steps)
         self._update_networks(steps.isolations)
         self._update_files(steps.present_files)
-        # Templated files are created first, as managers of an earlier release may refuse them; then nothing else
-        # was created.
-        self._create_files([file for file in steps.new_files if "Templating" in file.spec])
         fail_with(remove_services(self._client, steps.gone))
         self._create_networks(steps.networks)
-        self._create_files([file for file in steps.new_files if "Templating" not in file.spec])
+        self._create_files(steps.new_files)
         # The services are read again, as the cluster itself may have changed their versions meanwhile, to store
         # how an earlier update ended.
         self.services = self._listed_services()
@@ -255,9 +248,7 @@ class StackDeployer:
             raise StackRefused(f"failed to {'update' if exists else 'create'} {kind} {name}: {reason}", holder)
 
     def _update_files(self, files: list[StackFile]) -> None:
-        """Updates existing secrets and configs. ``apply`` does this early, as managers of an
-        earlier pyswarm release refuse changed content, and no service has changed then.
-        """
+        """Updates existing secrets and configs."""
         # The files of other stacks come first: they may be refused, and then nothing has changed yet.
         for file in sorted(files, key=self.owns):
             kind, spec, found = file.kind, file.spec, self._files[file.key]
@@ -359,7 +350,7 @@ def _check_domain_secrets(missing: list[StackFile], files: list[StackFile], serv
     the password file of its domain has invalid content. Certificates are checked only if they are ``missing`` from
     the swarm, and password files even if they exist there.
 
-    The error names the user's file, and managers before release 0.9 do not check contents in advance.
+    The leader checks these contents too, but its error cannot name the user's file.
     """
     for spec in services:
         labels = spec.get("Labels") or {}

@@ -7,16 +7,13 @@ from http import HTTPStatus
 from typing import NamedTuple
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.shared.errors import DaemonError, Unsupported
-from pyswarm.cli.shared.messages import warn_last
-from pyswarm.common import older_texts
+from pyswarm.cli.shared.errors import DaemonError
 
 #: The size of a batch, unless it has only one part. JSON of this size cannot exceed a request's 200,000 values.
 BATCH_BYTES = 512 * 1024
 #: How often the batches are sent, as an election loses them.
 _MAX_UPLOADS = 3
 _CHECK, _STAGE = "/pyswarm/stacks/check", "/pyswarm/stacks/stage"
-_UNCHECKED = "the deployment was too large to be checked in advance: upgrade the managers"
 
 
 class StackPart(NamedTuple):
@@ -45,17 +42,12 @@ def first_refused(
     """Returns the first of the ``parts`` that the leader would refuse, or None if it would accept all. ``removed``
     are the names of the services that are removed first. ``keeps_containers`` says that the deployment removes no
     standalone container.
-
-    Managers before release 0.9 check only networks and services, and only if those fit into one request.
     """
     about = {"Removed": removed, "ListsFiles": True, "KeepsContainers": keeps_containers}
     batches = in_batches(parts)
-    try:
-        if len(batches) == 1:
-            return _post(client, _CHECK, parts, about)
-        return _check_in_batches(client, batches, about)
-    except Unsupported:
-        return _check_with_earlier_release(client, parts, removed)
+    if len(batches) == 1:
+        return _post(client, _CHECK, parts, about)
+    return _check_in_batches(client, batches, about)
 
 
 def in_batches(parts: Iterable[StackPart]) -> list[list[StackPart]]:
@@ -95,22 +87,6 @@ def _check_in_batches(
     return _check_in_batches(client, batches, about, uploads_left - 1)
 
 
-def _check_with_earlier_release(
-    client: Client, parts: Sequence[StackPart], removed: list[str]
-) -> RefusedPart | None:
-    """Has managers that take no batches check the networks and services, and warns if those are too large."""
-    known = [part for part in parts if part.kind in ("network", "service")]
-    try:
-        return _refusal_in(client.post(_CHECK, {"Removed": removed, **by_field(known)}))
-    except Unsupported:
-        return None
-    except DaemonError as exc:
-        if exc.status not in (HTTPStatus.BAD_REQUEST, HTTPStatus.REQUEST_ENTITY_TOO_LARGE):
-            raise
-        warn_last([_UNCHECKED])
-        return None
-
-
 def _post(
     client: Client, path: str, parts: Sequence[StackPart], about: Mapping[str, object]
 ) -> RefusedPart | None:
@@ -126,5 +102,4 @@ def _post(
 def _refusal_in(answer: Mapping[str, str]) -> RefusedPart | None:
     if not answer:
         return None
-    holder = answer.get("Holder") or older_texts.service_in_the_way(answer["Message"])
-    return RefusedPart(answer["Kind"], answer["Name"], answer["Message"], holder)
+    return RefusedPart(answer["Kind"], answer["Name"], answer["Message"], answer.get("Holder", ""))

@@ -73,4 +73,4 @@ def _claims(spec: ServiceSpec) -> set[str]:
     try:
         return {*ports, *map(str, read_labels(labels).domains), *(f"{port}/tcp" for port in PROXY_PORTS)}
     except InvalidArgument:
-        return ports  # managers of an earlier release store any value
+        return ports  # earlier releases have stored any value

@@ -140,8 +140,7 @@ def _protection_of_volume(volume: Volume, *, covers_large: bool) -> tuple[str, s
         return display_name(volume), _protection_text(
             0, standby if "standby" in protection.get("Copies", ()) else ""
         )
-    # Managers of release 0.3 report only the settings.
-    text = _protection_text(protection.get("BackupEvery", settings.get("BackupEvery", 0)), standby)
+    text = _protection_text(protection.get("BackupEvery", 0), standby)
     if not covers_large and _may_be_too_large(volume):
         text += f" if not above {LARGE_DATA_BYTES // 10**9} GB"
     return display_name(volume), "manual backups only" if not text and protection.get("Copies") else text

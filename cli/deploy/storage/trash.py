@@ -17,11 +17,9 @@ from pyswarm.cli.shared.messages import advise
 from pyswarm.cli.shared.output import warn
 from pyswarm.cli.shared.units import human_duration
 from pyswarm.common.command_lines import quoted_command
-from pyswarm.common.services.volume_removal import provenance_in_labels
 from pyswarm.common.text import abridged
 from pyswarm.common.types import VolumeInfo
-from pyswarm.common.types.copies import CopyState, Provenance, SetAside, SetAsideReason
-from pyswarm.common.volumes.legacy_names import mark_in_name
+from pyswarm.common.types.copies import CopyState, Provenance, SetAside
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.common.volumes.trash_refs import ProjectDeletion, trash_ref
 
@@ -43,23 +41,15 @@ def described(volume: Volume) -> str:
 
 
 def as_info(volume: Volume) -> VolumeInfo:
-    """Returns what the rules for removals need to know of a listed volume. Managers of release 0.6 report neither
-    a state nor a provenance, so the volume's name and labels stand in for them.
-    """
-    extras, labels = volume["Pyswarm"], volume.get("Labels") or {}
-    if "State" in extras:
-        return VolumeInfo(
-            name=volume["Name"],
-            labels=labels,
-            state=CopyState(extras["State"]),
-            set_aside=msgspec.convert(extras["SetAside"], SetAside) if "SetAside" in extras else None,
-            provenance=msgspec.convert(extras.get("Provenance", {}), Provenance),
-        )
-    mark = mark_in_name(volume["Name"])
-    # A volume of the files may have such a name too, but tasks have used that, so the swarm has its settings.
-    if mark is not None and mark.reason is not SetAsideReason.REPLACED and "Settings" in extras:
-        mark = None
-    return VolumeInfo(name=volume["Name"], labels=labels, set_aside=mark, provenance=provenance_in_labels(labels))
+    """Returns what the rules for removals need to know of a listed volume."""
+    extras = volume["Pyswarm"]
+    return VolumeInfo(
+        name=volume["Name"],
+        labels=volume.get("Labels") or {},
+        state=CopyState(extras["State"]),
+        set_aside=msgspec.convert(extras["SetAside"], SetAside) if "SetAside" in extras else None,
+        provenance=msgspec.convert(extras.get("Provenance", {}), Provenance),
+    )
 
 
 def _is_cache(volume: Volume) -> bool:
@@ -79,7 +69,7 @@ def warn_unless_kept(volumes: Sequence[Volume]) -> None:
     lost = [v for v in volumes if _has_files_on_host(v) and not _is_cache(v) and not v["Pyswarm"].get("TrashFor")]
     if lost:
         names = ", ".join(map(described, largest_first(lost)))
-        reasons = "the trash is off, a volume is a mount of its own, or a host runs an earlier release"
+        reasons = "the trash is off, or a volume is a mount of its own"
         warn(None, [f"the deletion of {names} cannot be undone: {reasons}"])
 
 
@@ -141,7 +131,7 @@ def _show_undo(
             return
         _warn_of_short_disks(added)
         refs = sorted(trash_ref(entry["Name"], entry["ID"]) for entry in added)
-        # Nodes of release 0.7 do not pass the deletion's ID on.
+        # Another command may have deleted one of the volumes meanwhile.
         if project and all(entry["ID"].startswith(deletion_id) for entry in added):
             what, refs = f"the deleted data of {project}", [ProjectDeletion(project, deletion_id, len(added)).ref]
         if len(refs) <= _MAX_NAMED:

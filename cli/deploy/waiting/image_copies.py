@@ -7,7 +7,7 @@ from typing import Any
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.display import Display
-from pyswarm.cli.shared.errors import DaemonError, Unsupported
+from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.messages import warn_last
 from pyswarm.cli.shared.pacing import rounds
 from pyswarm.cli.tasks.progress.images import arrival_state
@@ -23,15 +23,13 @@ def wait_for_copies(client: Client, service_names: Sequence[str]) -> None:
     """Waits until the services' images are on the hosts that would take over, and shows the progress of each copy.
 
     A copy that fails or stalls is only a warning: the services run, and the leader goes on trying. The function
-    does not wait if the user may not ask about the copies, or if the swarm's release is too old to make them.
+    does not wait if the user may not ask about the copies.
     """
     display, changed_s = Display(quiet=False), time.monotonic()
     coming: dict[str, Any] = {}
     for _ in rounds(_POLL_S):
         try:
             copies = client.post("/pyswarm/images/copies", {"Services": service_names})["Copies"]
-        except Unsupported:
-            return  # Releases before 0.4 keep no second copies.
         except DaemonError as exc:
             # Only admins may ask.
             if exc.status != HTTPStatus.FORBIDDEN:

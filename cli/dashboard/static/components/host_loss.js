@@ -20,10 +20,7 @@ const COLUMNS = [
   { title: "Plan", cell: (each) => each.Text },
 ];
 
-/**
- * Returns a map from node id to the plan for that node's loss. The map is empty while the request fails, as with a
- * leader of an earlier release.
- */
+/** Returns a map from node id to the plan for that node's loss. The map is empty while the request fails. */
 export function useLossPlans() {
   const { data, error } = useApi("/pyswarm/host-loss", { everyMs: 15000 });
   return new Map(((!error && data) || []).map((plan) => [plan.NodeID, plan]));

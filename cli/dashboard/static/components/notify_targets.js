@@ -29,8 +29,7 @@ const COLUMNS = [
 export function NotifyTargets() {
   const mayList = may(useSession(), "admin");
   const result = useApi(mayList ? "/pyswarm/notify" : null, { everyMs: INTERVAL_MS });
-  // Managers before release 0.5 send no notifications.
-  if (!mayList || result.error?.status === 501) return null;
+  if (!mayList) return null;
   const silentUntil = result.data?.SilentUntil;
   const silence = silentUntil && html`<${Badge} tone="warning">silence ends <${Ago} time=${silentUntil} /><//>`;
   return html`

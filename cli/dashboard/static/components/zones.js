@@ -38,8 +38,6 @@ const COLUMNS = [
 
 export function Zones() {
   const result = useApi("/pyswarm/zones", { everyMs: INTERVAL_MS });
-  // Managers before release 0.5 have no zones.
-  if (result.error?.status === 501) return null;
   return html`
     <${Card} title="DNS zones" flush>
       <${Loaded} result=${result}>${(zones) => html`

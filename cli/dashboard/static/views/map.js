@@ -30,9 +30,9 @@ function modelOf({ Kinds, Nodes }) {
   const kinds = [UNKNOWN, ...Kinds.map(describe)].map((kind) => ({ ...kind, total: 0 }));
   const order = Nodes.map((_, index) => index).sort((a, b) => compare(Nodes[a].Hostname, Nodes[b].Hostname));
   const hosts = order.map((index, position) => {
-    const { NodeID, Hostname, Error, To, IsTooOld } = Nodes[index];
+    const { NodeID, Hostname, Error, To } = Nodes[index];
     const given = atob(To);
-    const host = { id: NodeID, name: Hostname, error: Error, isTooOld: IsTooOld, position, to: new Uint8Array(order.length), groups: new Map(), failing: 0, unreached: 0 };
+    const host = { id: NodeID, name: Hostname, error: Error, position, to: new Uint8Array(order.length), groups: new Map(), failing: 0, unreached: 0 };
     order.forEach((other, column) => {
       if (other === index) return;
       const number = (host.to[column] = given.charCodeAt(other) || 0);
@@ -143,7 +143,6 @@ function stateOf(host, others) {
   if (host.error) return html`<${Badge} tone="error">${host.error}<//>`;
   if (host.failing) return html`<${Badge} tone="error">cannot reach ${count(host.failing)} of ${count(others)}<//>`;
   if (host.unreached) return html`<${Badge} tone="error">not reached by ${count(host.unreached)}<//>`;
-  if (host.isTooOld) return html`<${Badge}>cannot report<//>`;
   return host.groups.get(0)?.total === others ? html`<${Badge} tone="busy">not probed yet<//>` : html`<${Badge} tone="ok">ok<//>`;
 }
 
@@ -154,7 +153,7 @@ function Hosts({ model: { hosts } }) {
   const columns = [
     { title: "From", sort: (host) => host.name, cell: hostLink },
     { title: "State", sort: (host) => -trouble(host), cell: (host) => stateOf(host, hosts.length - 1) },
-    { title: "Paths", cell: (host) => (host.isTooOld ? html`<span class="muted">Release 0.2 does not report its paths.</span>` : !host.error && groups(host)) },
+    { title: "Paths", cell: (host) => !host.error && groups(host) },
   ];
   return html`
     <${Card} flush>
@@ -181,7 +180,6 @@ function Peers({ model: { kinds, hosts }, host }) {
 
 function Paths({ model, chosen }) {
   const isFailing = model.hosts.some((host) => host.failing);
-  const tooOld = model.hosts.filter((host) => host.isTooOld).length;
   return html`
     <${Card}>
       <div class="map">
@@ -190,7 +188,6 @@ function Paths({ model, chosen }) {
           <h2>${plural(model.hosts.length, "host")}</h2>
           <ul>${model.kinds.filter((kind) => kind.total).map((kind) => html`<li>${pathText(kind)}<span class="muted">${plural(kind.total, "path")}</span></li>`)}</ul>
           ${isFailing && html`<p class="notice error">If both hosts of a failing path are up, a firewall probably drops the tunnel's UDP packets. <code>pyswarm doctor</code> on them names the ports.</p>`}
-          ${tooOld > 0 && html`<p class="notice">Paths from ${plural(tooOld, "host")} of release 0.2 are unknown until <code>pyswarm swarm upgrade</code>.</p>`}
           <p class="muted">Each host probes the others about every 30 seconds. To probe now, with full-size packets, and to repair:</p>
           <${Command} text="pyswarm network check" />
         </div>

@@ -19,9 +19,9 @@ from pyswarm.cli.deploy.move_in.old_project.containers import remember_bridge, r
 from pyswarm.cli.deploy.move_in.record import MoveInRecord, load_move
 from pyswarm.cli.deploy.move_in.survey.files import container_files, local_files
 from pyswarm.cli.deploy.move_in.survey.names import find_aliases
-from pyswarm.cli.deploy.move_in.survey.server_paths import UPGRADE_NEEDED, choose_paths, with_live_paths
+from pyswarm.cli.deploy.move_in.survey.server_paths import choose_paths, with_live_paths
 from pyswarm.cli.deploy.move_in.survey.variables import differing_variables
-from pyswarm.cli.shared.errors import CliError, DaemonError, Unsupported
+from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.specs.ipv6_ports import has_ipv6_ports
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.engine_socket import ENGINE_SOCKETS
@@ -69,10 +69,7 @@ def find_project(
     swarm = swarm_if_admin(client)
     if swarm is None:
         raise CliError("--move-in needs the role admin, as it stops and removes containers of a host")
-    try:
-        hosts = foreign_hosts(client)
-    except Unsupported as exc:
-        raise CliError(UPGRADE_NEEDED) from exc
+    hosts = foreign_hosts(client)
     by_host: dict[str, list[ForeignContainer]] = {}
     for host in hosts:
         for container in sorted(host.containers, key=lambda container: container.name):

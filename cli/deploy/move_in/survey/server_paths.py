@@ -34,7 +34,6 @@ from pyswarm.common.docker.recorded_paths import is_below, is_within
 from pyswarm.common.text import abridged
 from pyswarm.common.volumes.names import on_host
 
-UPGRADE_NEEDED = "--move-in needs pyswarm 0.5 on the managers and the project's host: run 'pyswarm swarm upgrade'"
 _MAX_SUGGESTED = 10
 
 
@@ -124,8 +123,7 @@ def _paths_without_container(
 
 def _ask_server(client: Client, node_id: str, paths: list[str]) -> tuple[str, dict[str, str]]:
     """Returns the node's hostname, and ``data``, ``empty`` or ``missing`` for each of the ``paths`` on it. Raises
-    CliError if the node has left the swarm, does not answer or takes no tasks, or if the node or a manager runs a
-    release before 0.5.
+    CliError if the node has left the swarm, does not answer or takes no tasks.
     """
     nodes: list[Mapping[str, Any]] = client.post("/pyswarm/stacks/hosts", {"Paths": paths})
     node = next((node for node in nodes if node["ID"] == node_id), None)
@@ -134,8 +132,6 @@ def _ask_server(client: Client, node_id: str, paths: list[str]) -> tuple[str, di
     hostname = node.get("Hostname") or node_id
     if node.get("Error"):
         raise CliError(f"{hostname} does not answer: {node['Error']}")
-    if not node.get("KeepsPaths"):
-        raise CliError(UPGRADE_NEEDED)
     if node.get("State"):
         raise CliError(f"{hostname} takes no tasks, as it is {node['State']}: see 'pyswarm node ls'")
     return hostname, dict(zip(paths, node.get("Paths", ()), strict=True))

@@ -23,7 +23,7 @@ from pyswarm.cli.deploy.storage.directories.scan import Scan, scan
 from pyswarm.cli.deploy.storage.directories.seeding import changes_archive, upload_pieces
 from pyswarm.cli.deploy.storage.transfer import TransferCutOff
 from pyswarm.cli.parsing.typed_command import typed_compose, typed_path
-from pyswarm.cli.shared.errors import CliError, DaemonError, Unsupported
+from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.messages import warn_last
 from pyswarm.cli.shared.output import emit
 from pyswarm.cli.specs.mode import is_job, mode_of
@@ -116,15 +116,11 @@ class Editor:
             return Edits(directory, [])
         try:
             info = self._baseline_info(directory)
-        except Unsupported:
-            return _unsent_edits(directory, "the managers run an earlier release of pyswarm")
         except DaemonError as exc:
             # The volume is missing, or several hosts have a volume of that name.
             if exc.status not in (400, 404):
                 raise
             return _unsent_edits(directory, str(exc))
-        if info.is_outdated:
-            return _unsent_edits(directory, f"{info.hostname} or a manager runs an earlier release of pyswarm")
         try:
             stored = unpacked(info.content, DirectoryBaseline) if info.content and not is_new else None
         except InvalidArgument as exc:

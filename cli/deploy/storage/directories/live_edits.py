@@ -328,15 +328,10 @@ def _baseline_info(client: Client, copy: LiveCopy) -> BaselineInfo:
     """
     if not copy.record:
         raise _NotComparable("the swarm keeps no record of that path")
-    too_old = f"{copy.hostname} or a manager runs an earlier release of pyswarm"
     try:
-        info = msgspec.convert(client.get(_route(copy, "baseline")), BaselineInfo)
+        return msgspec.convert(client.get(_route(copy, "baseline")), BaselineInfo)
     except DaemonError as exc:
-        # The record is listed, so only a leader of release 0.5 does not find it by its host and path.
-        raise _NotComparable(too_old if exc.status == 404 else str(exc)) from exc
-    if info.is_outdated:
-        raise _NotComparable(too_old)
-    return info
+        raise _NotComparable(str(exc)) from exc
 
 
 def _baseline_of(info: BaselineInfo) -> LiveBaseline:

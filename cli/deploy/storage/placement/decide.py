@@ -34,12 +34,11 @@ from pyswarm.cli.deploy.storage.placement.facts import PlacementFacts, Placement
 from pyswarm.cli.deploy.storage.placement.groups import (
     SplitGroup,
     candidate_hosts,
-    groups_to_place,
     movable_parts,
     split_groups,
 )
 from pyswarm.cli.deploy.storage.placement.host_choice import choose_host
-from pyswarm.cli.deploy.storage.placement.messages import left_out_notice, refusal
+from pyswarm.cli.deploy.storage.placement.messages import left_out_notice
 from pyswarm.cli.deploy.storage.placement.path_records import PathRecords
 from pyswarm.cli.deploy.storage.placement.pins import (
     is_left_to_managers,
@@ -110,15 +109,12 @@ def decide(facts: PlacementFacts) -> PlacementDecision:
     """
     decision = PlacementDecision(partners=_earlier_partners(facts), notices=_notices_of_left_out_paths(facts))
     decision.port_hosts = port_hosts(facts)
-    if not facts.hosts:
-        _refuse_groups_that_need_hosts(facts)
-        return decision
     volume_counts = Counter(copy.node_id for copies in facts.copies.values() for copy in copies)
     backup_notices = Notices()
     for split in split_groups(facts):
         for group in split.groups:
             for records in _place_group(facts, decision, group, split.shares, volume_counts):
-                _add_backup_notices(facts, records, backup_notices)
+                _add_backup_notices(records, backup_notices)
         _add_share_uses(facts, decision, split, backup_notices)
     decision.notices += backup_notices.lines()
     return decision
@@ -127,11 +123,8 @@ def decide(facts: PlacementFacts) -> PlacementDecision:
 def groups_needing_room(facts: PlacementFacts) -> list[ServiceGroup]:
     """Returns the groups that have no host yet, and for which the client chooses among several hosts.
 
-    The client must ask which hosts have room for their tasks. The result is empty while a manager of release 0.3
-    may lead.
+    The client must ask which hosts have room for their tasks.
     """
-    if not facts.managers_keep_groups:
-        return []
     groups = []
     for split in split_groups(facts):
         for group in split.groups:
@@ -140,16 +133,6 @@ def groups_needing_room(facts: PlacementFacts) -> list[ServiceGroup]:
             if has_choice and not has_host and not is_left_to_managers(facts, group):
                 groups.append(group)
     return groups
-
-
-def _refuse_groups_that_need_hosts(facts: PlacementFacts) -> None:
-    """Raises CliError if any services share data or have mounts for which the client would have to choose a host.
-
-    It is called when ``facts`` lists no hosts, as with managers that are too old to list them.
-    """
-    for group in groups_to_place(facts):
-        if needs_host(facts, group):
-            raise refusal(group, "the mounts need a newer release of pyswarm: upgrade the swarm")
 
 
 def _place_group(
@@ -180,7 +163,7 @@ def _place_group(
     decision.notices += notices
     decision.seeds += _seeds(facts, group, host)
 
-    parts = movable_parts(facts, group) if host.can_record_paths else [group]
+    parts = movable_parts(facts, group)
     all_records = [PathRecords(facts, part, host) for part in parts if facts.wanted_names(part)]
     for records in all_records:
         _add_records(facts, decision, records, required)
@@ -195,17 +178,12 @@ def _seeds(facts: PlacementFacts, group: ServiceGroup, host: PlacementHost) -> l
     """Returns a ``Seed`` (an order to fill a new volume on ``host``) for each directory of the client that the
     group's services mount and that has no volume yet.
 
-    Raises CliError if a required directory is missing, or if the host's release cannot fill volumes.
+    Raises CliError if a required directory is missing.
     """
     seeds = []
     for directory in facts.directories_to_seed(group):
         if directory.missing is not None:
             raise directory.missing
-        if not host.can_fill_volumes:
-            raise CliError(
-                f"{directory.portable} belongs on {host.name}, which runs an earlier release of pyswarm: "
-                "upgrade it first"
-            )
         seeds.append(Seed(directory, host))
     return seeds
 
@@ -253,7 +231,7 @@ def _must_be_pinned(facts: PlacementFacts, records: PathRecords, candidates: Seq
         if contains_written_path or is_only_on_some_hosts(path, candidates):
             return True
     # A host that does not answer may lack the path, as it did when the pin was added.
-    is_in_doubt = not facts.managers_keep_groups or any(host.error for host in candidates)
+    is_in_doubt = any(host.error for host in candidates)
     return is_in_doubt and bool(unrecorded) and facts.pin_of(records.group) == records.host.constraint
 
 
@@ -287,14 +265,13 @@ def _leave_unpinned(
     facts: PlacementFacts, decision: PlacementDecision, records: PathRecords, candidates: Sequence[PlacementHost]
 ) -> None:
     """Handles a group of services that needs no placement constraint for its data: adds to the decision which
-    services each one's first task must be placed with, if the managers support that.
+    services each one's first task must be placed with.
 
     It also adds a notice if a constraint that an earlier ``up`` has added is dropped, because the managers now
     track the services' paths.
     """
     group = records.group
-    if facts.managers_keep_groups:
-        decision.partners |= _new_partners(facts, group)
+    decision.partners |= _new_partners(facts, group)
     has_records = records.unrecorded_paths() != group.paths
     is_sent = any(facts.wanted[name].is_sent for name in facts.wanted_names(group))
     if facts.pin_of(group) and has_records and is_sent and len(candidates) > 1:
@@ -369,20 +346,11 @@ def _add_share_uses(
                 backup_notices.add(left_out_notice("{path}", literal(why)), key, path=path)
 
 
-def _add_backup_notices(facts: PlacementFacts, records: PathRecords, backup_notices: Notices) -> None:
-    """Adds a notice for each bind-mounted path that gets no backups for a reason that its host has reported, or
-    because pyswarm's release on that host or a manager is too old.
-    """
-    host, mounts = records.host, records.mounts_without_backups()
-    for mount in mounts:
+def _add_backup_notices(records: PathRecords, backup_notices: Notices) -> None:
+    """Adds a notice for each bind-mounted path that gets no backups for a reason that its host has reported."""
+    for mount in records.mounts_without_backups():
         notice = records.left_out_notice_of(mount)
         if notice:
-            backup_notices.add(notice, mount.service)
-    if host.can_record_paths:
-        return
-    for mount in mounts:
-        if facts.name_of(mount.service) in facts.wanted:
-            notice = f"paths get backups at the first 'up' after the managers and {host.name} are upgraded"
             backup_notices.add(notice, mount.service)
 
 

@@ -27,10 +27,6 @@ class PlacementHost(NamedTuple):
     error: str
     path_states: Mapping[str, PathState]
     path_details: Mapping[str, PathDetails]
-    #: False if the node's release is too old to fill a volume from a directory of the client.
-    can_fill_volumes: bool
-    #: False if the release of the node or of a manager is too old to record paths as volumes.
-    can_record_paths: bool
 
     def details(self, path: str) -> PathDetails:
         """Returns what the swarm knows about a path of this host, such as whether it is recorded or lies on a
@@ -122,17 +118,13 @@ class PlacementFacts(NamedTuple):
     server_id: str = ""
     #: All nodes by their IDs, if the project has moved in and a service has ports on its host. Empty otherwise.
     members: Mapping[str, PortHostCandidate] = {}
-    #: All nodes, the oldest first. Empty if no group's placement depends on what the hosts have, or if the
-    #: managers are too old to list them.
+    #: All nodes, the oldest first. Empty if no group's placement depends on what the hosts have.
     hosts: Sequence[PlacementHost] = ()
     #: The IDs of the nodes that meet a service's own constraints, by the service's name. Only the services whose
     #: placement depends on what the hosts have are listed.
     allowed_node_ids: Mapping[str, frozenset[str]] = {}
     #: The IDs of the nodes that have no room for a group with new data, by the group's ``services``.
     full_node_ids: Mapping[tuple[str, ...], frozenset[str]] = {}
-    #: Whether all managers are known to keep services that share a volume on one host. Those of release 0.3 do
-    #: not. It is also False while ``hosts`` is empty.
-    managers_keep_groups: bool = False
 
     def name_of(self, key: str) -> str:
         """Returns the name in the swarm of the service that has this key in the Compose file."""

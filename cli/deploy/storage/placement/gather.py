@@ -22,7 +22,6 @@ from pyswarm.cli.deploy.storage.placement.facts import (
     WantedService,
 )
 from pyswarm.cli.deploy.storage.placement.groups import groups_to_place
-from pyswarm.cli.shared.errors import Unsupported
 from pyswarm.cli.shared.json_objects import JsonObject, without_keys
 from pyswarm.common.docker.labels import HOST_LABEL, ONE_OFF_LABEL, PORT_HOST_LABEL, PROJECT_LABEL
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, decode_paths
@@ -140,8 +139,7 @@ def _copies_by_name(volumes: Sequence[Volume]) -> dict[str, list[VolumeOnNode]]:
 
 def _with_hosts(client: Client, facts: PlacementFacts, specs: Mapping[str, ServiceSpec]) -> PlacementFacts:
     """Asks the swarm which services' constraints each node meets, and what it has at the paths that they mount.
-    Returns ``facts`` with the answers, or unchanged if no placement depends on them or the managers are too old to
-    say.
+    Returns ``facts`` with the answers, or unchanged if no placement depends on them.
     """
     groups = groups_to_place(facts)
     if not groups:
@@ -149,12 +147,7 @@ def _with_hosts(client: Client, facts: PlacementFacts, specs: Mapping[str, Servi
     paths = sorted({path for group in groups for path in group.paths})
     names = [name for group in groups for name in facts.wanted_names(group)]
     placements = [{"Constraints": _constraints_of(specs[name])} for name in names]
-    try:
-        nodes = _ask_nodes(client, {"Placements": placements, "Paths": paths})
-    except Unsupported:
-        # Without hosts, the decision refuses every group that needs one.
-        return facts
-
+    nodes = _ask_nodes(client, {"Placements": placements, "Paths": paths})
     allowed_node_ids = {}
     for position, name in enumerate(names):
         allowed_node_ids[name] = frozenset(node.id for node in nodes if node.fits[position])
@@ -162,7 +155,6 @@ def _with_hosts(client: Client, facts: PlacementFacts, specs: Mapping[str, Servi
     return facts._replace(
         hosts=[_host(node, paths, hostname_counts) for node in nodes],
         allowed_node_ids=allowed_node_ids,
-        managers_keep_groups=any(node.keeps_groups for node in nodes),
     )
 
 
@@ -192,12 +184,7 @@ def _host(node: api.HostAnswer, paths: Sequence[str], hostname_counts: Counter[s
         constraint = f"node.hostname=={node.hostname}"
     else:
         constraint = f"node.id=={node.id}"
-    # A node that does not answer has no states, and managers of release 0.4 send no details.
-    path_details = dict(zip(paths, node.path_details, strict=False))
-    for path, details in path_details.items():
-        if not (node.keeps_any_spelling or path.isprintable()):
-            reason = "has a character that managers of release 0.5 do not accept; upgrade them"
-            path_details[path] = msgspec.structs.replace(details, left_out=reason)
+    # A node that does not answer has no states.
     return PlacementHost(
         id=node.id,
         name=node.hostname or node.id,
@@ -205,9 +192,7 @@ def _host(node: api.HostAnswer, paths: Sequence[str], hostname_counts: Counter[s
         why_unavailable=node.state,
         error=node.error,
         path_states=dict(zip(paths, node.paths, strict=False)),
-        path_details=path_details,
-        can_fill_volumes=not node.outdated,
-        can_record_paths=node.keeps_paths,
+        path_details=dict(zip(paths, node.path_details, strict=False)),
     )
 
 

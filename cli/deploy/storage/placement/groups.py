@@ -39,8 +39,6 @@ def groups_to_place(facts: PlacementFacts) -> list[ServiceGroup]:
     A group is also left out if it is a single service whose only data is in volumes, and the managers can place
     that service without the client's help.
     """
-    # This function also decides what the hosts are asked, so it must not depend on their answer.
-    facts = facts._replace(managers_keep_groups=False)
     groups = []
     for group in facts.storage.groups:
         if not facts.wanted_names(group):
@@ -72,15 +70,12 @@ def split_groups(facts: PlacementFacts) -> list[SplitGroup]:
 
 
 def movable_parts(facts: PlacementFacts, group: ServiceGroup) -> list[ServiceGroup]:
-    """Splits a group into the parts that the managers can move to other hosts separately, and returns them. The
-    group stays whole if the swarm's release is too old to record paths.
+    """Splits a group into the parts that the managers can move to other hosts separately, and returns them.
 
     A service that mounts a parent directory is not tied to a service whose path inside it is to be recorded, if
     the parent is not to be recorded (for example because it is only read), or if the managers already record the
     inner path separately from the parent.
     """
-    if not any(host.can_record_paths for host in facts.hosts):
-        return [group]
     paths_to_record = facts.paths_to_record()
 
     def is_separate(parent: str, path: str) -> bool:
@@ -143,7 +138,7 @@ def _share_at(facts: PlacementFacts, path: str, hosts: Sequence[PlacementHost]) 
     Otherwise it is the most common among the hosts that have one there. If any host has data at the path, only
     hosts with data count.
     """
-    mounting = [host for host in hosts if host.can_record_paths and host.details(path).share]
+    mounting = [host for host in hosts if host.details(path).share]
     deployed_use = facts.deployed_path_use(path)
     deployed_share = deployed_use.share if deployed_use is not None else ""
     # While no host has the share mounted, the service must not start on the empty directory beneath it.

@@ -72,9 +72,7 @@ def choose_host(
     hosts = _preferring_prepared(group, deciding_paths, _hosts_with_files(group, bound, current))
 
     filled_paths = _paths_with_data(group, current)
-    chosen = _preferred_host(
-        facts, group, hosts, volume_counts, has_files=bool(filled_paths), writes_paths=bool(deciding_paths)
-    )
+    chosen = _preferred_host(facts, group, hosts, volume_counts, has_files=bool(filled_paths))
     ambiguous_paths = [path for path in deciding_paths if path in filled_paths]
     return HostChoice(chosen, _notices_of_other_data(group, ambiguous_paths, hosts, chosen))
 
@@ -124,7 +122,6 @@ def _preferred_host(
     volume_counts: Counter[str],
     *,
     has_files: bool,
-    writes_paths: bool,
 ) -> PlacementHost:
     """Returns the best of the ``hosts``, all of which the group's data allows. A host on which clients expect the
     group's ports comes first, and then a host that takes tasks.
@@ -135,7 +132,7 @@ def _preferred_host(
     available = _available(facts, group, _port_host_among(facts, group, hosts) or hosts)
     if has_files:
         return available[0]
-    return _best_for_new_data(facts, group, available, volume_counts, writes_paths=writes_paths)
+    return _best_for_new_data(facts, group, available, volume_counts)
 
 
 def _pinned_among(
@@ -363,29 +360,14 @@ def _available(facts: PlacementFacts, group: ServiceGroup, hosts: list[Placement
 
 
 def _best_for_new_data(
-    facts: PlacementFacts,
-    group: ServiceGroup,
-    hosts: Sequence[PlacementHost],
-    volume_counts: Counter[str],
-    *,
-    writes_paths: bool,
+    facts: PlacementFacts, group: ServiceGroup, hosts: Sequence[PlacementHost], volume_counts: Counter[str]
 ) -> PlacementHost:
     """Returns the best host for a group of services whose mounted paths have no data on any host.
 
-    In this order, it prefers a host whose release can fill volumes from the client's directories, that has room
-    for the tasks, whose release can record written paths (with ``writes_paths``), and that has the fewest volumes.
+    It prefers a host that has room for the tasks, and then the host with the fewest volumes.
     """
     full_node_ids = facts.full_node_ids.get(group.services, frozenset())
-
-    def drawbacks(host: PlacementHost) -> tuple[bool, bool, bool, int]:
-        return (
-            not host.can_fill_volumes,
-            host.id in full_node_ids,
-            writes_paths and not host.can_record_paths,
-            volume_counts[host.id],
-        )
-
-    return min(hosts, key=drawbacks)
+    return min(hosts, key=lambda host: (host.id in full_node_ids, volume_counts[host.id]))
 
 
 def _notices_of_other_data(

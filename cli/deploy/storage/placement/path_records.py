@@ -65,11 +65,11 @@ class PathRecords:
                 uses[mount.path] = PathUse(options=mount.options)
             elif self._is_covered(mount):
                 uses.setdefault(mount.path, PathUse(is_written=False))
-            elif mount.is_cache and mount.left_out and self.host.can_record_paths:
+            elif mount.is_cache and mount.left_out:
                 # The path gets no record, but a drill has to know that it may start empty.
                 uses[mount.path] = PathUse(is_written=False, options=mount.options)
         # The managers give up the record of an excluded path only if a label tells them to, even an empty one.
-        excludes_path = self.host.can_record_paths and any(mount.is_excluded for mount in mounts)
+        excludes_path = any(mount.is_excluded for mount in mounts)
         return uses if uses or excludes_path else None
 
     def mounts_without_backups(self) -> list[HostPath]:
@@ -165,8 +165,6 @@ def _may_add_records(facts: PlacementFacts, group: ServiceGroup, host: Placement
     """Returns whether this ``up`` may have the managers record the paths that the services in ``group`` mount on
     the host.
     """
-    if not host.can_record_paths:
-        return False
     # A host that does not answer cannot take a record, so a group that is pinned to it keeps the pin.
     if host.error and facts.pin_of(group):
         return False

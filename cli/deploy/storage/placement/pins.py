@@ -17,8 +17,6 @@ def needs_pin(facts: PlacementFacts, group: ServiceGroup) -> bool:
     """
     if written_paths(group):
         return True
-    if not facts.managers_keep_groups:
-        return group.is_shared or _joins_volume_of_others(facts, group)
     return group.is_shared and (group.has_tmpfs or _has_volume_that_stays_unrecorded(facts, group))
 
 
@@ -32,8 +30,6 @@ def needs_host(facts: PlacementFacts, group: ServiceGroup) -> bool:
 
 def is_left_to_managers(facts: PlacementFacts, group: ServiceGroup) -> bool:
     """Returns whether the managers choose the host of a group, so that the client need not."""
-    if not facts.managers_keep_groups:
-        return False
     if group.paths or needs_pin(facts, group) or facts.directories_to_seed(group):
         return False
     node_ids = {copy.node_id for copies in facts.existing_volumes(group).values() for copy in copies}
@@ -49,28 +45,8 @@ def is_only_on_some_hosts(path: str, hosts: Sequence[PlacementHost]) -> bool:
     return any(host.has_data(path) for host in hosts) and any(host.lacks_data(path) for host in hosts)
 
 
-def _joins_volume_of_others(facts: PlacementFacts, group: ServiceGroup) -> bool:
-    """Returns whether the services in ``group`` mount an existing volume that other services use, and either do
-    not use it yet or already have a placement constraint for their data.
-
-    Managers of release 0.3 do not place a new service's task on the host of such a volume.
-    """
-    users: set[str] = set()
-    for copies in facts.existing_volumes(group).values():
-        for copy in copies:
-            users.update(copy.users)
-    own_names = set(facts.all_names(group))
-    if users <= own_names:
-        return False
-    return own_names.isdisjoint(users) or bool(facts.pin_of(group))
-
-
 def _has_volume_that_stays_unrecorded(facts: PlacementFacts, group: ServiceGroup) -> bool:
     """Returns whether the services in ``group`` have an existing volume that the managers do not track, and will
-    not begin to track by themselves: several hosts have a volume of that name, or the release is too old.
+    not begin to track by themselves, because several hosts have a volume of that name.
     """
-    unrecorded = facts.unrecorded_volumes(group)
-    # The releases that record paths also record a volume, if only one host has a volume of that name.
-    if any(host.can_record_paths for host in facts.hosts):
-        return any(len(facts.copies[volume]) > 1 for volume in unrecorded)
-    return bool(unrecorded)
+    return any(len(facts.copies[volume]) > 1 for volume in facts.unrecorded_volumes(group))

@@ -160,12 +160,9 @@ def _has_users_copy(host: PlacementHost, recorded_on: PlacementHost, paths: Coll
     """Returns whether the host seems to have a copy of the paths that the user has made by hand from the host
     ``recorded_on``.
 
-    The host's release must support recorded paths, and the host must have neither a recorded copy of any of them,
-    nor one that a move or a failover has left behind. It must have data at each path, except where ``recorded_on``
-    has an empty directory.
+    The host must have neither a recorded copy of any of the paths, nor one that a move or a failover has left
+    behind. It must have data at each path, except where ``recorded_on`` has an empty directory.
     """
-    if not host.can_record_paths:
-        return False
     for path in paths:
         if host.details(path).is_outdated or host.details(path).record:
             return False

@@ -12,14 +12,10 @@ import pytest
 from support.gateway_fakes import running_gateway
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.deploy.history.lock import project_lock
-from pyswarm.cli.deploy.move_in.guard import require_no_compose
 from pyswarm.cli.shared.errors import DaemonError, Unsupported
-from pyswarm.common.compatibility.formats import decode_spec, encode_spec
-from pyswarm.common.compatibility.node_formats import require_format
-from pyswarm.common.docker.labels import SCHEDULE_LABEL
+from pyswarm.common.compatibility.formats import decode_spec
 from pyswarm.common.errors import FailedPrecondition, NotFound, PyswarmError
-from pyswarm.common.types import Node, NodeState, NodeStatus, ServiceSpec
+from pyswarm.common.types import ServiceSpec
 from pyswarm.proto.errors import error_from_rpc
 
 
@@ -29,11 +25,7 @@ def leader_lacks_the_call() -> None:
 
 
 def leader_cannot_read_the_spec() -> None:
-    decode_spec(encode_spec(ServiceSpec(name="job", labels={SCHEDULE_LABEL: "@daily"})), ServiceSpec, newest=3)
-
-
-def node_is_too_old() -> None:
-    require_format([Node(id="h2", status=NodeStatus(state=NodeState.READY))], 4, "sending a signal")
+    decode_spec(b"\xc1\x0a\x80", ServiceSpec, newest=9)
 
 
 def object_is_missing() -> None:
@@ -72,7 +64,7 @@ async def test_an_unknown_route_is_unsupported_and_no_missing_object(
     assert caught.value.status != 404
 
 
-@pytest.mark.parametrize("refuse", [leader_lacks_the_call, leader_cannot_read_the_spec, node_is_too_old])
+@pytest.mark.parametrize("refuse", [leader_lacks_the_call, leader_cannot_read_the_spec])
 async def test_an_older_host_behind_the_gateway_is_unsupported(tmp_path: Path, refuse: Callable[[], None]) -> None:
     error = await error_of(tmp_path, refuse, list_zones)
     assert isinstance(error, Unsupported)
@@ -86,16 +78,3 @@ async def test_other_errors_are_not_unsupported(tmp_path: Path, refuse: Callable
     error = await error_of(tmp_path, refuse, list_zones)
     assert not isinstance(error, Unsupported)
     assert error.status == status
-
-
-async def test_a_plain_404_does_not_skip_the_check_for_containers_of_docker_compose(tmp_path: Path) -> None:
-    error = await error_of(tmp_path, object_is_missing, lambda client: require_no_compose(client, "shop", ""))
-    assert error.status == 404
-
-
-async def test_a_failed_precondition_does_not_skip_the_lock_of_a_project(tmp_path: Path) -> None:
-    def deploy(client: Client) -> None:
-        with project_lock(client, "shop", "up"):
-            pytest.fail("the project is deployed without its lock")
-
-    assert str(await error_of(tmp_path, state_forbids_it, deploy)) == "the volume is being moved"

@@ -2,7 +2,7 @@
 
 import re
 import shlex
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import click
@@ -16,7 +16,8 @@ from support.programs import run
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.main import root
 from pyswarm.cli.parsing.base import Command
-from pyswarm.cli.shared.errors import NoAnswer, NoDaemon, NotPyswarm
+from pyswarm.cli.shared.errors import CliError, NoAnswer, NoDaemon, NotPyswarm
+from pyswarm.common.docker.raw_errors import SERVER
 
 STACK = """
 version: "3.8"
@@ -124,7 +125,7 @@ def test_a_daemon_that_does_not_answer_is_sent_no_change(engine: PlainEngine) ->
 
 
 def test_each_connection_is_checked_once_for_the_right_daemon(engine: PlainEngine) -> None:
-    engine.server = "pyswarm/0.1.0 (linux)"
+    engine.server = SERVER
     client = Client(engine.host)
     client.post("/services/create", {})
     client.delete("/services/web")
@@ -136,8 +137,32 @@ def test_each_connection_is_checked_once_for_the_right_daemon(engine: PlainEngin
     assert [method for method, _ in engine.seen] == ["GET", "DELETE"]
 
 
+@pytest.mark.parametrize("release", ["0.1", "0.8"])
+def test_an_older_daemon_is_asked_only_for_its_nodes(engine: PlainEngine, release: str) -> None:
+    engine.server = f"pyswarm/{release}.0 (linux)"
+    client = Client(engine.host)
+    client.listed("nodes")
+    requests: list[Callable[[], object]] = [
+        lambda: client.post("/services/create", {}),
+        lambda: client.stream("/events", {}),
+        lambda: client.listed("services"),
+        lambda: Client(engine.host).delete("/services/web"),
+    ]
+    for request in requests:
+        with pytest.raises(CliError, match=f"runs pyswarm {release}: upgrade the swarm to 0.9 first"):
+            request()
+    assert engine.changes == []
+
+
+@pytest.mark.parametrize("release", ["0.9", "0.10", "0.11", "1.0"])
+def test_the_previous_release_and_later_releases_are_sent_changes(engine: PlainEngine, release: str) -> None:
+    engine.server = f"pyswarm/{release}.0 (linux)"
+    Client(engine.host).post("/services/create", {})
+    assert engine.changes == [("POST", "/v1.41/services/create")]
+
+
 def test_a_new_connection_is_checked_again_for_the_right_daemon(engine: PlainEngine) -> None:
-    engine.server, engine.closes_after = "pyswarm/0.1.0 (linux)", 3
+    engine.server, engine.closes_after = SERVER, 3
     client = Client(engine.host)
     client.post("/services/create", {})
     client.delete("/services/web")
@@ -148,7 +173,7 @@ def test_a_new_connection_is_checked_again_for_the_right_daemon(engine: PlainEng
 
 
 def test_changes_reach_a_daemon_that_closes_each_connection_after_its_answer(engine: PlainEngine) -> None:
-    engine.server, engine.closes_after = "pyswarm/0.1.0 (linux)", 1
+    engine.server, engine.closes_after = SERVER, 1
     client = Client(engine.host)
     client.post("/services/create", {})
     client.delete("/services/web")
@@ -157,7 +182,7 @@ def test_changes_reach_a_daemon_that_closes_each_connection_after_its_answer(eng
 
 def test_a_daemon_that_has_stopped_is_an_error_even_if_it_answered_before(tmp_path: Path) -> None:
     with plain_engine(tmp_path) as engine:
-        engine.server = "pyswarm/0.1.0 (linux)"
+        engine.server = SERVER
         client = Client(engine.host)
         client.get("/services")
         engine.closes_after = 2

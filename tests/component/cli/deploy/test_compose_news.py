@@ -92,7 +92,7 @@ def test_many_services_are_counted_except_in_a_warning(capsys: pytest.CaptureFix
     assert capsys.readouterr().err.count("s48 (./0)") == 2
 
 
-def test_shown_notices_are_stored_in_format_8() -> None:
+def test_shown_notices_are_stored_as_in_format_8() -> None:
     deployment = Deployment(id="d", number=1, shown_notices=("0123456789",))
     golden = (ROOT / "tests/golden/state/shown_notices_v8.hex").read_text().strip()
     assert is_encoded_as(entry.encode_object(deployment), golden)

@@ -10,8 +10,6 @@ from typing import Any
 import pytest
 from support.compose_swarm import ComposeSwarm, compose_swarm
 
-from pyswarm.cli.api.client import Client
-from pyswarm.cli.shared.errors import Unsupported
 from pyswarm.cli.specs.digests import FailedLookup, ImageResolver
 
 UP_TO_DATE = "Project app is up to date"
@@ -86,24 +84,6 @@ async def test_a_new_secret_updates_only_its_services_and_is_never_shown(swarm: 
     assert "password" not in await swarm.compose("up")
     assert {name for name, task in swarm.running().items() if before[name] != task} == {"app_web.1"}
     assert UP_TO_DATE in await swarm.compose("diff")
-
-
-@pytest.mark.long
-async def test_contents_count_as_changed_if_the_manager_cannot_compare_them(
-    swarm: ComposeSwarm, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    post = Client.post
-
-    def as_release_0_2(client: Client, path: str, *args: Any, **kwargs: Any) -> Any:
-        if path == "/pyswarm/stacks/compare":
-            raise Unsupported("upgrade that host")
-        return post(client, path, *args, **kwargs)
-
-    monkeypatch.setattr(Client, "post", as_release_0_2)
-    swarm.write({"web": service(secrets=["token"])}, secrets=SECRET)
-    await swarm.compose("up")
-    (swarm.directory / "token.txt").write_text("second-password")
-    assert "Updating secret app_token (version 2)" in await swarm.compose("up")
 
 
 @pytest.mark.long

@@ -187,12 +187,9 @@ async def test_stop_leaves_the_services_of_other_profiles(swarm: ComposeSwarm) -
     assert not swarm.running()
 
 
-async def test_nodes_of_an_earlier_release_are_named(swarm: ComposeSwarm) -> None:
+async def test_an_invalid_signal_is_refused(swarm: ComposeSwarm) -> None:
     swarm.write({"web": service()})
     await swarm.compose("up")
-    for argv in (("kill",), ("kill", "-s", "HUP"), ("stop", "-t", "1"), ("down", "-t", "1")):
-        assert "upgrade or remove h" in await swarm.compose(*argv, code=1)
-    assert swarm.service("web").stopped is None
     assert "invalid signal: NO" in await swarm.compose("kill", "-s", "NO", code=1)
 
 

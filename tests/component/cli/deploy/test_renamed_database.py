@@ -33,7 +33,7 @@ async def swarm(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
 def overlaps(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """Returns a list that gets the name of each task that starts while another task runs."""
     if request.param == "without-gate":
-        # A leader of release 0.6 has no gate before a start, so only the client waits for the old database.
+        # The leader's gate would hide a client that does not wait for the old database.
         monkeypatch.setattr(StartGate, "refusal", lambda *_: "")
     names, start = list[str](), FakeAgents._start
 

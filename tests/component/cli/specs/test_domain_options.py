@@ -3,7 +3,6 @@
 import re
 from collections.abc import AsyncIterator
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import msgspec
@@ -15,11 +14,10 @@ from support.htpasswd import BCRYPT
 
 from pyswarm.cli.main import root
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.cli.specs.domains import require_protection, warn_if_not_served
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.domains.labels import labels_of
-from pyswarm.common.types import DomainOptions, DomainTarget, NodeDescription
+from pyswarm.common.types import DomainOptions, DomainTarget
 from pyswarm.common.types.domain_status import ListeningPort
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.nodes.queries import QueryBroker
@@ -133,11 +131,6 @@ async def test_compose_up_says_when_browsers_will_reject_a_certificate(
 async def test_scripts_get_only_the_id(swarm: ComposeSwarm, option: str) -> None:
     output = await swarm.pyswarm(*CREATE, option, "--domain=shop.test", "web")
     assert output == f"{swarm.service('web').id}\n"
-
-
-def test_a_swarm_that_only_stores_the_label_is_reported(capsys: pytest.CaptureFixture[str]) -> None:
-    warn_if_not_served({"Spec": {"Name": "web", "Labels": {"pyswarm.domain": "shop.test"}}, "Endpoint": {}})
-    assert "ignores the domains of web" in capsys.readouterr().err
 
 
 async def test_a_domain_in_the_labels_of_containers_is_changed_without_touching_them(swarm: ComposeSwarm) -> None:
@@ -307,31 +300,13 @@ async def test_a_restriction_that_another_option_would_hide_is_refused(swarm: Co
 
 async def test_the_status_says_where_options_are_not_applied(swarm: ComposeSwarm) -> None:
     await swarm.pyswarm(*CREATE, "--domain=shop.test", "--domain-allow=192.0.2.1", "web")
-    await swarm.pyswarm(*CREATE, "--name=open", "--domain=app.test", "web")
-    await swarm.pyswarm(*CREATE, "--name=adm", "--domain=app.test/admin", "--domain-allow=192.0.2.1", "web")
     service = swarm.service("web")
-    node = next(each for each in swarm.store.view.nodes.values() if not each.status.is_away)
-    downgraded = replace(node, description=with_format(NodeDescription(hostname="old"), 3))
-    await swarm.store.update(lambda tx: tx.update(downgraded))
-    assert "it is not served by old, whose release" in await swarm.pyswarm("service", "why", "app_web")
-    assert "not served by old, whose release cannot protect" in await swarm.pyswarm("service", "why", "open")
-    await swarm.store.update(report_release)
-
     as_0_3_stored_it = replace(service, endpoint=replace(service.endpoint, domain_options=DomainOptions()))
     await swarm.store.update(lambda tx: tx.update(as_0_3_stored_it))
     assert "everybody is served" in await swarm.pyswarm("service", "why", "app_web")
     assert "Allow" not in await swarm.pyswarm("service", "inspect", "--pretty", "app_web")
     await swarm.pyswarm(*UPDATE)
     assert swarm.service("web").endpoint == service.endpoint
-
-
-@pytest.mark.parametrize("label", ["pyswarm.domain.auth", "pyswarm.domain.allow"])
-def test_a_manager_of_release_0_3_is_sent_no_protected_service(label: str) -> None:
-    version = {"Components": [{"Name": "Engine", "Version": "28.0"}, {"Name": "pyswarm", "Version": "0.3.0"}]}
-    client: Any = SimpleNamespace(get=lambda _path: version, host="h1")
-    require_protection(client, [{"TaskTemplate": {"ContainerSpec": {}}, "Labels": {"pyswarm.domain": "a.test"}}])
-    with pytest.raises(CliError, match=f"pyswarm 0.3.0 at h1 would ignore {label}"):
-        require_protection(client, [{"TaskTemplate": {"ContainerSpec": {"Labels": {label: "x"}}}}])
 
 
 async def test_compose_up_takes_passwords_from_a_file_and_follows_it(swarm: ComposeSwarm) -> None:

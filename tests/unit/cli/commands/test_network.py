@@ -243,7 +243,7 @@ def node(
     ]  # fmt: skip
     return {
         "NodeID": f"id-{name}", "Hostname": name, "Error": error, "Reached": reached, "Findings": list(findings),
-        "More": 0, "Compared": 0 if error else 10,
+        "More": 0, "Asked": 0, "Compared": 0 if error else 10,
     }  # fmt: skip
 
 
@@ -263,7 +263,7 @@ def test_a_network_check_that_found_only_repaired_damage_reports_no_trouble() ->
         "  repaired just now: fdb missing (app): M behind A",
     ]
     assert troubles(found) == []
-    found["Nodes"][0]["Asked"] = 5  # missing from the other, as with a manager of the first release
+    found["Nodes"][0]["Asked"] = 5
     assert verdict(found) == (
         "2 of 2 ways between 2 hosts work, 5 probes of containers on other hosts, 20 entries compared, "
         "2 repaired in the last five minutes"

@@ -7,7 +7,6 @@ import tarfile
 import pytest
 
 from pyswarm.cli.commands.backup.single_file import unwrapping
-from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.volumes.archive import ArchivedVolume, header
 
 
@@ -37,8 +36,3 @@ def test_a_file_comes_as_its_content_unless_an_archive_is_wanted(size_bytes: int
 
 def test_a_directory_comes_as_an_archive() -> None:
     assert _written(archive := _archive("./uploads", None)) == archive
-
-
-def test_the_whole_volume_from_an_earlier_release_is_not_passed_off_as_the_path() -> None:
-    with pytest.raises(CliError, match="upgrade"):
-        _written(_archive("./", None))

@@ -10,7 +10,7 @@ from click.testing import CliRunner, Result
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.main import root
-from pyswarm.cli.shared.errors import DaemonError, Unsupported
+from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.specs.registry_auth import registry_auth
 
 STACK = """
@@ -43,9 +43,9 @@ class Daemon:
         self.refuse: dict[str, DaemonError] = {}
         self.queries: dict[str, dict[str, str]] = {}
         self.credentials: dict[str, str] = {}
-        #: The request to check a whole stack, and its answer; None for daemons of earlier releases.
+        #: The request to check a whole stack, and its answer.
         self.checked: Any = None
-        self.refusal: dict[str, str] | None = None
+        self.refusal: dict[str, str] = {}
         #: The registries' answers about images.
         self.images: dict[str, Any] = {}
 
@@ -65,14 +65,10 @@ class Daemon:
             return self.images[image]
         if method == "GET":
             return self._get(kind, rest[0] if rest else "", query or {})
-        if path == "/pyswarm/stacks/stage":
-            raise Unsupported("upgrade that host")
         if path == "/pyswarm/stacks/check":
             self.checked = json.loads(json.dumps(body))
             if error := self.refuse.get(f"{method} {path}"):
                 raise error
-            if self.refusal is None:
-                raise Unsupported("upgrade that host")
             return self.refusal
         change = f"{method} {path}"
         self.changes.append(change)
@@ -215,16 +211,6 @@ def test_a_stack_that_could_not_be_checked_changes_nothing(daemon: Daemon) -> No
     daemon.refuse["POST /pyswarm/stacks/check"] = DaemonError(404, "node h2 not found")
     assert str(run("deploy", "-c", "s.yml", "app").exception) == "node h2 not found"
     assert daemon.changes == []
-
-
-def test_managers_that_take_no_batches_check_the_services_or_cause_a_warning(daemon: Daemon) -> None:
-    Path("conf.txt").write_bytes(b"x" * 1_000_000)
-    daemon.refusal = {"Kind": "service", "Name": "app_web", "Message": "no"}
-    assert str(run("deploy", "-c", "s.yml", "app").exception) == "failed to create service app_web: no"
-    assert (sorted(daemon.checked), daemon.changes) == (["Networks", "Removed", "Services"], [])
-    daemon.refuse["POST /pyswarm/stacks/check"] = DaemonError(413, "Maximum request body size 4194304 exceeded")
-    assert "too large to be checked in advance" in run("deploy", "-c", "s.yml", "app").stderr
-    assert "app_web" in daemon.objects["services"]
 
 
 def test_a_payload_that_is_too_large_is_refused_first(daemon: Daemon) -> None:

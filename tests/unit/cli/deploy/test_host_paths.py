@@ -25,7 +25,6 @@ class Swarm:
         self.outdated: set[tuple[str, str]] = set()
         self.facts: dict[tuple[str, str], dict[str, Any]] = {}
         self.down: set[str] = set()
-        self.is_upgraded = True
         self.deployed: dict[str, Any] = {}
 
     def get(self, _path: str) -> Any:
@@ -44,8 +43,6 @@ class Swarm:
                 "Hostname": host,
                 "Fits": [all(c.endswith(host) for c in one["Constraints"]) for one in query.get("Placements", ())],
                 "HasRoom": [True],
-                "KeepsGroups": True,
-                "KeepsPaths": self.is_upgraded,
                 "PathDetails": [self._details(host, path) for path in paths],
                 **(
                     {"State": "down", "Error": "no answer"}
@@ -137,12 +134,11 @@ def test_nested_paths_and_their_readers_belong_to_the_outermost_written_one(swar
     assert uses(placed, "c") == {"/srv/app/db/x": PathUse(is_written=False)}
 
 
-def test_a_project_of_the_earlier_release_only_loses_its_constraint(swarm: Swarm) -> None:
-    swarm.is_upgraded, swarm.data["h2"] = False, {"/srv/a"}
+def test_a_pinned_project_whose_path_can_be_recorded_only_loses_its_constraint(swarm: Swarm) -> None:
+    swarm.data["h2"], swarm.facts["h2", "/srv/a"] = {"/srv/a"}, {"LeftOut": "cannot be recorded"}
     before = swarm.up(a=["/srv/a:/d"])
     assert (pin(before), uses(before), before.recordings) == ("h2", {}, [])
-    assert "a: paths get backups at the first 'up' after the managers and h2 are upgraded" in before.notices
-    swarm.is_upgraded, swarm.data["h1"], swarm.down = True, {"/srv/a"}, {"h2"}
+    swarm.facts, swarm.data["h1"], swarm.down = {}, {"/srv/a"}, {"h2"}
     assert swarm.plan(a=["/srv/a:/d"]).stack == before.stack, "nothing is recorded on a host that is down"
     swarm.down = set()
     after = swarm.up(a=["/srv/a:/d"])

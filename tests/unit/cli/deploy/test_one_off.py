@@ -4,6 +4,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.causes import task_status
 
 from pyswarm.cli.composefile.cluster.translate import Translation, translate
 from pyswarm.cli.composefile.project.load import load_project
@@ -75,7 +76,7 @@ def test_a_long_name_is_shortened_to_what_the_swarm_takes() -> None:
 
 class Daemon:
     def __init__(self, state: str, error: str, code: int) -> None:
-        self._status = {"State": state, "Err": error, "Message": "ended", "ContainerStatus": {"ExitCode": code}}
+        self._status = task_status(State=state, Err=error, Message="ended", ContainerStatus={"ExitCode": code})
 
     def listed(self, _kind: str, _filters: object) -> list[Any]:
         return [{"CreatedAt": "", "Status": self._status}]

@@ -17,14 +17,12 @@ from pyswarm.common.docker.labels import HOST_LABEL, SOURCE_LABEL, STACK_LABEL
 
 
 class Swarm:
-    """Answers as managers with the hosts h1 and h2 do."""
+    """Answers as managers with the hosts h1 and h2 do, for paths that cannot be recorded."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
         self.paths: dict[str, dict[str, str]] = {"h1": {}, "h2": {}}
         self.down: set[str] = set()
-        self.outdated: set[str] = set()
-        self.keeps_groups = True
         self.full: set[str] = set()
         self.volumes: list[Any] = []
         self.deployed: dict[str, Any] = {}
@@ -37,10 +35,9 @@ class Swarm:
             {
                 "ID": f"id-{name}",
                 "Hostname": name,
-                "Outdated": name in self.outdated,
                 "Fits": [all(c.endswith(name) for c in one["Constraints"]) for one in query.get("Placements", ())],
                 "HasRoom": [name not in self.full for _ in query.get("Groups", ())],
-                "KeepsGroups": self.keeps_groups,
+                "PathDetails": [{"LeftOut": "cannot be recorded"} for _ in query.get("Paths", ())],
                 **(
                     {"State": "down", "Error": "no answer"}
                     if name in self.down
@@ -103,13 +100,6 @@ def test_a_volume_whose_seeding_was_interrupted_is_seeded_again(swarm: Swarm, st
     assert seeds(swarm.plan(a=["./data:/d"])) == [("./data", "h1")]
 
 
-def test_new_data_avoids_a_host_of_an_earlier_release(swarm: Swarm) -> None:
-    swarm.outdated = {"h1"}
-    assert seeds(swarm.plan(a=["./one:/1"], b=["./two:/2"])) == [("./one", "h2"), ("./two", "h2")]
-    with pytest.raises(CliError, match=r"\./two belongs on h1, which runs an earlier release"):
-        swarm.plan(a=["./one:/1"], b=on("h1", "./two:/2"))
-
-
 def test_services_that_share_new_volumes_name_each_other_and_get_no_constraint(swarm: Swarm) -> None:
     services = {"a": ["vv:/v"], "b": ["vv:/v", "ww:/w"], "c": ["ww:/w"]}
     assert partners(swarm.plan("p_c", **services)) == [["p_b"], ["p_a"], []]
@@ -136,20 +126,22 @@ def test_a_new_volume_waits_for_the_service_that_has_data_already(swarm: Swarm) 
 
 @pytest.mark.parametrize("more", [[], ["/srv:/s:ro"]])
 def test_the_constraint_of_an_earlier_release_is_removed(swarm: Swarm, more: list[str]) -> None:
-    swarm.keeps_groups, swarm.paths = False, {"h1": {"/srv": "data"}, "h2": {"/srv": "data"}}
-    assert constraints(swarm.up(a=["vv:/v", *more], b=["vv:/v"])) == ["node.hostname==h1"]
+    swarm.paths = {"h1": {"/srv": "data"}, "h2": {"/srv": "data"}}
+    swarm.up(a=["vv:/v", *more], b=["vv:/v"])
+    for service in swarm.deployed.values():
+        service["Spec"]["Labels"][HOST_LABEL] = "node.hostname==h1"
+        service["Spec"]["TaskTemplate"]["Placement"] = {"Constraints": ["node.hostname==h1"]}
+        del service["Spec"]["Pyswarm"]["PlacedWith"]
     swarm.has("h1", "p_vv", None, "p_a", "p_b")
-    swarm.keeps_groups = True
     placed = swarm.plan(a=["vv:/v", *more], b=["vv:/v"])
     assert (constraints(placed), constraints(placed, "b"), partners(placed)) == ([], [], [[], []])
     assert HOST_LABEL not in placed.stack.services[0]["Labels"]
 
 
-@pytest.mark.parametrize(("mount", "host"), [("/srv:/s", "h1"), ("ram:/r", "h1"), ("ww:/w", "h2")])
-def test_data_that_the_managers_do_not_know_needs_a_constraint(swarm: Swarm, mount: str, host: str) -> None:
-    swarm.has("h2", "p_ww")
+@pytest.mark.parametrize("mount", ["/srv:/s", "ram:/r"])
+def test_data_that_the_managers_do_not_know_needs_a_constraint(swarm: Swarm, mount: str) -> None:
     placed = swarm.plan(a=[mount], b=[mount])
-    assert constraints(placed) == constraints(placed, "b") == [f"node.hostname=={host}"]
+    assert constraints(placed) == constraints(placed, "b") == ["node.hostname==h1"]
 
 
 def test_a_shared_directory_is_seeded_where_the_group_has_room(swarm: Swarm) -> None:
@@ -165,21 +157,6 @@ def test_the_question_for_room_has_the_platforms_that_only_the_client_knows(swar
     ((asked,),) = client.post.call_args.args[1]["Groups"]
     assert asked["TaskTemplate"]["Placement"]["Platforms"] == platforms
     assert asked["TaskTemplate"]["Networks"] == [{"Target": f"{found.stack.name}_default"}]
-
-
-def test_with_an_earlier_manager_services_that_share_data_get_the_host_that_suits_all(swarm: Swarm) -> None:
-    swarm.keeps_groups = False
-    placed = swarm.up(a=["./data:/d"], b=["./data:/d:ro", "vv:/v"], c=on("h2", "vv:/v"))
-    assert seeds(placed) == [("./data", "h2")]
-    assert [constraints(placed, name) for name in "abc"] == [["node.hostname==h2"]] * 3
-    assert placed.notices[0].startswith("a, b, c: kept on h2, with ./data")
-
-
-def test_with_an_earlier_manager_a_volume_of_another_project_draws_the_service(swarm: Swarm) -> None:
-    swarm.keeps_groups = False
-    swarm.has("h1", "p_vv")
-    swarm.has("h2", "p_vv", None, "other_db")
-    assert constraints(swarm.plan(a=["vv:/v"])) == ["node.hostname==h2"]
 
 
 @pytest.mark.parametrize("mount", ["/srv:/s", "/srv:/s:ro"])

@@ -1,12 +1,7 @@
-"""What a prune and ``compose down -v`` may remove, with managers of this release and of release 0.6."""
-
-from typing import Any
+"""What a prune and ``compose down -v`` may remove."""
 
 import pytest
 
-from pyswarm.cli.deploy.storage.trash import as_info
-from pyswarm.common.docker.labels import STACK_LABEL
-from pyswarm.common.docker.ownership import EXTERNAL_VOLUME_LABEL
 from pyswarm.common.services.volume_removal import kept_by_project, may_prune
 from pyswarm.common.types import VolumeInfo
 from pyswarm.common.types.copies import CopyState, Provenance
@@ -31,21 +26,3 @@ def test_neither_command_takes_a_copy_that_is_not_the_volume(state: CopyState) -
 def test_a_project_takes_only_its_own_volume(provenance: Provenance) -> None:
     volume = VolumeInfo(name="shop_db-unsent", state=CopyState.CURRENT, provenance=provenance)
     assert is_removed(volume) is (provenance == OWN)
-
-
-@pytest.mark.parametrize(
-    ("name", "labels", "extras", "expected"),
-    [
-        ("shop_db", {}, {"Settings": {}}, True),
-        ("shop_db", {EXTERNAL_VOLUME_LABEL: "true"}, {"Settings": {}}, False),
-        ("shop_db-unsent-2", {}, {}, False),
-        ("shop_db-standby", {}, {}, False),
-        ("shop_db-standby", {}, {"Settings": {}}, True),
-        ("shop_db-replaced-20250131-235959", {}, {"Settings": {}}, False),
-    ],
-)
-def test_names_and_labels_decide_with_managers_of_release_0_6(
-    name: str, labels: dict[str, str], extras: dict[str, Any], expected: bool
-) -> None:
-    listed: Any = {"Name": name, "Labels": {STACK_LABEL: "shop", **labels}, "Pyswarm": extras}
-    assert is_removed(as_info(listed)) is expected

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+from support.causes import stop_fields, task_status, update_status
 
 from pyswarm.cli.commands.service.commands import scale
 from pyswarm.cli.shared.display import Display
@@ -13,7 +14,7 @@ from pyswarm.cli.tasks.progress.tasks import ServiceSnapshot, view_of
 
 
 def task(slot: int, state: str, desired: str = "running", node: str = "n1", **more: Any) -> dict[str, Any]:
-    status = {"State": state, **({"Err": more.pop("err")} if "err" in more else {})}
+    status = task_status(State=state, **({"Err": more.pop("err")} if "err" in more else {}))
     return {
         "ID": f"{slot}{state}", "Slot": slot, "NodeID": node, "DesiredState": desired, "Status": status, **more,
     }  # fmt: skip
@@ -196,7 +197,7 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def updating(state: str, message: str = "") -> dict[str, Any]:
-    return {**replicated(1), "UpdateStatus": {"State": state, "Message": message}}
+    return {**replicated(1), "UpdateStatus": update_status(State=state, Message=message)}
 
 
 FAILED = {
@@ -432,7 +433,7 @@ def test_a_job_that_cannot_complete_is_an_error(quick: None) -> None:
 
 
 def ended(slot: int, state: str, stopped: str, **more: Any) -> dict[str, Any]:
-    return task(slot, state, "shutdown", Pyswarm={"Name": f"web.{slot}", "StopReason": stopped}, **more)
+    return task(slot, state, "shutdown", Pyswarm={"Name": f"web.{slot}", **stop_fields(stopped)}, **more)
 
 
 GIVEN_UP = ended(1, "failed", "not restarted: restarted twice already", err="task: non-zero exit (3)")

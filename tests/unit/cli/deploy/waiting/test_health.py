@@ -5,6 +5,7 @@ from typing import Any
 from unittest import mock
 
 import pytest
+from support.causes import task_status, update_status
 
 from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
 from pyswarm.cli.deploy.reporting.addresses import addresses_of, swarm_address
@@ -32,7 +33,7 @@ def task(
         "NodeID": node,
         "DesiredState": "shutdown" if state == "failed" else desired,
         "Spec": {"ContainerSpec": {}, "RestartPolicy": {"Condition": "any"}},
-        "Status": {"State": state, "Timestamp": at(-60).isoformat(), **status},
+        "Status": task_status(**{"State": state, "Timestamp": at(-60).isoformat(), **status}),
         "Pyswarm": {"Name": f"{service}.1", "Reason": "restart" if number else "scale"},
     }
 
@@ -140,7 +141,7 @@ def test_the_outcome_of_an_update_is_awaited_once_after_its_task_has_failed(
     sick["Status"]["Pyswarm"] = {"Causes": ["unhealthy"]}
     assert phase(health, 90, sick, UpdateStatus={"State": "updating"}) is Phase.RESTARTING
     update = {"State": state, "StartedAt": "now", "Message": f"a cause{note}"}
-    assert phase(health, 91, sick, UpdateStatus=update) is Phase.FAILED
+    assert phase(health, 91, sick, UpdateStatus=update_status(**update)) is Phase.FAILED
     assert health.statuses["web"].text == text + note
 
 

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from pyswarm.cli.deploy.waiting import image_copies
-from pyswarm.cli.shared.errors import DaemonError, Unsupported
+from pyswarm.cli.shared.errors import DaemonError
 
 COMING = {"Name": "app:1", "Hostname": "h2", "State": "coming", "Received": 0, "Total": 2000, "Error": ""}
 FAILED = {**COMING, "State": "failed", "Error": "its disk is full"}
@@ -40,7 +40,3 @@ def test_a_failed_or_stalled_copy_ends_the_wait(
     assert f"{WARNING}its disk is full" in waited(capsys, [FAILED])[1]
     monkeypatch.setattr(image_copies, "STALL_TIMEOUT_S", 0.1)
     assert f"{WARNING}no progress" in waited(capsys, [COMING], [COMING], [COMING])[1]
-
-
-def test_an_earlier_manager_is_no_reason_to_warn(capsys: pytest.CaptureFixture[str]) -> None:
-    assert waited(capsys, Unsupported("upgrade that host")) == ("", "")

@@ -1,0 +1,32 @@
+"""Refuses a daemon that is older than the previous release. Pure.
+
+Such a daemon ignores what it does not know: it would run a scheduled job at once, and serve a protected domain to
+everybody. This is the client's only check of the daemon's release.
+"""
+
+import re
+
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.common.version import VERSION
+
+#: The paths that a daemon of any release is asked for. ``swarm upgrade`` needs them to name the hosts that are too
+#: old, also in a swarm that is locked.
+_PATHS_OF_ALL_RELEASES = ("/_ping", "/version", "/info", "/nodes", "/swarm", "/swarm/unlockkey", "/swarm/unlock")
+
+
+def require_supported_daemon(server: str, host: str, path: str) -> None:
+    """Raises CliError if the daemon at ``host`` is too old for a request for ``path``. ``server`` is the daemon's
+    ``Server`` header, such as ``pyswarm/0.5.0 (linux)``.
+    """
+    found = re.match(r"pyswarm/(\d+\.\d+)", server)
+    if found is None or VERSION.startswith(f"{found[1]}.") or path in _PATHS_OF_ALL_RELEASES:
+        return
+    # Imported here, as commands start faster without the swarm's types.
+    from pyswarm.common.compatibility import previous_release
+
+    if _numbers(found[1]) < _numbers(previous_release.VERSION):
+        raise CliError(previous_release.upgrade_advice({host: found[1]}))
+
+
+def _numbers(release: str) -> list[int]:
+    return [int(number) for number in release.split(".")]
