@@ -25,7 +25,10 @@ def require_supported_daemon(server: str, host: str, path: str) -> None:
     from pyswarm.common.compatibility import previous_release
 
     if _numbers(found[1]) < _numbers(previous_release.VERSION):
-        raise CliError(previous_release.upgrade_advice({host: found[1]}))
+        raise CliError(
+            f"{host} runs pyswarm {found[1]}: upgrade the swarm to {previous_release.VERSION} first. "
+            "'pyswarm swarm upgrade' prints the commands for that"
+        )
 
 
 def _numbers(release: str) -> list[int]:

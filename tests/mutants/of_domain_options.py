@@ -92,11 +92,11 @@ MUTANTS: tuple[Mutant, ...] = (
     ),
     safeguard(
         "client-protects-on-old-manager",
-        "the client sends no protected service to release 0.3",
-        "_FIRST_PROTECTING_RELEASE",
-        "RELEASE = (0, 4)",
-        "RELEASE = (0, 3)",
-        f"{_CLI}::test_a_manager_of_release_0_3_is_sent_no_protected_service",
+        "the client sends no service to a release that may ignore its protection",
+        "Client._verify_server",
+        "require_supported_daemon(self._server, str(self.host), path)",
+        "pass",
+        "component/cli/api/test_wrong_daemon.py::test_an_older_daemon_is_asked_only_for_its_nodes",
     ),
     safeguard(
         "misspelt-protection",
