@@ -577,7 +577,7 @@ class Agent:
         return msgspec.structs.replace(
             description,
             engine_error=engine_error,
-            noted_engine_cause=NodeCause.DISK_NOT_WRITABLE if is_about_disk else None,
+            engine_cause=NodeCause.DISK_NOT_WRITABLE if is_about_disk else None,
             role_error=self._role_error,
             volume_space=self._volume_monitor.space,
             wireguard_key=self._wireguard_key,

@@ -2,8 +2,7 @@
 
 - A cause is set where its text is made, and is replaced together with that text.
 - The values are stored and sent, so they never change.
-- A text without a cause may be from a release up to 0.8, or may have been stored before all managers could read
-  causes. So a field such as ``noted_cause`` is read through a property, which then asks ``older_texts.py``.
+- Stored texts of earlier releases get their causes when the data is opened (``compatibility/old_causes.py``).
 """
 
 from dataclasses import dataclass
@@ -151,6 +150,9 @@ class UpdateFacts:
     described_task_id: str = ""
     #: How many tasks fail although the update has completed.
     failing: int = 0
+
+
+NO_FACTS = UpdateFacts()
 
 
 class Stage(StrEnum):

@@ -10,7 +10,6 @@ import errno
 from collections.abc import Iterable
 from typing import ClassVar, Self
 
-from pyswarm.common import older_texts
 from pyswarm.common.causes import ErrorCause
 
 #: The HTTP response header with an error's ``code``; Docker's body has only the text.
@@ -66,10 +65,9 @@ def encode_causes(causes: Iterable[ErrorCause]) -> str:
     return ",".join(causes)
 
 
-def decode_causes(encoded: str, message: str) -> tuple[ErrorCause, ...]:
-    """Returns the causes that another process has sent with an error, or else those of the error's message."""
-    sent = dict.fromkeys(ErrorCause(value) for value in encoded.split(",") if value)
-    return tuple(sent) or older_texts.error_causes(message)
+def decode_causes(encoded: str) -> tuple[ErrorCause, ...]:
+    """Returns the causes that another process has sent with an error."""
+    return tuple(dict.fromkeys(ErrorCause(value) for value in encoded.split(",") if value))
 
 
 class InvalidArgument(PyswarmError):
@@ -328,4 +326,4 @@ def error_from_code(code: str, message: str, encoded_causes: str = "") -> Pyswar
     """Rebuilds an error that another process has sent as its ``code``, message and causes. For a code that
     ``_BY_CODE`` lacks, returns a plain ``PyswarmError``.
     """
-    return _BY_CODE.get(code, PyswarmError)(message).because(*decode_causes(encoded_causes, message))
+    return _BY_CODE.get(code, PyswarmError)(message).because(*decode_causes(encoded_causes))

@@ -1,12 +1,7 @@
-"""Finds the causes (``causes.py``) of the texts that releases up to 0.8 have written without any. Pure.
+"""Finds the causes (``causes.py``) of the texts that earlier releases have stored without any. Pure.
 
-No other module recognizes pyswarm's own messages. It is asked only about a text without a cause, which comes from:
-
-- stored data, an older node or an older gateway, or
-- a swarm that stores no causes yet, because a manager is older or its only manager has not raised the format.
-
-The texts here are copies that never change. ``tests/golden/older_texts.json`` pins them, and its test fails if a
-present text is no longer recognized, because older nodes and the swarms above still decide by the words.
+No other module recognizes pyswarm's own messages, and only ``compatibility/old_causes.py`` asks this module. The
+texts here are copies that never change, and ``tests/golden/older_texts.json`` pins them.
 """
 
 import re
@@ -25,7 +20,7 @@ from pyswarm.common.causes import (
     UpdateFacts,
 )
 
-#: The status of every task is examined again and again, and most tasks share a few texts.
+#: Every task of a swarm is examined, and most tasks share a few texts.
 _CACHED_TEXTS = 256
 
 _MESSAGE_STARTS = {
@@ -53,8 +48,6 @@ _TASK_ERROR_PHRASES = {
     TaskCause.UNHEALTHY: ("unhealthy container",),
     TaskCause.OUT_OF_MEMORY: ("the container was out of memory",),
 }
-#: Comes before the quoted output of a health check.
-HEALTH_CHECK_PRINTED = "the health check printed "
 
 _DECISION_STARTS = {
     "node fits": DecisionCause.NODE_FITS,
@@ -115,15 +108,6 @@ _SYNC_STARTS = {
     "a container that is no task uses it: ": SyncCause.FOREIGN_USE,
 }
 _ERROR_PHRASES = {
-    ErrorCause.RELEASE_TOO_OLD: (
-        "has an older release of pyswarm, which cannot do this",
-        "this manager's release of pyswarm cannot do that",
-        "needs a newer release of pyswarm on every manager",
-        "needs a newer release of pyswarm on every node",
-    ),
-    ErrorCause.UNREADABLE_SPEC: ("the spec cannot be read",),
-    ErrorCause.NEEDS_FORCE: ("give the volume up with --force", "with --force the cluster stops counting"),
-    ErrorCause.LATER_ORDER: ("this node has a later order for the operation",),
     ErrorCause.NO_ROOM: (" is full", "no room for", "no space left", "quota exceeded"),
     ErrorCause.NO_ANSWER: ("cannot reach", "does not answer", "the node is down"),
     ErrorCause.NO_PAUSE: ("no pause is allowed",),
@@ -175,13 +159,7 @@ def sync_cause(detail: str) -> SyncCause | None:
 
 
 def error_causes(message: str) -> tuple[ErrorCause, ...]:
-    """Returns the causes of an error that another process has sent, or with which an operation has failed."""
-    if message == "page not found":
-        return (ErrorCause.UNKNOWN_ROUTE,)
-    if message.startswith("this manager does not know node"):
-        return (ErrorCause.UNKNOWN_CALLER,)
-    if message.startswith("a worker may not call "):
-        return (ErrorCause.CALLER_IS_WORKER,)
+    """Returns the causes of the error with which an operation has failed."""
     return tuple(cause for cause, phrases in _ERROR_PHRASES.items() if _has_any(message, phrases))
 
 
@@ -222,25 +200,9 @@ def refused_wireguard_key(error: str) -> str:
     return found[1] if found else ""
 
 
-def failing_transports(error: str, transports: Iterable[str]) -> tuple[str, ...]:
-    """Returns the transports that the error of a path between two hosts names."""
-    return tuple(name for name in transports if f"over {name}" in error)
-
-
-def is_silent_path(refusal: str) -> bool:
-    """Returns whether a node's refusal of a path says that the path's file system does not answer."""
-    return refusal == "does not answer"
-
-
 def is_lost_message(error: str) -> bool:
     """Returns whether the error of a target of notifications says that a message is not sent again."""
     return error.startswith("a message was given up")
-
-
-def service_in_the_way(refusal: str) -> str:
-    """Returns the service that has a port or an address which a refused stack needs, or an empty text."""
-    found = re.search(r"by service '([^']+)'", refusal)
-    return found[1] if found else ""
 
 
 def _has_any(text: str, phrases: Iterable[str]) -> bool:

@@ -51,6 +51,7 @@ from pyswarm.manager.control.backup_stores import BackupStoreControl
 from pyswarm.manager.control.context import ControlContext
 from pyswarm.manager.control.servicer import ControlServicer
 from pyswarm.manager.control.swarm_backups import BackupsServicer
+from pyswarm.manager.conversion import Conversion
 from pyswarm.manager.monitoring.events import EventsServicer
 from pyswarm.manager.monitoring.notify.loop import Notifier
 from pyswarm.manager.monitoring.status.collector import StatusCollector
@@ -193,7 +194,9 @@ class Manager:
         raft.on_leader(parts.events.check_leader)
         self._owner.keep(parts.events.run, "events")
         self._owner.keep(self._keep_ballast, "ballast")
-        self._leader = LeaderComponents(parts.leaders_loops(), prepare=self._prepare_leadership)
+        conversion = Conversion(self._store, self._clock)
+        loops = (("conversion", conversion), *parts.leaders_loops())
+        self._leader = LeaderComponents(loops, prepare=partial(self._prepare_leadership, conversion))
         raft.on_leadership(self._leadership_changed)
         await self._listen(parts, formats)
         if members is not None:
@@ -330,10 +333,10 @@ class Manager:
             )
         return order
 
-    async def _prepare_leadership(self) -> None:
+    async def _prepare_leadership(self, conversion: Conversion) -> None:
         """Prepares the replicated store before the leader's loops start. It adds a new swarm's cluster object and
         first node, and makes this node the only manager if ``--force-new-cluster`` or ``swarm restore`` has
-        requested that.
+        requested that. Then it converts what earlier releases have stored.
 
         Raises Unavailable if the store has no cluster object afterwards.
         """
@@ -342,6 +345,7 @@ class Manager:
         if self._store.view.cluster is None:
             raise Unavailable("the store holds no cluster")
         await record_format(self._store, previous_release.FORMAT)
+        await conversion.before_loops()
 
     async def _listen(self, parts: Parts, formats: Formats) -> None:
         """Starts the gRPC server with all its services, the status and notification loops, and the server for

@@ -15,6 +15,7 @@ from pathlib import Path
 
 import msgspec
 
+from pyswarm.common.compatibility import old_causes
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.nodes.disk_error import disk_error
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
@@ -223,6 +224,11 @@ def _contents(connection: sqlite3.Connection) -> DatabaseContents:
     return DatabaseContents(records, networks)
 
 
+def _with_causes(record: TaskRecord) -> TaskRecord:
+    task, status = old_causes.of_task(record.task), old_causes.of_status(record.status)
+    return msgspec.structs.replace(record, task=task, status=status)
+
+
 def _without_credentials(task: Task) -> Task:
     """Returns the task without its registry credentials, which the task database must not hold. The leader sends
     them again while the task may still have to pull its image.
@@ -277,11 +283,11 @@ class TaskJournal:
 
     async def open(self) -> DatabaseContents:
         """Opens the task database, starts the background writer, and returns the tasks and networks that were
-        stored before the agent's restart.
+        stored before the agent's restart. Texts that an earlier release has stored get their causes.
         """
         contents = await asyncio.get_running_loop().run_in_executor(self._executor, self._db.open)
         self._tasks.keep(self._run, "journal")
-        return contents
+        return DatabaseContents(tuple(map(_with_causes, contents.records)), contents.networks)
 
     def save(self, *changes: Change) -> int:
         """Queues changes to the task database for writing. Returns the number of all changes queued so far, which

@@ -229,7 +229,7 @@ def noted(status: TaskStatus, note: str) -> TaskStatus:
     over to the task's later states, unless a failure replaces the whole message.
     """
     message = f"{split_note(status.message)[0]}{NOTE}{note}"
-    return msgspec.structs.replace(status, message=message, noted_causes=status.causes)
+    return msgspec.structs.replace(status, message=message, causes=status.causes)
 
 
 def awaiting_port(status: TaskStatus, port: str, container: ContainerInfo, *, is_overdue: bool) -> TaskStatus:

@@ -218,7 +218,7 @@ async def _outcome(action: str, handler: _Work, job: Job[Any]) -> NodeJobStatus:
         FAILURES.report(f"agent.job-{action}", exc)
         error, code = "internal error of the agent", PyswarmError.code
     return msgspec.structs.replace(
-        job.status(), ended=True, result=result, error=error, error_code=code, noted_causes=causes
+        job.status(), ended=True, result=result, error=error, error_code=code, causes=causes
     )
 
 

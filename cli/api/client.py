@@ -306,7 +306,7 @@ class Client:
     def _error_of(self, reply: HttpReply, message: str) -> DaemonError:
         """Returns the error to raise for a reply of pyswarm whose status is 400 or above."""
         code = reply.headers.get(ERROR_HEADER.lower(), "")
-        causes = decode_causes(reply.headers.get(CAUSES_HEADER.lower(), ""), message)
+        causes = decode_causes(reply.headers.get(CAUSES_HEADER.lower(), ""))
         # Every other 404 means that an object is missing.
         if reply.status == HTTPStatus.NOT_FOUND and not code and ErrorCause.UNKNOWN_ROUTE in causes:
             release = reply.headers["server"].split()[0].replace("/", " ")

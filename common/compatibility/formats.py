@@ -87,36 +87,6 @@ def _format_finder(kind: type[msgspec.Struct]) -> Callable[[Any], int] | None:
     return read
 
 
-def without_causes(obj: T) -> T:
-    """Returns the object without the causes of its texts, as releases up to 0.8 would store it."""
-    causes, parts = _fields_with_causes(type(obj))
-    changes = {name: default for name, default in causes if getattr(obj, name) != default}
-    for name in parts:
-        part = getattr(obj, name)
-        if not part:
-            continue
-        bare = tuple(map(without_causes, part)) if isinstance(part, tuple) else without_causes(part)
-        if bare != part:
-            changes[name] = bare
-    return msgspec.structs.replace(obj, **changes) if changes else obj
-
-
-@cache
-def _fields_with_causes(kind: type[msgspec.Struct]) -> tuple[list[tuple[str, Any]], list[str]]:
-    """Returns the names and defaults of a type's fields that are causes, and the names of the fields whose nested
-    objects can have causes.
-    """
-    causes, parts = [], []
-    hints = get_type_hints(kind, include_extras=True)
-    for field in msgspec.structs.fields(kind):
-        hint = hints[field.name]
-        if any(isinstance(mark, Since) and mark.is_cause for mark in getattr(hint, "__metadata__", ())):
-            causes.append((field.name, field.default))
-        elif any(any(_fields_with_causes(part)) for part in _structs_in(hint)):
-            parts.append(field.name)
-    return causes, parts
-
-
 def _structs_in(hint: Any) -> list[type[msgspec.Struct]]:
     """Returns the struct types that occur in a field's type hint, for example inside an optional type or a
     tuple.

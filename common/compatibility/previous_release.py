@@ -17,6 +17,7 @@ from typing import Final
 
 from pyswarm.common.causes import ErrorCause
 from pyswarm.common.command_lines import command_line, in_quotes
+from pyswarm.common.compatibility import old_causes
 from pyswarm.common.compatibility.node_formats import reported_format
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.text import abridged
@@ -33,6 +34,14 @@ NEW_FORMAT: Final = 10
 RENAMED_SETTINGS: Final = {"engine-patience": "engine-timeout"}
 #: The path at which a joining host of the previous release asks for its certificate if it has a data-path address.
 DATA_PATH_CERTIFICATE_PATH: Final = "/v2/certificate"
+
+# A leader of the previous release may have stored texts without their causes, and sends them like that to agents
+# and gateways. An agent of that release may report such a status from its task database. These functions add the
+# causes. Such hosts also decide by the words, so the texts in ``tests/golden/older_texts.json`` must stay for now.
+received_task: Final = old_causes.of_task
+received_status: Final = old_causes.of_status
+received_service: Final = old_causes.of_service
+received_node: Final = old_causes.of_node
 
 
 def runs_this_release(description: NodeDescription) -> bool:

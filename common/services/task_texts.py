@@ -4,14 +4,12 @@ Pure.
 
 import re
 
-from pyswarm.common import older_texts
-
 #: The separator between a status's message and the note that is appended to it.
 NOTE = "; "
 #: Begins the error of a command that has exited, as with Docker.
 TASK_PREFIX = "task: "
 _HEALTH_CHECK_PRINTED = "the health check printed "
-_HEALTH_OUTPUT = re.compile(f'(?:{_HEALTH_CHECK_PRINTED}|{older_texts.HEALTH_CHECK_PRINTED})"(.+\n?)"')
+_HEALTH_OUTPUT = re.compile(f'{_HEALTH_CHECK_PRINTED}"(.+\n?)"')
 
 
 def split_note(message: str) -> tuple[str, str]:

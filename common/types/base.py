@@ -48,9 +48,6 @@ class Since(msgspec.Struct, frozen=True):
     format: int
     #: For an older field of which only some values are new: returns whether a value is one of the new ones.
     when: Callable[[Any], bool] | None = None
-    #: Whether the field is the cause of a text beside it (``common/causes.py``). The store leaves such a field out
-    #: until the managers have raised the format, so that it refuses no change and keeps no manager out.
-    is_cause: bool = False
 
 
 class Version(Object, frozen=True):

@@ -1,11 +1,10 @@
 """The leader's order for a node to carry out a restore drill, and the node's report. Only the report is stored."""
 
 import enum
-from typing import Annotated
 
 from pyswarm.common.causes import ErrorCause
 from pyswarm.common.types.backup import ReadOrder
-from pyswarm.common.types.base import Object, Since
+from pyswarm.common.types.base import Object
 from pyswarm.common.types.files import Config, Secret
 from pyswarm.common.types.task import Task
 
@@ -152,4 +151,4 @@ class DrillReport(Object, frozen=True):
     #: The names of all ``DrillData`` whose restore has failed.
     unrestored: tuple[str, ...] = ()
     #: What ``error`` says, for the drill's operation.
-    noted_causes: Annotated[tuple[ErrorCause, ...], Since(9, is_cause=True)] = ()
+    noted_causes: tuple[ErrorCause, ...] = ()

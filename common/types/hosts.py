@@ -2,7 +2,8 @@
 
 import enum
 
-from pyswarm.common import older_texts
+import msgspec
+
 from pyswarm.common.types.base import Object
 from pyswarm.common.types.copies import MovedAway
 from pyswarm.common.types.service import Placement, ServiceSpec
@@ -41,13 +42,9 @@ class PathInfo(Object, frozen=True):
     real_path_refusal: str = ""
     #: The mount points of the disks inside the path that are meant to stay mounted. None if the node cannot tell.
     inner_disks: tuple[str, ...] | None = None
-    noted_silence: bool = False
+    #: Whether ``refusal`` says that the path's file system has not answered its node.
+    is_silent: bool = msgspec.field(default=False, name="NotedSilence")
     moved_away: MovedAway | None = None
-
-    @property
-    def is_silent(self) -> bool:
-        """Whether ``refusal`` says that the path's file system has not answered its node."""
-        return self.noted_silence or older_texts.is_silent_path(self.refusal)
 
     def absent_disk(self, mount_point: str, inner_disks: tuple[str, ...]) -> str:
         """Returns the first of a path's recorded mount points that this report lacks, or an empty text."""

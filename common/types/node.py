@@ -4,11 +4,11 @@ from collections.abc import Iterable
 from datetime import datetime
 from enum import StrEnum
 from ipaddress import IPv4Network
-from typing import Annotated
 
-from pyswarm.common import older_texts
+import msgspec
+
 from pyswarm.common.causes import Caused, NodeCause, caused
-from pyswarm.common.types.base import EPOCH, Object, Since, Version
+from pyswarm.common.types.base import EPOCH, Object, Version
 from pyswarm.common.types.failures import Failure
 from pyswarm.common.types.network import network_of
 
@@ -223,18 +223,10 @@ class NodeDescription(Object, frozen=True):
     shares: dict[str, str] = {}
     #: What fails in pyswarm's own processes on this host.
     failures: tuple[Failure, ...] = ()
-    noted_engine_cause: Annotated[NodeCause | None, Since(9, is_cause=True)] = None
-    noted_refused_key: Annotated[str, Since(9, is_cause=True)] = ""
-
-    @property
-    def engine_cause(self) -> NodeCause | None:
-        """What ``engine_error`` says."""
-        return self.noted_engine_cause or older_texts.node_cause(self.engine_error)
-
-    @property
-    def refused_key(self) -> str:
-        """The WireGuard key that ``wireguard_error`` calls a copy of another node's key, if it does."""
-        return self.noted_refused_key or older_texts.refused_wireguard_key(self.wireguard_error)
+    #: What ``engine_error`` says.
+    engine_cause: NodeCause | None = msgspec.field(default=None, name="NotedEngineCause")
+    #: The WireGuard key that ``wireguard_error`` calls a copy of another node's key, if it does.
+    refused_key: str = msgspec.field(default="", name="NotedRefusedKey")
 
 
 class NodeStatus(Object, frozen=True):
@@ -248,12 +240,8 @@ class NodeStatus(Object, frozen=True):
     #: Whether the node is down only because its engine is. The agent is heard, and the rest of the node goes on
     #: working.
     engineless: bool = False
-    noted_cause: Annotated[NodeCause | None, Since(9, is_cause=True)] = None
-
-    @property
-    def cause(self) -> NodeCause | None:
-        """What the message says."""
-        return self.noted_cause or older_texts.node_cause(self.message)
+    #: What the message says.
+    cause: NodeCause | None = msgspec.field(default=None, name="NotedCause")
 
     @property
     def is_away(self) -> bool:
@@ -274,7 +262,7 @@ class NodeStatus(Object, frozen=True):
         since = self.since if state is self.state else at
         text, cause = caused(message)
         return NodeStatus(
-            state=state, message=text, addr=self.addr, since=since, engineless=engineless, noted_cause=cause
+            state=state, message=text, addr=self.addr, since=since, engineless=engineless, cause=cause
         )
 
 

@@ -3,13 +3,13 @@
 import re
 from collections.abc import Iterable
 from datetime import datetime, timedelta
-from typing import Annotated, Literal, Self
+from typing import Literal, Self
 
+import msgspec
 from msgspec.structs import replace
 
-from pyswarm.common import older_texts
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.types.base import EPOCH, Object, Since
+from pyswarm.common.types.base import EPOCH, Object
 from pyswarm.common.types.status import Severity
 
 #: The name of a special target, which gets no messages. Its URL is called each minute.
@@ -37,19 +37,13 @@ class NotifyTarget(Object, frozen=True):
     #: Why messages to this URL, which an earlier release has accepted, may not keep arriving, and what to write
     #: instead.
     flaw: str = ""
-    noted_loss: Annotated[bool, Since(9, is_cause=True)] = False
+    #: Whether ``error`` says that a message could not be delivered and will not be sent again.
+    has_lost_message: bool = msgspec.field(default=False, name="NotedLoss")
 
     @property
     def scheme(self) -> str:
         """The URL's scheme, in lower case."""
         return self.url.partition("://")[0].lower()
-
-    @property
-    def has_lost_message(self) -> bool:
-        """Whether this notification URL's ``error`` says that a message could not be delivered and will not be
-        sent again.
-        """
-        return self.noted_loss or older_texts.is_lost_message(self.error)
 
     def __repr__(self) -> str:
         return f"NotifyTarget(name={self.name!r})"
@@ -198,7 +192,7 @@ class Notifications(Object, frozen=True):
         for stored in self.targets:
             if (stored.name, stored.url) == (target.name, target.url):
                 failing_since = (stored.failing_since or now) if error else None
-                targets.append(replace(stored, error=error, noted_loss=is_loss, failing_since=failing_since))
+                targets.append(replace(stored, error=error, has_lost_message=is_loss, failing_since=failing_since))
             else:
                 targets.append(stored)
         return replace(self, targets=tuple(targets))

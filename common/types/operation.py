@@ -4,11 +4,11 @@ one node does for one step of an operation.
 
 import enum
 from datetime import datetime
-from typing import Annotated
 
-from pyswarm.common import older_texts
+import msgspec
+
 from pyswarm.common.causes import ErrorCause, Stage
-from pyswarm.common.types.base import EPOCH, Object, Since, Version
+from pyswarm.common.types.base import EPOCH, Object, Version
 
 #: The kinds of operations that bring back lost data, or give a volume the data of a backup.
 RECOVERY_KINDS = frozenset({"failover", "node-failover", "project-restore", "replacement", "restore"})
@@ -81,18 +81,10 @@ class Operation(Object, frozen=True):
     warnings: tuple[str, ...] = ()
     #: Why the operation has failed; empty if it was cancelled.
     error: str = ""
-    noted_causes: Annotated[tuple[ErrorCause, ...], Since(9, is_cause=True)] = ()
-    noted_stage: Annotated[Stage | None, Since(9, is_cause=True)] = None
-
-    @property
-    def stage(self) -> Stage | None:
-        """What ``step`` says."""
-        return self.noted_stage or older_texts.stage(self.step)
-
-    @property
-    def causes(self) -> tuple[ErrorCause, ...]:
-        """What ``error`` says."""
-        return self.noted_causes or older_texts.error_causes(self.error)
+    #: What ``error`` says.
+    causes: tuple[ErrorCause, ...] = msgspec.field(default=(), name="NotedCauses")
+    #: What ``step`` says.
+    stage: Stage | None = msgspec.field(default=None, name="NotedStage")
 
 
 class OperationProgress(Object, frozen=True, omit_defaults=False):
@@ -157,13 +149,9 @@ class NodeJobStatus(Object, frozen=True):
     error: str = ""
     #: The ``code`` of the ``PyswarmError``.
     error_code: str = ""
-    noted_causes: tuple[ErrorCause, ...] = ()
+    #: What ``error`` says.
+    causes: tuple[ErrorCause, ...] = msgspec.field(default=(), name="NotedCauses")
     done_bytes: int = 0
     total_bytes: int = 0
     #: What the job is waiting for, in words for the user that follow "waiting for".
     waits_for: str = ""
-
-    @property
-    def causes(self) -> tuple[ErrorCause, ...]:
-        """What ``error`` says."""
-        return self.noted_causes or older_texts.error_causes(self.error)

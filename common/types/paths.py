@@ -6,7 +6,6 @@ one byte: the kind's position in that list, counted from 1, or 0 if there is no 
 
 import msgspec
 
-from pyswarm.common import older_texts
 from pyswarm.common.types.base import Object
 from pyswarm.common.types.conntrack import ConntrackUsage
 
@@ -20,12 +19,8 @@ class PathKind(Object, frozen=True, omit_defaults=False):
 
     transports: tuple[str, ...] = ()
     error: str = ""
-    noted_failing: tuple[str, ...] = msgspec.field(default=(), name="FailingTransports")
-
-    @property
-    def failing(self) -> tuple[str, ...]:
-        """The transports that ``error`` names. It need name none if all of them fail."""
-        return self.noted_failing or older_texts.failing_transports(self.error, self.transports)
+    #: The transports that fail. Empty if all of them fail.
+    failing: tuple[str, ...] = msgspec.field(default=(), name="FailingTransports")
 
 
 class HostNetwork(Object, frozen=True):

@@ -2,13 +2,11 @@
 
 from datetime import datetime
 from enum import Enum
-from typing import Annotated
 
 import msgspec
 
-from pyswarm.common import older_texts
-from pyswarm.common.causes import UpdateFacts
-from pyswarm.common.types.base import EPOCH, Object, Since, Version
+from pyswarm.common.causes import NO_FACTS, UpdateFacts
+from pyswarm.common.types.base import EPOCH, Object, Version
 from pyswarm.common.types.container import ContainerSpec, Driver, HostOptions
 from pyswarm.common.types.domain import Domain, DomainOptions, DomainTarget
 from pyswarm.common.types.node import Platform, Resources
@@ -350,12 +348,8 @@ class UpdateStatus(Object, frozen=True):
     started_at: datetime | None = None
     completed_at: datetime | None = None
     message: str = ""
-    noted_facts: Annotated[UpdateFacts | None, Since(9, is_cause=True)] = None
-
-    @property
-    def facts(self) -> UpdateFacts:
-        """What the message says."""
-        return self.noted_facts or older_texts.update_facts(self.state, self.message)
+    #: What the message says.
+    facts: UpdateFacts = msgspec.field(default=NO_FACTS, name="NotedFacts")
 
 
 class ScheduleStatus(Object, frozen=True):

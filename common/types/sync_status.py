@@ -4,11 +4,11 @@
 
 import enum
 from datetime import datetime
-from typing import Annotated
 
-from pyswarm.common import older_texts
+import msgspec
+
 from pyswarm.common.causes import SyncCause
-from pyswarm.common.types.base import Object, Since
+from pyswarm.common.types.base import Object
 
 
 class Condition(enum.Enum):
@@ -57,9 +57,5 @@ class SyncStatus(Object, frozen=True):
     out_of_sync_bytes: int = 0
     #: The size of the volume's file system, as its host has last reported it.
     size_bytes: int = 0
-    noted_cause: Annotated[SyncCause | None, Since(9, is_cause=True)] = None
-
-    @property
-    def cause(self) -> SyncCause | None:
-        """What ``detail`` says."""
-        return self.noted_cause or older_texts.sync_cause(self.detail)
+    #: What ``detail`` says.
+    cause: SyncCause | None = msgspec.field(default=None, name="NotedCause")

@@ -2,13 +2,13 @@
 
 from datetime import datetime
 from enum import StrEnum
-from typing import Annotated, Final
+from typing import Final
 
+import msgspec
 from msgspec.structs import replace
 
-from pyswarm.common import older_texts
 from pyswarm.common.causes import MESSAGE_CAUSES, Caused, DecisionCause, TaskCause, caused
-from pyswarm.common.types.base import EPOCH, Object, Since, Version
+from pyswarm.common.types.base import EPOCH, Object, Version
 from pyswarm.common.types.container import Driver
 from pyswarm.common.types.domain import Domain, DomainTarget
 from pyswarm.common.types.node import GenericResource
@@ -117,22 +117,18 @@ class TaskStatus(Object, frozen=True):
     declared_paths: tuple[str, ...] | None = None
     #: Whether the task of a Compose project was ever seen to listen on one of its service's ports.
     has_listened: bool = False
-    noted_causes: Annotated[tuple[TaskCause, ...], Since(9, is_cause=True)] = ()
-
-    @property
-    def causes(self) -> tuple[TaskCause, ...]:
-        """What the message and the error say."""
-        return self.noted_causes or older_texts.task_causes(self.message, self.err)
+    #: What the message and the error say.
+    causes: tuple[TaskCause, ...] = msgspec.field(default=(), name="NotedCauses")
 
     def with_message(self, message: str, *causes: TaskCause) -> "TaskStatus":
         """Returns the status with another message, and with that message's causes."""
         of_error = (cause for cause in self.causes if cause not in MESSAGE_CAUSES)
-        return replace(self, message=message, noted_causes=(*causes, *of_error))
+        return replace(self, message=message, causes=(*causes, *of_error))
 
     def with_error(self, error: str, *causes: TaskCause) -> "TaskStatus":
         """Returns the status with another error, and with that error's causes."""
         of_message = (cause for cause in self.causes if cause in MESSAGE_CAUSES)
-        return replace(self, err=error, noted_causes=(*of_message, *causes))
+        return replace(self, err=error, causes=(*of_message, *causes))
 
     @property
     def open_ports(self) -> tuple[int, ...]:
@@ -195,13 +191,8 @@ class TaskEvent(Object, frozen=True):
     detail: str = ""
     #: The service's ``spec_version`` at that time.
     spec_version: int = 0
-    #: Set only for a placement, as the task itself has the causes of its creation and of its stop.
-    noted_cause: Annotated[DecisionCause | None, Since(9, is_cause=True)] = None
-
-    @property
-    def cause(self) -> DecisionCause | None:
-        """What ``why`` says."""
-        return self.noted_cause or older_texts.decision_cause(self.why)
+    #: What ``why`` says. Set only for a placement, as the task has the causes of its creation and of its stop.
+    cause: DecisionCause | None = msgspec.field(default=None, name="NotedCause")
 
 
 class PastFailure(Object, frozen=True):
@@ -282,23 +273,15 @@ class Task(Object, frozen=True):
     may_start_slowly: bool = False
     #: The last tasks of its slot that have failed in a row before it, the newest first.
     past_failures: tuple[PastFailure, ...] = ()
-    noted_cause: Annotated[DecisionCause | None, Since(9, is_cause=True)] = None
-    noted_stop_cause: Annotated[DecisionCause | None, Since(9, is_cause=True)] = None
-
-    @property
-    def cause(self) -> DecisionCause | None:
-        """What ``reason`` says, unless it is one of the keywords, such as ``restart``."""
-        return self.noted_cause or older_texts.decision_cause(self.reason)
-
-    @property
-    def stop_cause(self) -> DecisionCause | None:
-        """What ``stop_reason`` says."""
-        return self.noted_stop_cause or older_texts.decision_cause(self.stop_reason)
+    #: What ``reason`` says, unless it is one of the keywords, such as ``restart``.
+    cause: DecisionCause | None = msgspec.field(default=None, name="NotedCause")
+    #: What ``stop_reason`` says.
+    stop_cause: DecisionCause | None = msgspec.field(default=None, name="NotedStopCause")
 
     def with_stop_reason(self, reason: str | Caused[DecisionCause]) -> "Task":
         """Returns the task with another stop reason, and with that reason's cause."""
         text, cause = caused(reason)
-        return replace(self, stop_reason=text, noted_stop_cause=cause)
+        return replace(self, stop_reason=text, stop_cause=cause)
 
     @property
     def network_task_id(self) -> str:

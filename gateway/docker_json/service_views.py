@@ -5,6 +5,8 @@ from collections.abc import Iterable, Mapping
 import msgspec
 from msgspec.structs import replace
 
+from pyswarm.common.causes import NO_FACTS
+from pyswarm.common.compatibility import previous_release
 from pyswarm.common.docker.secret_versions import file_of, number_of, split_name
 from pyswarm.common.services.update_messages import facts_json
 from pyswarm.common.types import (
@@ -192,12 +194,13 @@ def _domains(endpoint: Endpoint) -> Json:
 
 def service(obj: Service, status: Json | None = None, defaults: bool = False) -> Json:
     """Returns a service as Docker's JSON. ``status`` is its ``ServiceStatus``, if the client asked for that."""
+    obj = previous_release.received_service(obj)
     spec = service_spec(obj.spec, defaults)
     view = {**head(obj), "Spec": spec, "Endpoint": _endpoint(obj, spec)}
     if obj.previous_spec is not None:
         view["PreviousSpec"] = service_spec(obj.previous_spec, defaults)
     if obj.update_status is not None:
-        view["UpdateStatus"] = plain(obj.update_status)
+        view["UpdateStatus"] = plain(msgspec.structs.replace(obj.update_status, facts=NO_FACTS))
         if facts := facts_json(obj.update_status.facts):
             view["UpdateStatus"][EXTRAS] = facts
     # Clients tell jobs from services by this field.
@@ -269,6 +272,7 @@ def service_status(obj: ServiceStatus) -> Json:
 
 def task(obj: Task, networks: Mapping[str, Network]) -> Json:
     """Returns a task as Docker's JSON. ``networks`` has the networks that the task may be attached to, by ID."""
+    obj = previous_release.received_task(obj)
     spec = ServiceSpec(task_template=obj.spec)
     view: Json = {
         **head(obj),
@@ -332,7 +336,7 @@ def _explanation(obj: Task) -> Json:
         if text:
             view[name] = text
     if obj.history:
-        view["History"] = [plain(event) for event in obj.history]
+        view["History"] = [plain(msgspec.structs.replace(event, cause=None)) for event in obj.history]
     if obj.past_failures:
         past = obj.past_failures[0]
         view["PastFailure"] = {"ID": past.task_id, "NodeID": past.node_id, "Status": _task_status(past.status)}

@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import asdict, replace
 
-from pyswarm.common.compatibility.formats import without_causes
+from pyswarm.common.compatibility import previous_release
 from pyswarm.common.docker.encrypted_option import ENCRYPTED_OPTION, asks_encryption
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.nodes.public_addrs import is_public_addr, public_addrs
@@ -47,10 +47,8 @@ _NO_HISTORY = FileHistory()
 
 
 def plain(obj: Object) -> Json:
-    """Returns the fields of ``obj`` that differ from their defaults, as JSON with Docker's field names. The
-    causes of texts are left out, because they are not always stored.
-    """
-    return msgspec.to_builtins(without_causes(obj))  # type: ignore[no-any-return]
+    """Returns the fields of ``obj`` that differ from their defaults, as JSON with Docker's field names."""
+    return msgspec.to_builtins(obj)  # type: ignore[no-any-return]
 
 
 def extras(obj: Object) -> Json:
@@ -231,6 +229,7 @@ def node(obj: Node, tls_info: Json) -> Json:
     """Returns a node as Docker's JSON. ``tls_info`` is the value for its field ``TLSInfo``: the root certificates
     that it trusts, and its certificate's issuer.
     """
+    obj = previous_release.received_node(obj)
     description = obj.description
     view: Json = {
         **head(obj),

@@ -27,7 +27,7 @@ from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backupstores.buckets import Buckets
 from pyswarm.manager.volume_data.backupstores.choice import require_store, stores_of
-from pyswarm.manager.volume_data.backupstores.grants import ensure_recovery_key
+from pyswarm.manager.volume_data.backupstores.grants import recovery_key_of
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
@@ -60,10 +60,10 @@ class BackupStoreControl(ControlHandlers):
     @handles(calls.READ_RECOVERY_KEY)
     async def recovery_key(self, _request: pb.Empty, _context: HandlerContext) -> pb.RecoveryKey:
         """Returns the key that decrypts the backups of this swarm's volumes, and the backups of the swarm's state
-        in S3 backup stores. Creates that key if there is none.
+        in S3 backup stores.
         """
         await self._raft.read_barrier()
-        return pb.RecoveryKey(key=await ensure_recovery_key(self._store))
+        return pb.RecoveryKey(key=recovery_key_of(self._store.view))
 
     @handles(calls.ADD_BACKUP_STORE)
     async def add(self, request: pb.AddBackupStoreRequest, _context: HandlerContext) -> pb.RecoveryKey:
@@ -83,7 +83,7 @@ class BackupStoreControl(ControlHandlers):
         new = BackupStore(name=name, url=url, credentials=parse_credentials(content, f"secret {secret.spec.name}"))
         _check_addition(self._store.view, new)
         await self._probe(new)
-        key = await ensure_recovery_key(self._store)
+        key = recovery_key_of(self._store.view)
 
         def build(tx: Transaction) -> None:
             _check_addition(tx.view, new)

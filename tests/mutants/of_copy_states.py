@@ -9,9 +9,9 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "name-taken-for-a-mark",
         "a user's volume is not taken for unsent data because of its name",
-        "_listed_mark",
-        "not has_marks(view)",
-        "True",
+        "_with_mark",
+        " or not _has_marks_in_names(view)",
+        "",
         f"{_MARKS}::test_a_users_volume_is_ordinary_whatever_its_name",
     ),
     safeguard(
@@ -20,7 +20,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "with_reported_mark",
         "        return record\n",
         "        return replace(record, set_aside=listed.set_aside)\n",
-        f"{_MARKS}::test_the_records_of_release_0_6_are_migrated_once",
+        f"{_MARKS}::test_the_records_of_release_0_6_are_converted_once",
     ),
     safeguard(
         "two-failovers-combined",

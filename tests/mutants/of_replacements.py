@@ -42,7 +42,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "unsent-data-counts",
         "unsent data does not count in the loss of a host",
         "LossPlanner._must_move",
-        "if all(set_aside_of(self._view, volume) for volume in group.volumes):",
+        "if all(set_aside_of(volume) for volume in group.volumes):",
         "if False:",
         f"{_UNSENT}::test_unsent_data_is_no_part_of_the_project_or_of_the_loss_of_a_host",
     ),

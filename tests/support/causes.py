@@ -1,8 +1,9 @@
-"""Adds causes to hand-written objects of the API, as a gateway does for texts that were stored without any."""
+"""The fields with which a test gives a stored object, or an object of the API, a text and its cause."""
 
 from typing import Any
 
 from pyswarm.common import older_texts
+from pyswarm.common.causes import Caused, DecisionCause, NodeCause, TaskCause, caused
 from pyswarm.common.services.update_messages import facts_json
 
 
@@ -22,3 +23,19 @@ def stop_fields(reason: str) -> dict[str, str]:
     """Returns the fields that say why the managers have told a task to stop."""
     cause = older_texts.decision_cause(reason)
     return {"StopReason": reason, "StopCause": cause.value} if cause else {"StopReason": reason}
+
+
+PAUSED: dict[str, Any] = {"message": "it is paused", "causes": (TaskCause.PAUSED,)}
+STOPPED: dict[str, Any] = {"message": "it is stopped", "causes": (TaskCause.STOPPED,)}
+
+
+def stopped_for(reason: str | Caused[DecisionCause]) -> dict[str, Any]:
+    """Returns the fields of a task that was told to stop for this reason."""
+    text, cause = caused(reason)
+    return {"stop_reason": text, "stop_cause": cause}
+
+
+def node_message(message: str | Caused[NodeCause]) -> dict[str, Any]:
+    """Returns the fields of a node's status with this message."""
+    text, cause = caused(message)
+    return {"message": text, "cause": cause}

@@ -16,6 +16,7 @@ import grpc.aio
 import pytest
 from prometheus_client import CollectorRegistry
 
+from pyswarm.common.backupstores.keys import new_recovery_key
 from pyswarm.common.errors import NotLeader, Unavailable
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import SystemClock
@@ -31,6 +32,7 @@ from pyswarm.common.types import (
     NodeRole,
     NodeSpec,
 )
+from pyswarm.common.types.backup_store import BackupStores
 from pyswarm.manager.consensus.state import Store, Transaction
 from pyswarm.manager.control.backup_stores import BackupStoreControl
 from pyswarm.manager.control.context import ControlContext
@@ -328,6 +330,7 @@ class TestCluster:
             await self.add_manager()
         self.raft.leader = self.managers[0].seat
         cluster = Cluster(
+            backup_stores=BackupStores(recovery_key=new_recovery_key()),
             id=self.pki.cluster_id,
             spec=ClusterSpec(heartbeat_period_ns=round(heartbeat_s * SECOND_NS)),
             root_ca_cert=self.pki.root_pem,

@@ -8,7 +8,9 @@ from typing import Any
 
 from aiohttp import web
 
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.docker.raw_errors import SERVER
+from pyswarm.common.errors import CAUSES_HEADER
 
 #: Newer than the gateway's version, so that the stock client sends everything that it can.
 API_VERSION = "1.47"
@@ -42,6 +44,8 @@ class Recorder:
             value, status = {"ID": "s" * 25, "Id": "s" * 25, "Warnings": None}, 200
         elif path in self.answers:
             value, status = self.answers[path], 200
+        elif "/pyswarm/" in path:
+            headers[CAUSES_HEADER] = ErrorCause.UNKNOWN_ROUTE
         body = json.dumps(value).encode()
         return web.Response(body=body, status=status, headers=headers, content_type="application/json")
 

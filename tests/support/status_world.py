@@ -3,6 +3,7 @@
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
+from pyswarm.common.compatibility import old_causes
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.types import (
     Cluster,
@@ -129,12 +130,18 @@ def volume(on: str, **fields: Any) -> Volume:
 
 def view_of(*objects: Stored) -> View:
     """Returns a view of a store with these objects, and with a default cluster and nodes h1 to h3 unless the
-    objects replace them.
+    objects replace them. The texts of tasks and services get their causes from their words.
     """
     view = LiveView()
     for each in {(type(o), o.id): o for o in (Cluster(id="c"), *map(node, ("h1", "h2", "h3")), *objects)}.values():
-        view.tables[type(each).__name__.lower()].put(each)
+        view.tables[type(each).__name__.lower()].put(_with_causes(each))
     return view
+
+
+def _with_causes(obj: Stored) -> Stored:
+    if isinstance(obj, Task):
+        return old_causes.of_task(obj)
+    return old_causes.of_service(obj) if isinstance(obj, Service) else obj
 
 
 def status_in(view: View, **facts: Any) -> SwarmStatus:

@@ -2,6 +2,7 @@
 
 import msgspec
 
+from pyswarm.common.backupstores.keys import new_recovery_key
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.types import (
@@ -23,6 +24,7 @@ from pyswarm.common.types import (
     UpdateConfig,
     Version,
 )
+from pyswarm.common.types.backup_store import BackupStores
 from pyswarm.manager.consensus.state import StoreLoop, Transaction
 from pyswarm.manager.resources.allocator import Allocator
 from pyswarm.manager.resources.allocator.attachments import AttachmentRequest, attachment
@@ -67,7 +69,11 @@ class Swarm:
         self._others = TaskGroupOwner("agents", lambda name, error: self.failures.append(error))
 
     async def start(self, nodes: int, resources: Resources = _NONE) -> None:
-        await self.store.update(lambda tx: tx.create(Cluster(id="cluster")))
+        await self.store.update(
+            lambda tx: tx.create(
+                Cluster(id="cluster", backup_stores=BackupStores(recovery_key=new_recovery_key()))
+            )
+        )
         for number in range(1, nodes + 1):
             await self.agents.add_node(f"h{number}", resources)
         for loop in self.others():

@@ -221,7 +221,7 @@ def guess(path: str, mounts: Sequence[MountEntry]) -> Seen:
         mount_point=escaped(holder.point),
         share=escaped(holder.source) if holder.is_network else "",
         refusal=NO_ANSWER,
-        noted_silence=True,
+        is_silent=True,
     )
     return Seen(info, Files(Path(path)), NO_ANSWER)
 

@@ -114,5 +114,5 @@ def _correct(corrected: Mapping[datetime, datetime], tx: Transaction, obj: Store
     ``corrected`` maps each wrong timestamp to its replacement. Always returns True.
     """
     if (current := tx.view.tables[kind_of(obj)].get(obj.id)) is not None:
-        tx.redate(redated(current, corrected))
+        tx.rewrite(redated(current, corrected))
     return True

@@ -125,10 +125,9 @@ class Transaction:
         stamped = _stamp(obj, obj.version, created_at=current.created_at, updated_at=self._now)
         table.stage(obj.id, stamped)
 
-    def redate(self, obj: Stored) -> None:
-        """Replaces an object without any checks and without setting ``updated_at``, to correct its timestamps.
-
-        The object must have been read in this transaction.
+    def rewrite(self, obj: Stored) -> None:
+        """Replaces an object without any checks and without setting ``updated_at``, to correct its timestamps or
+        to convert its form. The object must have been read in this transaction.
         """
         self._view.tables[kind_of(obj)].stage(obj.id, obj)
 

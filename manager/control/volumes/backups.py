@@ -58,7 +58,7 @@ from pyswarm.manager.volume_data.backups.making import create
 from pyswarm.manager.volume_data.backups.restoring import read, replacement, restore
 from pyswarm.manager.volume_data.backups.restoring.replacement_plan import plan_replacement
 from pyswarm.manager.volume_data.backups.verifying import verify
-from pyswarm.manager.volume_data.backupstores import ensure_recovery_key, require_store
+from pyswarm.manager.volume_data.backupstores import require_store
 from pyswarm.manager.volume_data.operations.restorability import PathReports, room_for, why_not_restorable
 from pyswarm.manager.volume_data.returned_volumes import node_to_return_to
 from pyswarm.manager.volume_data.synchronous.refusals import check_new
@@ -91,7 +91,6 @@ class VolumeBackups(ControlHandlers):
             require_store(self._store.view, store_name)
         unsent = await unsent_path(self._store.view, self._queries, request.ref)
         found = unsent or await self._volumes.resolve(request.ref)
-        await ensure_recovery_key(self._store)
 
         def build(tx: Transaction) -> Operation:
             volume = unsent or tx.view.volumes.find(found.id)

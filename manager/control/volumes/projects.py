@@ -23,7 +23,7 @@ from pyswarm.manager.control.volumes.foreign_users import require_no_foreign_use
 from pyswarm.manager.resources.volume_records.presence import ask_before_restore
 from pyswarm.manager.volume_data.backups.keeping.catalog import StoresRead
 from pyswarm.manager.volume_data.backups.scheduling.surveys import Surveys
-from pyswarm.manager.volume_data.backupstores import ensure_recovery_key, require_store
+from pyswarm.manager.volume_data.backupstores import require_store
 from pyswarm.manager.volume_data.operations.restorability import PathReports
 from pyswarm.manager.volume_data.projects import backup, choice, data, restore
 from pyswarm.proto.control import calls
@@ -54,7 +54,6 @@ class ProjectDataControl(ControlHandlers):
             require_store(self._store.view, wanted.store)
         if not (recorded := data.volumes_of(self._store.view, project)):
             return object_reply(ProjectData())
-        await ensure_recovery_key(self._store)
         sizes_bytes = await self._surveys.measure(backup.to_measure(self._store.view, recorded, wanted))
         measurements = backup.Measurements(sizes_bytes, frozenset(self._surveys.slow))
 

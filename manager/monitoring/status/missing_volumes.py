@@ -35,7 +35,7 @@ def missing_volumes(view: View) -> Iterator[tuple[Volume, Problem]]:
         if is_gone(view, volume.node_id) or not (data.is_missing_on_host or _newer_node(view, volume) is not None):
             continue
         problem = _problem(view, volume)
-        if data.is_missing_on_host and (mark := set_aside_of(view, volume)) is not None:
+        if data.is_missing_on_host and (mark := set_aside_of(volume)) is not None:
             yield volume, _reworded_for_set_aside(view, volume, mark, problem)
         else:
             yield volume, _reworded_for_path(view, volume, problem) if is_path(volume.spec.name) else problem

@@ -58,7 +58,7 @@ def _volumes(view: View, problem_ids: Set[str]) -> Iterator[Unprotected]:
         data = Dataset(volume)
         if not data.was_made or volume.settings.is_cache or is_reported or data.is_lost(view):
             continue
-        if set_aside_of(view, volume) is not None:
+        if set_aside_of(volume) is not None:
             continue
         found, gap = protection.protection_and_gap(view, volume, backups.get(volume.uid, ()))
         if not found.copies:

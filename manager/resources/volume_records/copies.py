@@ -75,7 +75,7 @@ def remedies(view: View, volume: Volume, fitting_node_id: str = "") -> str:
     target, unless ``fitting_node_id`` is a node on which the tasks could run. No task waits for a
     copy that is set aside, so the advice for such a copy on a node that is gone is only how to forget it.
     """
-    if is_gone(view, volume.node_id) and (mark := set_aside_of(view, volume)) is not None:
+    if is_gone(view, volume.node_id) and (mark := set_aside_of(volume)) is not None:
         copy = newest_copy(view, volume)
         saved = f"; backup {copy.backup.original_id} has its data" if copy and copy.backup else ""
         return (
@@ -184,7 +184,7 @@ def _can_fail_over_with_node(view: View, volume: Volume) -> bool:
     """Returns whether ``node failover`` can recover the volume, provided that the standbys and the remaining
     volumes of its group are on the same node.
     """
-    if not is_gone(view, volume.node_id) or set_aside_of(view, volume) or list(left_behind(view, volume)):
+    if not is_gone(view, volume.node_id) or set_aside_of(volume) or list(left_behind(view, volume)):
         return False
     return all(_copies_of_lost(view, group_of(view, volume).volumes))
 

@@ -40,7 +40,7 @@ def slots_of_node(view: View, node_id: str) -> str:
 
 def has_current_volumes(view: View, node_id: str) -> bool:
     """Returns whether the swarm has a record of a volume on the node that is not a set-aside copy."""
-    return any(v.node_id == node_id and set_aside_of(view, v) is None for v in view.volumes.values())
+    return any(v.node_id == node_id and set_aside_of(v) is None for v in view.volumes.values())
 
 
 def remedies_of_node(view: View, node_id: str) -> list[str]:

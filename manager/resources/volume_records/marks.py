@@ -1,5 +1,5 @@
-"""Writes the marks of set-aside copies into their records: those that hosts report, those of earlier releases, and
-the fact that unsent data has returned. Pure.
+"""Writes the marks of set-aside copies into their records: those that hosts report, and the fact that unsent
+data has returned. Pure.
 """
 
 from msgspec.structs import replace
@@ -51,32 +51,6 @@ def note_returned(tx: Transaction, volume_id: str, source_uid: str) -> None:
     if tuple(outdated) != volume.outdated:
         tx.update(replace(volume, outdated=tuple(outdated)))
     for source in [record for record in tx.view.volumes.values() if record.uid == source_uid]:
-        mark = set_aside_of(tx.view, source)
+        mark = set_aside_of(source)
         if mark is not None and mark.reason is SetAsideReason.UNSENT and mark.name == volume.spec.name:
             tx.update(replace(source, set_aside=replace(mark, is_returned=True)))
-
-
-def to_migrate(view: View) -> list[str]:
-    """Returns the IDs of the records that ``migrate`` has to look at before ``end_migration``."""
-    return [v.id for v in view.volumes.values() if v.replacement is not None or set_aside_of(view, v) is not None]
-
-
-def migrate(tx: Transaction, volume_id: str) -> bool:
-    """Stores what an earlier release has left only in a record's name, or in its last replacement."""
-    if (volume := tx.view.volumes.get(volume_id)) is None:
-        return False
-    if volume.set_aside is None and (mark := set_aside_of(tx.view, volume)) is not None:
-        if volume.replacement is not None:
-            # The copy was swapped with its volume, and has kept its name.
-            mark = replace(mark, reason=SetAsideReason.REPLACED, at=volume.replacement.at)
-        tx.update(replace(volume, set_aside=mark))
-    if source_uid := restored_uid(tx.view, volume):
-        note_returned(tx, volume_id, source_uid)
-    return True
-
-
-def end_migration(tx: Transaction) -> None:
-    """Records that names mean nothing any more, unless a record has been made meanwhile that lacks its mark."""
-    unmarked = (volume for volume in tx.view.volumes.values() if volume.set_aside is None)
-    if tx.view.cluster is not None and not any(set_aside_of(tx.view, volume) for volume in unmarked):
-        tx.update(replace(tx.view.cluster, has_marked_copies=True))

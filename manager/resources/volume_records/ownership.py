@@ -9,7 +9,8 @@ A volume's provenance says for which stack the volume was made, and whether a fi
    without a label of that stack or Compose project. The stack's label in a record proves nothing, because every
    volume whose name begins with the stack's gets it there.
 3. A volume is external from the first task that declares it so, in any stack.
-4. For a record of an earlier release, the present services and the kept deployments stand in for those tasks.
+4. A record has no provenance at first if it was not made for a task, as in a restore, or if it is from an earlier
+   release. The present services and the kept deployments then stand in for those tasks.
 
 A named volume has the label of one stack, but several stacks may write to a path:
 
@@ -38,7 +39,6 @@ from pyswarm.common.docker.recorded_paths import is_within
 from pyswarm.common.types import Service, Task, Volume, VolumeClaim
 from pyswarm.common.types.copies import Provenance
 from pyswarm.common.volumes.names import is_path
-from pyswarm.manager.consensus.state.transaction import Transaction
 from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.resources.volume_records.mounts import mounts_of_volume, stand_in
 
@@ -222,18 +222,9 @@ def as_found(volume: Volume, engine_labels: Mapping[str, str]) -> Volume:
     return replace(volume, provenance=replace(known, made_for=stack if is_own else ""))
 
 
-def unmigrated(view: View) -> list[Volume]:
-    """Returns the records that ``migrate`` would change."""
-    return [volume for volume in view.volumes.values() if volume.provenance is None]
-
-
-def migrate(tx: Transaction, volume: Volume) -> bool:
-    """Stores the provenance of a record that has none. Returns whether there still was such a record."""
-    stored = tx.view.volumes.get(volume.id)
-    if stored is None or stored.provenance is not None:
-        return False
-    tx.update(replace(stored, provenance=_from_evidence(tx.view, stored)))
-    return True
+def with_provenance(view: View, volume: Volume) -> Volume:
+    """Returns the record with the provenance that the evidence shows, or the record itself if it has one."""
+    return volume if volume.provenance is not None else replace(volume, provenance=_from_evidence(view, volume))
 
 
 def _from_record(volume: Volume) -> Provenance:

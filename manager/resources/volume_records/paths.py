@@ -254,7 +254,7 @@ def _merge_or_release(tx: Transaction, volume: Volume, services: Iterable[Servic
         kept = tuple(claim for claim in volume.claims if claim.service_name not in leaving)
     # This is the case for replaced data that its user has deleted. Unsent data is backed up only as a step of its
     # return, so its backups do not keep the record.
-    mark = set_aside_of(view, volume)
+    mark = set_aside_of(volume)
     is_unsent = mark is not None and mark.reason is SetAsideReason.UNSENT
     data = Dataset(volume)
     is_deleted = data.is_missing_on_host and not volume.claims and (is_unsent or not data.copies(view))

@@ -31,7 +31,7 @@ from pyswarm.manager.resources.volume_records.claims import volumes_named
 from pyswarm.manager.resources.volume_records.dataset import DataCondition, Dataset, is_gone
 from pyswarm.manager.resources.volume_records.links import with_first_target
 from pyswarm.manager.resources.volume_records.locations import is_per_node
-from pyswarm.manager.resources.volume_records.marks import end_migration, migrate, to_migrate, with_reported_mark
+from pyswarm.manager.resources.volume_records.marks import with_reported_mark
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.moved_paths import marks_by_node, with_moved_away
 from pyswarm.manager.resources.volume_records.removed import is_entry_of
@@ -53,8 +53,8 @@ class PresenceWatcher(StoreLoop):
     missing.
 
     It asks each node with volumes once a minute. It also asks at once after some events, for example when the node
-    comes back, creates a volume, or rejects a task whose volumes should have data. Once a minute, it also
-    migrates the records that have no provenance (``ownership.py``).
+    comes back, creates a volume, or rejects a task whose volumes should have data. Once a minute, it also stores
+    the provenance of the new records that no task has given one (``ownership.py``).
     """
 
     name = "volume-presence"
@@ -90,16 +90,12 @@ class PresenceWatcher(StoreLoop):
             self._due.add(new.id)
 
     async def tick(self) -> None:
-        now_s, cluster = self.clock.monotonic(), self.store.view.cluster
-        if cluster is not None and not cluster.has_marked_copies:
-            # An error fails the whole loop, as the end of the migration says that no record lacks its mark.
-            await self.store.update_each(to_migrate(self.store.view), migrate, reason="marks of copies")
-            await self.store.update(end_migration, reason="marks of copies")
+        now_s = self.clock.monotonic()
         if now_s >= self._round_at_s:
             self._due |= {node.id for node in self.store.view.nodes.values()}
             self._round_at_s = now_s + INTERVAL_S
-            if lacking := ownership.unmigrated(self.store.view):
-                await self.retries.update_each(_as_failed, lacking, ownership.migrate, reason="volume provenance")
+            lacking = [volume for volume in self.store.view.volumes.values() if volume.provenance is None]
+            await self.retries.update_each(_as_failed, lacking, _store_provenance, reason="volume provenance")
         if now_s >= self._retry_at_s:
             self._due, self._retried = self._due | self._retried, set()
         due, self._due = self._due, set()
@@ -176,6 +172,12 @@ class PresenceWatcher(StoreLoop):
             requests.setdefault(volume.node_id, []).append(volume.spec.name)
         answers = await self._queries.ask_all(INSPECT_PATHS, requests, at_most_s=_TIMEOUT_S)
         return by_volume_id(requests, answers.replies), list(answers.failed)
+
+
+def _store_provenance(tx: Transaction, volume: Volume) -> bool:
+    if (stored := tx.view.volumes.get(volume.id)) is not None:
+        tx.update(ownership.with_provenance(tx.view, stored))
+    return True
 
 
 def _as_failed(volume: Volume) -> FailedObject:

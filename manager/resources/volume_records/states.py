@@ -4,34 +4,30 @@
    claim, and otherwise current. A current copy may be missing, or on a lost host.
 2. Without a record, the host's own mark decides, and then what other volumes' records say about that name there.
 3. A stored mark is never cleared because a host reports none.
-4. A name stands in for a mark only until the records have been migrated.
 """
 
 from msgspec.structs import replace
 
 from pyswarm.common.types import Volume, VolumeInfo
 from pyswarm.common.types.copies import CopyState, SetAside
-from pyswarm.common.volumes.legacy_names import mark_in_name
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.outdated import removed_volumes
 
 
-def set_aside_of(view: View, volume: Volume) -> SetAside | None:
+def set_aside_of(volume: Volume) -> SetAside | None:
     """Returns the mark of a record whose copy is set aside, or None if the copy is in another state."""
     if volume.claims or Dataset(volume).is_partial:
         return None
-    if volume.set_aside is None and not has_marks(view):
-        return mark_in_name(volume.spec.name)
     return volume.set_aside
 
 
-def state_of_record(view: View, volume: Volume) -> CopyState:
+def state_of_record(volume: Volume) -> CopyState:
     """Returns the state of a recorded copy: current, incoming or set aside."""
     if Dataset(volume).is_partial:
         return CopyState.INCOMING
-    return CopyState.CURRENT if set_aside_of(view, volume) is None else CopyState.SET_ASIDE
+    return CopyState.CURRENT if set_aside_of(volume) is None else CopyState.SET_ASIDE
 
 
 def state_of(view: View, node_id: str, name: str, listed: VolumeInfo | None = None) -> CopyState:
@@ -42,7 +38,7 @@ def state_of(view: View, node_id: str, name: str, listed: VolumeInfo | None = No
         return CopyState.SET_ASIDE
     object_id = volume_id(node_id, name)
     if (record := view.volumes.get(object_id)) is not None:
-        return state_of_record(view, record)
+        return state_of_record(record)
     named = [volume for volume in view.volumes.named(name) if volume.spec.name == name]
     removed = [volume for volume in removed_volumes(view) if volume.name == name]
     outdated = [copy for volume in named for copy in volume.outdated]
@@ -80,14 +76,7 @@ def is_copy_of(mark: SetAside, volume: Volume) -> bool:
 
 def _listed_mark(view: View, node_id: str, listed: VolumeInfo) -> SetAside | None:
     mark = listed.set_aside
-    if mark is None and not has_marks(view):
-        mark = mark_in_name(listed.name)
     record = view.volumes.get(volume_id(node_id, listed.name))
     if record is None:
         return mark
-    return set_aside_of(view, replace(record, set_aside=record.set_aside or mark))
-
-
-def has_marks(view: View) -> bool:
-    """Returns whether the records of earlier releases have been migrated."""
-    return view.cluster is not None and view.cluster.has_marked_copies
+    return set_aside_of(replace(record, set_aside=record.set_aside or mark))

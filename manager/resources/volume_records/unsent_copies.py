@@ -13,11 +13,10 @@ from pyswarm.common.volumes.names import is_path, on_host, split_ref
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.claims import volumes_named
 from pyswarm.manager.resources.volume_records.dataset import Dataset
-from pyswarm.manager.resources.volume_records.marks import restored_uid
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.outdated import mark_of, uid_of_outdated_path
 from pyswarm.manager.resources.volume_records.paths import paths_on
-from pyswarm.manager.resources.volume_records.states import has_marks, is_copy_of, set_aside_of, with_state
+from pyswarm.manager.resources.volume_records.states import is_copy_of, set_aside_of, with_state
 
 #: Stands for the operation of a copy whose mark names none, and after which the node has had another failover.
 EARLIER_FAILOVERS = "earlier"
@@ -76,13 +75,13 @@ def paths_in_place(view: View, node_id: str) -> Iterator[UnsentCopy]:
                     mount_point=outdated.mount_point,
                     inner_disks=outdated.inner_disks,
                 )
-                yield _copy(view, volume, source, mark_of(volume, outdated))
+                yield UnsentCopy(volume, source, mark_of(volume, outdated))
 
 
 def renamed_paths(view: View, node_id: str) -> Iterator[UnsentCopy]:
     """Yields the unsent data of paths that the node has moved aside, because the swarm needed its place."""
     for record in paths_on(view, node_id).values():
-        mark = set_aside_of(view, record)
+        mark = set_aside_of(record)
         if mark is not None and mark.reason is SetAsideReason.UNSENT and not Dataset(record).is_missing_on_host:
             yield from _with_volume(view, record, mark)
 
@@ -107,7 +106,7 @@ def _with_volume(view: View, source: Volume, mark: SetAside) -> Iterator[UnsentC
         return
     if not mark.operation_id and _has_later_failover(view, volumes[0], source):
         mark = replace(mark, operation_id=EARLIER_FAILOVERS)
-    yield _copy(view, volumes[0], source, mark)._replace(is_guess=len(volumes) > 1)
+    yield UnsentCopy(volumes[0], source, mark)._replace(is_guess=len(volumes) > 1)
 
 
 def _has_later_failover(view: View, volume: Volume, source: Volume) -> bool:
@@ -118,9 +117,3 @@ def _has_later_failover(view: View, volume: Volume, source: Volume) -> bool:
     # The data of a later failover may still have the volume's own name. A path's copy can also stem from a move.
     later = (outdated for outdated in volume.outdated if outdated.node_id == source.node_id)
     return any(outdated.is_unsent or not is_path(source.spec.name) for outdated in later)
-
-
-def _copy(view: View, volume: Volume, source: Volume, mark: SetAside) -> UnsentCopy:
-    if not has_marks(view) and source.uid and restored_uid(view, volume) == source.uid:
-        mark = replace(mark, is_returned=True)  # Managers of release 0.6 could not store this.
-    return UnsentCopy(volume, source, mark)

@@ -10,7 +10,6 @@ from datetime import datetime
 import msgspec
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility.formats import without_causes
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PyswarmError
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.failures import FAILURES
@@ -65,9 +64,8 @@ def next_status(task: Task, reported: TaskStatus, at: datetime) -> TaskStatus | 
     reported = replace(reported, image_port=port, traits=traits, image_volumes={}, declared_paths=None)
     reported = replace(reported, has_listened=reported.has_listened or known.has_listened)
     status = replace(reported, running_since=since, ended_at=ended)
-    # The store may have left out the causes of the known status.
     repeated = replace(status, timestamp=known.timestamp, running_since=known.running_since)
-    return None if without_causes(repeated) == without_causes(known) else status
+    return None if repeated == known else status
 
 
 class StatusWriter:

@@ -11,6 +11,7 @@ from typing import TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from pyswarm.common.compatibility import previous_release
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import is_hostname, one_line
 from pyswarm.common.types import (
@@ -134,8 +135,8 @@ def decode_description(data: bytes) -> NodeDescription:
             api_version=one_line(given.engine.api_version, MAX_WORD_CHARS),
         ),
         engine_error=one_line(given.engine_error, MAX_TEXT_CHARS),
-        noted_engine_cause=given.noted_engine_cause if given.engine_error else None,
-        noted_refused_key="",  # only the leader refuses a key
+        engine_cause=given.engine_cause if given.engine_error else None,
+        refused_key="",  # only the leader refuses a key
         listening=_listening(given.listening),
         role_error=one_line(given.role_error, MAX_TEXT_CHARS),
         routes=_routes(given.routes),
@@ -268,7 +269,7 @@ def decode_status(data: bytes, now: datetime) -> TaskStatus:
     Raises InvalidArgument if the data is malformed, has impossible values, or has a state that only managers may
     set.
     """
-    given = _decode(data, TaskStatus, "the status", MAX_STATUS_BYTES)
+    given = previous_release.received_status(_decode(data, TaskStatus, "the status", MAX_STATUS_BYTES))
     if not TaskState.ASSIGNED.rank <= given.state.rank < TaskState.REMOVE.rank:
         raise InvalidArgument(f"an agent cannot observe the state {given.state.value}")
     if given.container_status is not None:
@@ -281,7 +282,7 @@ def decode_status(data: bytes, now: datetime) -> TaskStatus:
         timestamp=_plausible(given.timestamp, now),
         message=one_line(given.message, MAX_TEXT_CHARS),
         err=one_line(given.err, MAX_TEXT_CHARS),
-        noted_causes=tuple(dict.fromkeys(given.noted_causes)),
+        causes=tuple(dict.fromkeys(given.causes)),
     )
 
 

@@ -28,7 +28,7 @@ def without_copied_key(nodes: Iterable[Node], node: Node, given: NodeDescription
     if not key or key == known.wireguard_key:
         return given
     if key == known.refused_key:
-        return replace(given, wireguard_key="", wireguard_error=known.wireguard_error, noted_refused_key=key)
+        return replace(given, wireguard_key="", wireguard_error=known.wireguard_error, refused_key=key)
     holder = next((other for other in nodes if other.description.wireguard_key == key), None)
     if holder is None:
         return given
@@ -36,4 +36,4 @@ def without_copied_key(nodes: Iterable[Node], node: Node, given: NodeDescription
         f"its WireGuard key {key} is a copy of that of node {holder.display_name}; "
         "have this node leave the swarm and join again"
     )
-    return replace(given, wireguard_key="", wireguard_error=error, noted_refused_key=key)
+    return replace(given, wireguard_key="", wireguard_error=error, refused_key=key)

@@ -263,7 +263,7 @@ def _new_task(tx: Transaction, service: Service, action: CreateTask) -> Task:
         domain_port=domain_port_of(service),
         domain_target=service.endpoint.domain_target,
         reason=reason,
-        noted_cause=cause,
+        cause=cause,
         log_driver=cluster.spec.log_driver if (cluster := tx.view.cluster) is not None else None,
         spec_version=service.spec_version,
         job_iteration=_iteration(service),

@@ -253,9 +253,7 @@ def _status(
     state: str, facts: UpdateFacts, began_at: datetime | None, completed_at: datetime | None = None
 ) -> UpdateStatus:
     message = message_of(state, facts)
-    return UpdateStatus(
-        state=state, started_at=began_at, completed_at=completed_at, message=message, noted_facts=facts
-    )
+    return UpdateStatus(state=state, started_at=began_at, completed_at=completed_at, message=message, facts=facts)
 
 
 def _state(service: Service) -> str:

@@ -352,7 +352,7 @@ def _carry_out(tx: Transaction, placement: TaskPlacement, gate: StartGate) -> _O
         why=placement.why,
         detail=placement.detail,
         spec_version=task.spec_version,
-        noted_cause=placement.why_cause,
+        cause=placement.why_cause,
     )
     placed = replace(
         task,

@@ -3,6 +3,6 @@ authorizes each of restic's requests.
 """
 
 from pyswarm.manager.volume_data.backupstores.choice import choose_repository, require_store
-from pyswarm.manager.volume_data.backupstores.grants import ensure_recovery_key, grant
+from pyswarm.manager.volume_data.backupstores.grants import grant
 
-__all__ = ["choose_repository", "ensure_recovery_key", "grant", "require_store"]
+__all__ = ["choose_repository", "grant", "require_store"]

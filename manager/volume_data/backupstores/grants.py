@@ -5,34 +5,16 @@ import hmac
 import msgspec
 from msgspec.structs import replace
 
-from pyswarm.common.backupstores.keys import derive, new_recovery_key, repository_password
+from pyswarm.common.backupstores.keys import derive, repository_password
 from pyswarm.common.errors import PermissionDenied, Unavailable
 from pyswarm.common.types import NodeRole
 from pyswarm.common.types.backup_store import Repository, RepositoryAccess, RepositoryGrant
-from pyswarm.manager.consensus.state import Store, Transaction, View
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.volume_data.backupstores.choice import stores_of
 
 
-async def ensure_recovery_key(store: Store) -> str:
-    """Returns the swarm's recovery key, which never changes. Creates the key if an earlier release has left the
-    swarm without one.
-    """
-
-    def build(tx: Transaction) -> None:
-        cluster = tx.view.cluster
-        if cluster is not None and not cluster.backup_stores.recovery_key:
-            stores = replace(cluster.backup_stores, recovery_key=new_recovery_key())
-            tx.update(replace(cluster, backup_stores=stores))
-
-    if not stores_of(store.view).recovery_key:
-        await store.update(build, reason="recovery key")
-    return recovery_key_of(store.view)
-
-
 def recovery_key_of(view: View) -> str:
-    """Returns the swarm's recovery key. Raises Unavailable before ``ensure_recovery_key`` has created it, and on a
-    manager that has not received it yet.
-    """
+    """Returns the swarm's recovery key, which never changes. Raises Unavailable if this manager lacks it yet."""
     if key := stores_of(view).recovery_key:
         return key
     raise Unavailable("this manager does not have the swarm's recovery key yet")

@@ -28,7 +28,7 @@ def with_progress(view: View, op: Operation, progress_of: ProgressOf) -> Operati
     shown = min(parts, key=lambda part: bool(progress_of(part.id).waits_for), default=op)
     step = op.step if shown is op else f"{with_display_names(view, steps.title(shown))}: {shown.step}"
     return OperationStatus(
-        operation=replace(op, step=step, noted_stage=None, data=b""),
+        operation=replace(op, step=step, stage=None, data=b""),
         progress=progress_of(shown.id),
         display_name=with_display_names(view, op.spec.name),
     )

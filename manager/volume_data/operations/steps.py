@@ -216,8 +216,8 @@ def advanced(op: Operation, step: Stage | str, data: msgspec.Struct | None = Non
 def _at_step(op: Operation, step: Stage | str) -> Operation:
     """Returns the operation with the words and the stage of a step. Its own words keep its stage."""
     if isinstance(step, Stage):
-        return replace(op, step=words_of(step), noted_stage=step)
-    return op if step == op.step else replace(op, step=step, noted_stage=None)
+        return replace(op, step=words_of(step), stage=step)
+    return op if step == op.step else replace(op, step=step, stage=None)
 
 
 def stage_of(op: Operation) -> Stage:
@@ -249,7 +249,7 @@ def aborted(op: Operation, error: str, causes: Iterable[ErrorCause] = ()) -> Ope
         sequence=op.sequence + 1,
         stops=(),
         error=error,
-        noted_causes=tuple(dict.fromkeys(causes)),
+        causes=tuple(dict.fromkeys(causes)),
     )
 
 

@@ -38,7 +38,7 @@ def volumes_of(view: View, project: str) -> list[Volume]:
         data = Dataset(volume)
         if not data.was_made or data.is_partial or volume.settings.is_cache:
             continue
-        if data.owners.is_data_of(view, project) and set_aside_of(view, volume) is None:
+        if data.owners.is_data_of(view, project) and set_aside_of(volume) is None:
             found.append(volume)
     return largest_first(view, sorted(found, key=lambda volume: volume.node_id))
 

@@ -202,7 +202,7 @@ class LossPlanner:
         Global services and services with ``--volume-placement free`` do not take their data along, and no service
         needs a copy that is set aside.
         """
-        if all(set_aside_of(self._view, volume) for volume in group.volumes):
+        if all(set_aside_of(volume) for volume in group.volumes):
             return False
         return bool(group.slots) or not any(list(left_behind(self._view, volume)) for volume in group.volumes)
 

@@ -72,9 +72,7 @@ def _updated_status(
     """
     condition, (detail, cause) = found[0], caused(found[1])
     is_same = condition is known.condition and (condition is not Condition.PENDING or detail == known.detail)
-    status = SyncStatus(
-        condition=condition, since=known.since if is_same else now, detail=detail, noted_cause=cause
-    )
+    status = SyncStatus(condition=condition, since=known.since if is_same else now, detail=detail, cause=cause)
     mounted = member.primary.copy if member.primary is not None and member.primary.copy.is_mounted else None
     status = replace(status, size_bytes=(mounted or known).size_bytes)
     if condition is not Condition.RESYNCHRONIZING:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from pyswarm.common.backupstores.requests import StoreRequest
 from pyswarm.common.causes import ErrorCause
 from pyswarm.common.docker.image_volumes import added_volumes, keeps_image_volumes, new_name, with_declared
-from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError, Unavailable
+from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError, Unavailable, causes_of
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import ContainerStatus, NodeState, Task, TaskState, timestamp
 from pyswarm.common.types.backup_store import Repository
@@ -122,7 +122,7 @@ class Network(QueryBroker):
             try:
                 status = NodeJobStatus(ended=True, result=job.run())
             except PyswarmError as exc:
-                status = NodeJobStatus(ended=True, error=str(exc), error_code=exc.code)
+                status = NodeJobStatus(ended=True, error=str(exc), error_code=exc.code, causes=causes_of(exc))
             except Exception as exc:  # noqa: BLE001 - the leader's loops would only log it
                 self.failures.append(exc)
                 status = NodeJobStatus(ended=True, error=str(exc), error_code=InvalidArgument.code)

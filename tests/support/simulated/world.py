@@ -51,6 +51,7 @@ from pyswarm.manager.control.context import ControlContext
 from pyswarm.manager.control.handler_table import HANDLERS, HandlerContext
 from pyswarm.manager.control.servicer import ControlServicer
 from pyswarm.manager.control.stack_check import StackCheck
+from pyswarm.manager.conversion import Conversion
 from pyswarm.manager.monitoring.status.collector import StatusCollector
 from pyswarm.manager.monitoring.usage.loop import UsageLoop
 from pyswarm.manager.nodes.enginelinks import EngineLinks, EngineSockets
@@ -188,6 +189,7 @@ class World:
         store, clock, queries, node_id = self.store, self.loop, self._network, self.manager.node_id
         raft = queries.raft
         raft.term += 1
+        await Conversion(store, clock).before_loops()
         collectors = CollectorRegistry()
         jobs = JobRunner(store, queries, clock, node_id)
         surveys = Surveys(jobs, clock)

@@ -5,7 +5,6 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from msgspec.structs import replace
 from support.state_objects import add
 from support.store import local_store
 from support.virtual_clock import VirtualClock
@@ -21,7 +20,6 @@ from pyswarm.common.causes import (
     UpdateCause,
     UpdateFacts,
 )
-from pyswarm.common.compatibility.formats import without_causes
 from pyswarm.common.errors import FailedPrecondition, Unavailable, causes_of, decode_causes
 from pyswarm.common.types import (
     EPOCH,
@@ -40,7 +38,6 @@ from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.task import PastFailure
 from pyswarm.gateway.docker_json import service_views, views
 from pyswarm.manager.consensus.state import entry
-from pyswarm.manager.tasks.dispatcher.statuses import next_status
 
 GOLDEN = Path(__file__).parents[2] / "golden" / "state" / "causes_v9.hex"
 
@@ -49,15 +46,13 @@ PAUSED = TaskStatus(state=TaskState.RUNNING).with_message("frozen", TaskCause.PA
 TASK = Task(
     id="t",
     status=PAUSED.with_error("cut off", TaskCause.DISCONNECTED),
-    history=(TaskEvent(why="in its place", noted_cause=DecisionCause.TAKES_ROOM),),
+    history=(TaskEvent(why="in its place", cause=DecisionCause.TAKES_ROOM),),
     past_failures=(PastFailure(status=TaskStatus().with_error("too big", TaskCause.EVICTED)),),
 ).with_stop_reason(Caused("over", DecisionCause.NOT_RESTARTED))
 NODE = Node(id="n", status=NodeStatus().turned(NodeState.DOWN, Caused("gone", NodeCause.LEFT), EPOCH))
 FACTS = UpdateFacts(UpdateCause.NO_PROGRESS, "late", "t1", "web.1: slow", "db@1", "t2", 2)
-SERVICE = Service(id="s", update_status=UpdateStatus(state="paused", message="stuck", noted_facts=FACTS))
-OPERATION = Operation(
-    id="o", step="busy", error="full", noted_stage=Stage.COPYING, noted_causes=(ErrorCause.NO_ROOM,)
-)
+SERVICE = Service(id="s", update_status=UpdateStatus(state="paused", message="stuck", facts=FACTS))
+OPERATION = Operation(id="o", step="busy", error="full", stage=Stage.COPYING, causes=(ErrorCause.NO_ROOM,))
 OBJECTS = (TASK, NODE, SERVICE, OPERATION)
 
 
@@ -80,11 +75,6 @@ def test_the_encoding_has_not_changed() -> None:
         assert entry.decode_object(entry.kind_of(obj), msgspec.Raw(bytes.fromhex(line))) == obj
 
 
-def test_a_repeated_report_is_not_stored_for_its_causes_alone() -> None:
-    task = without_causes(Task(id="t", status=replace(PAUSED, running_since=EPOCH)))
-    assert next_status(task, PAUSED, EPOCH) is None
-
-
 def test_the_client_gets_the_causes_from_the_gateway() -> None:
     task = service_views.task(TASK, {})
     assert of_client.task_causes(task) == set(TASK.status.causes)
@@ -97,7 +87,7 @@ def test_the_client_gets_the_causes_from_the_gateway() -> None:
 def test_a_cause_of_a_later_release_does_not_spoil_a_report() -> None:
     report = msgspec.msgpack.encode({"NotedCauses": ["paused", "later"]})
     assert msgspec.msgpack.decode(report, type=TaskStatus).causes == (TaskCause.PAUSED, TaskCause.UNKNOWN)
-    assert decode_causes("later,damage", "") == (ErrorCause.UNKNOWN, ErrorCause.DAMAGE)
+    assert decode_causes("later,damage") == (ErrorCause.UNKNOWN, ErrorCause.DAMAGE)
 
 
 @pytest.mark.parametrize(

@@ -56,10 +56,10 @@ EXEMPT = {
 
 #: For each text that has a cause, the fields that hold the text and the cause.
 _CAUSE_FIELDS = {
-    "err": "noted_causes",
-    "message": "noted_causes",
-    "stop_reason": "noted_stop_cause",
-    "step": "noted_stage",
+    "err": "causes",
+    "message": "causes",
+    "stop_reason": "stop_cause",
+    "step": "stage",
 }
 
 
@@ -164,4 +164,4 @@ def test_the_check_finds_decisions(code: str, is_found: bool) -> None:
 
 def test_the_check_finds_a_cause_that_would_outlive_its_text() -> None:
     assert list(replacements_without_cause(ast.parse('replace(status, err="")')))
-    assert not list(replacements_without_cause(ast.parse('replace(status, err="", noted_causes=())')))
+    assert not list(replacements_without_cause(ast.parse('replace(status, err="", causes=())')))

@@ -21,7 +21,6 @@ from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.keeping import rejoin
 from pyswarm.manager.volume_data.backups.keeping.inventory import Send, StoreInventory
 from pyswarm.manager.volume_data.backups.records import Place
-from pyswarm.manager.volume_data.backupstores import ensure_recovery_key
 from pyswarm.manager.volume_data.backupstores.choice import stores_of
 
 log = get_logger("backups")
@@ -161,11 +160,7 @@ class BackupCatalog(StoreLoop):
             target.rescan()
 
     async def tick(self) -> None:
-        if not stores_of(self.store.view).recovery_key:
-            if self.store.view.cluster is None:
-                return
-            await ensure_recovery_key(self.store)
-        if not self._is_due:
+        if not (self._is_due and stores_of(self.store.view).recovery_key):
             return
         self._is_due = False
         places = _places(self.store.view)

@@ -141,7 +141,7 @@ def replaced_data(view: View, volume: Volume, time: str) -> Volume | None:
     for kept in view.volumes.values():
         # Users read the time from the copy's name, which stays when the data is swapped back and forth.
         if kept.node_id == volume.node_id and kept.spec.name.endswith(f"{KEPT_INFIX}{time}"):
-            mark = set_aside_of(view, kept)
+            mark = set_aside_of(kept)
             if mark is not None and mark.name in (volume.spec.name, volume.real_path):
                 return kept
     return None

@@ -26,7 +26,6 @@ from pyswarm.manager.volume_data.backups.making import create
 from pyswarm.manager.volume_data.backups.scheduling.due import BackupPlan, SetStart, plan_backups
 from pyswarm.manager.volume_data.backups.scheduling.stops import stopped_operations
 from pyswarm.manager.volume_data.backups.scheduling.surveys import Surveys
-from pyswarm.manager.volume_data.backupstores import ensure_recovery_key
 
 log = get_logger("backups")
 
@@ -160,7 +159,6 @@ class BackupLoop(StoreLoop):
         while starts:
             start = starts.pop(0)
             volume = start.members[0].volume if isinstance(start, SetStart) else start.volume
-            await ensure_recovery_key(store)
             with self.retries.isolate(FailedObject("volume", volume.id)):
                 for volume_id in await store.update(
                     partial(self._begin_backup, volume.node_id), reason="scheduled backup"

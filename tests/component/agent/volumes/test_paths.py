@@ -277,7 +277,7 @@ async def test_a_path_that_hangs_holds_up_no_other_and_takes_one_thread(
     try:
         for _ in range(2):
             infos = await host.paths.inspect([hanging, str(host.srv / "app")])
-            assert [(info.noted_silence, bool(info.refusal)) for info in infos] == [(True, True), (False, False)]
+            assert [(info.is_silent, bool(info.refusal)) for info in infos] == [(True, True), (False, False)]
         assert calls == [hanging]
     finally:
         released.set()

@@ -375,7 +375,7 @@ async def test_an_image_that_is_gone_is_tried_once_and_named(site: Site) -> None
     (attempt,) = site.user.wanted("web")
 
     async def reject(_swarm: Swarm, task: Task) -> None:
-        await site.change(task, state=TaskState.REJECTED, err="No such image", noted_causes=(TaskCause.NO_IMAGE,))
+        await site.change(task, state=TaskState.REJECTED, err="No such image", causes=(TaskCause.NO_IMAGE,))
 
     assert image_of(await site.replaced(attempt, reject)) == "crash"
     assert "because the old image web:1 is gone." in site.said()
@@ -391,7 +391,7 @@ async def test_an_image_that_is_gone_leaves_no_slot_empty_without_restarts(site:
     await site.swarm.clock.advance(2)
     (attempt,) = [task for task in site.user.wanted("web") if task.id != old.id]
     assert image_of(attempt) == "web:1"
-    await site.change(attempt, state=TaskState.REJECTED, err="No such image", noted_causes=(TaskCause.NO_IMAGE,))
+    await site.change(attempt, state=TaskState.REJECTED, err="No such image", causes=(TaskCause.NO_IMAGE,))
     await site.swarm.clock.advance(30)
     assert [(image_of(task), task.is_serving) for task in site.user.wanted("web")] == [("missing", True)]
 

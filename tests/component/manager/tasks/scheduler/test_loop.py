@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 from msgspec.structs import replace
+from support.causes import stopped_for
 from support.control import put_task, service_spec
 from support.managers import running_cluster
 from support.store import local_store
@@ -30,6 +31,7 @@ from pyswarm.common.types.node import DiscreteGenericResource, GenericResource
 from pyswarm.common.types.task import TaskEvent
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.consensus.state.taskhistory import MAX_EVENTS
+from pyswarm.manager.tasks.orchestrator.actions import ENDED
 from pyswarm.manager.tasks.scheduler.scheduler import Scheduler
 
 
@@ -142,7 +144,7 @@ async def test_why_names_failed_attempts_and_the_next_one() -> None:
         failed = TaskStatus(state=TaskState.REJECTED, err="no such image")
         for number in (1, 2):
             old = Task(
-                id=f"old{number}", status=failed, desired_state=TaskState.SHUTDOWN, stop_reason="ended", **fields
+                id=f"old{number}", status=failed, desired_state=TaskState.SHUTDOWN, **stopped_for(ENDED), **fields
             )
             await put_task(cluster, old)
         held = Task(id="new", reason="restart", desired_state=TaskState.READY, **fields)

@@ -25,7 +25,6 @@ from pyswarm.manager.volume_data.backups.restoring import restore
 from pyswarm.manager.volume_data.backups.scheduling.loop import BackupLoop
 from pyswarm.manager.volume_data.backups.scheduling.metrics import BackupMetrics
 from pyswarm.manager.volume_data.backups.scheduling.surveys import Surveys
-from pyswarm.manager.volume_data.backupstores import ensure_recovery_key
 from pyswarm.manager.volume_data.kinds import KINDS
 
 
@@ -53,7 +52,6 @@ async def world() -> AsyncIterator[World]:
         made = World(swarm)
         volume = Volume(id=made.volume_id, spec=VolumeSpec(name="data"), node_id=made.node_id)
         await swarm.store.update(lambda tx: tx.create(volume))
-        await ensure_recovery_key(swarm.store)
         yield made
 
 

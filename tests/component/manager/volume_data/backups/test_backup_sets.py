@@ -15,7 +15,6 @@ from pyswarm.common.types.volume import Obstacle
 from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.manager.volume_data.backups import records, sets
 from pyswarm.manager.volume_data.backups.making import create
-from pyswarm.manager.volume_data.backupstores import ensure_recovery_key
 from pyswarm.manager.volume_data.kinds import KINDS
 
 NAMES = ("data", "files", "wal")
@@ -30,7 +29,6 @@ async def swarm() -> AsyncIterator[JobCluster]:
             spec, claims = VolumeSpec(name=name), (VolumeClaim(service_name="db", slot=1),)
             volume = Volume(volume_id(node_id, name), uid=name, spec=spec, node_id=node_id, claims=claims)
             await swarm.store.update(lambda tx, volume=volume: tx.create(volume))
-        await ensure_recovery_key(swarm.store)
         yield swarm
 
 

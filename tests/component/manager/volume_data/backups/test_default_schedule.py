@@ -24,7 +24,6 @@ from pyswarm.manager.volume_data.backups import defaults, records
 from pyswarm.manager.volume_data.backups.making import create
 from pyswarm.manager.volume_data.backups.scheduling.loop import BackupLoop
 from pyswarm.manager.volume_data.backups.scheduling.surveys import Surveys
-from pyswarm.manager.volume_data.backupstores import ensure_recovery_key
 from pyswarm.manager.volume_data.kinds import KINDS
 from pyswarm.manager.volume_data.operations.preemption import preempt
 
@@ -36,7 +35,6 @@ async def swarm() -> AsyncIterator[JobCluster]:
         node_id, claim = swarm.hosts[0].node_id, VolumeClaim(service_name="db", slot=1)
         volume = Volume(volume_id(node_id, "data"), spec=VolumeSpec(name="data"), node_id=node_id, claims=(claim,))
         await swarm.store.update(lambda tx: tx.create(replace(volume, uid="u", has_data=True)))
-        await ensure_recovery_key(swarm.store)
         yield swarm
 
 

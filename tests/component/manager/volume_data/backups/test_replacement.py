@@ -23,7 +23,6 @@ from pyswarm.common.types.volume import VolumeClaim, VolumeSettings
 from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.manager.volume_data.backups.restoring import replacement
 from pyswarm.manager.volume_data.backups.restoring.replacement_plan import ReplacementPlan
-from pyswarm.manager.volume_data.backupstores import ensure_recovery_key
 from pyswarm.manager.volume_data.kinds import KINDS
 from pyswarm.manager.volume_data.operations import steps
 
@@ -84,7 +83,6 @@ async def world() -> AsyncIterator[World]:
     async with running(2, KINDS) as swarm:
         made = World(swarm)
         await swarm.store.update(lambda tx: tx.create(made.before))
-        await ensure_recovery_key(swarm.store)
         yield made
 
 

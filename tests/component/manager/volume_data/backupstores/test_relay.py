@@ -23,7 +23,7 @@ from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import Secret, SecretSpec
 from pyswarm.common.types.backup_store import Repository, RepositoryAccess, RepositoryGrant
 from pyswarm.common.types.operation import Operation, OperationSpec, OperationState
-from pyswarm.manager.volume_data.backupstores import ensure_recovery_key, grant
+from pyswarm.manager.volume_data.backupstores import grant
 from pyswarm.manager.volume_data.backupstores.buckets import Buckets
 from pyswarm.manager.volume_data.backupstores.choice import stores_of
 from pyswarm.manager.volume_data.backupstores.relay import OwnDisk, RepositoryRelay
@@ -61,7 +61,6 @@ class Swarm:
         self.free_bytes = 2**30
 
     async def start(self) -> None:
-        await ensure_recovery_key(self.cluster.store)
         await add(self.cluster.store, Operation(id="op", spec=OperationSpec(kind="backup")))
         self.source = await self._host(await self.cluster.add_worker("source"))
         self.keeper = await self._host(await self.cluster.add_worker("keeper"))

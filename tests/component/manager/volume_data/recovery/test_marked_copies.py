@@ -27,7 +27,7 @@ def record(db: Database, name_start: str) -> Volume:
 
 
 def forget_marks(db: Database) -> None:
-    """Leaves the records as release 0.6 writes them."""
+    """Leaves the records as release 0.6 writes them, and elects a leader, which converts them."""
 
     def change(tx: Transaction) -> None:
         for volume in list(tx.view.volumes.values()):
@@ -37,6 +37,7 @@ def forget_marks(db: Database) -> None:
         tx.update(replace(tx.view.cluster, has_marked_copies=False))
 
     db.world.run(db.world.store.update(change))
+    db.world.run(db.world.elect())
 
 
 def test_a_failover_marks_volumes_and_paths_with_its_operation(db: Database) -> None:
@@ -66,6 +67,7 @@ def test_a_users_volume_is_ordinary_whatever_its_name(db: Database) -> None:
     db.up(("app_data",))
     db.home().volumes["app_data-unsent"] = Directory(UNSENT)
     db.run("volume backup app_data-unsent")
+    db.world.run(db.world.elect())
     assert db.unsent_problems() == []
     assert record(db, "app_data-unsent").set_aside is None
 
@@ -141,7 +143,7 @@ def test_no_task_waits_for_replaced_data_that_has_vanished(db: Database) -> None
     assert db.status()["Problems"] == []
 
 
-def test_the_records_of_release_0_6_are_migrated_once(db: Database) -> None:
+def test_the_records_of_release_0_6_are_converted_once(db: Database) -> None:
     db.up(MIXED)
     lost = db.fail_over()
     db.run(f"{db.suggested()} --force")

@@ -40,7 +40,6 @@ from pyswarm.common.types.volume import OutdatedCopy, VolumeSettings
 from pyswarm.manager.consensus.state import Transaction, entry
 from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.manager.resources.volume_records.stopped import stopped_volumes, why_held
-from pyswarm.manager.volume_data.backupstores import ensure_recovery_key
 from pyswarm.manager.volume_data.kinds import KINDS
 from pyswarm.manager.volume_data.recovery import node_failover
 from pyswarm.manager.volume_data.recovery.host_loss import LossPlanner
@@ -137,7 +136,6 @@ async def world() -> AsyncIterator[World]:
         await swarm.store.update(without_managers)
         await swarm.store.update(made.fill)
         await made.set_h1(NodeState.DOWN)
-        await ensure_recovery_key(swarm.store)
         yield made
 
 

@@ -5,6 +5,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.plans import NOW_S, mode_of, node_of, nodes_of, replace, service_of, summary, task_of
 
+from pyswarm.common.causes import TaskCause
 from pyswarm.common.types import (
     ContainerSpec,
     DiscreteGenericResource,
@@ -372,7 +373,12 @@ def test_a_task_with_data_stops_after_those_without() -> None:
 @pytest.mark.parametrize(
     ("node_id", "status", "restarts", "timeout_s"),
     [
-        ("", TaskStatus(state=TaskState.PENDING, err="no suitable node (1 node not available)"), 0, 10),
+        (
+            "",
+            TaskStatus(state=TaskState.PENDING).with_error("no suitable node", TaskCause.NO_SUITABLE_NODE),
+            0,
+            10,
+        ),
         ("n2", TaskStatus(state=TaskState.STARTING), 9, 600),
         ("n2", TaskStatus(state=TaskState.STARTING), 10, 0),
     ],

@@ -2,6 +2,7 @@
 
 import msgspec
 import pytest
+from support.causes import stopped_for
 from support.plans import node_of, nodes_of, ran, summary
 
 from pyswarm.common.services.update_messages import message_of
@@ -27,7 +28,14 @@ from pyswarm.common.types import (
     UpdateStatus,
     timestamp,
 )
-from pyswarm.manager.tasks.orchestrator.actions import ChangeTask, CreateTask, Plan, RollBack, SetUpdateStatus
+from pyswarm.manager.tasks.orchestrator.actions import (
+    ENDED,
+    ChangeTask,
+    CreateTask,
+    Plan,
+    RollBack,
+    SetUpdateStatus,
+)
 from pyswarm.manager.tasks.orchestrator.details import changes_of
 from pyswarm.manager.tasks.orchestrator.features.order import plan_service
 from pyswarm.manager.tasks.orchestrator.plan_rollback import started
@@ -126,12 +134,12 @@ def test_the_failure_action_decides_about_a_failed_task(service: Service, said: 
 
 
 def test_a_failed_task_of_a_slot_that_was_scaled_away_does_not_pause_the_update() -> None:
-    removed = new(3, "failed", desired_state=TaskState.REMOVE, stop_reason="ended")
+    removed = new(3, "failed", desired_state=TaskState.REMOVE, **stopped_for(ENDED))
     assert statuses(plan(updating(max_failure_ratio=0.25), [new(1), old(2), removed])) == []
 
 
 def test_a_slot_that_is_filled_again_does_not_count_as_failing() -> None:
-    removed = new(2, "failed", desired_state=TaskState.REMOVE, stop_reason="ended")
+    removed = new(2, "failed", desired_state=TaskState.REMOVE, **stopped_for(ENDED))
     tasks = [new(1), removed, new(2, "preparing", id="again2", reason="scale")]
     assert statuses(plan(updating(failure_action="continue"), tasks)) == ["completed: update completed"]
 
@@ -177,7 +185,7 @@ def test_updates_and_rollbacks_have_their_own_final_states() -> None:
 def test_an_update_that_tolerates_failures_does_not_wait_for_failed_slots(rule: dict[str, object]) -> None:
     goes_on = updating(**rule)  # type: ignore[arg-type]
     again = new(1, "ready", id="again1", reason="restart", desired_state=TaskState.READY)
-    failed = new(1, "failed", desired_state=TaskState.SHUTDOWN, stop_reason="ended")
+    failed = new(1, "failed", desired_state=TaskState.SHUTDOWN, **stopped_for(ENDED))
     for tried in (
         [failed, again],
         [again],
@@ -318,7 +326,7 @@ class TestLosses:
     def test_an_empty_slot_holds_the_update_back(self) -> None:
         others = [old(2), old(3), old(4)]
         ended = {"desired_state": TaskState.SHUTDOWN, "id": "former"}
-        late = new(1, status=ran("failed", NOW_S - 30, NOW_S - 5), stop_reason="ended", **ended)
+        late = new(1, status=ran("failed", NOW_S - 30, NOW_S - 5), **stopped_for(ENDED), **ended)
         lost = new(1, stop_reason="node down", node_id="gone", **ended)
         for former, reason in ((late, "restart"), (lost, "node down")):
             on_its_way = [former, new(1, "starting", reason=reason, created_at=timestamp(NOW_S - 5))]
@@ -334,7 +342,7 @@ class TestLosses:
 
     def test_a_tolerated_failure_does_not_hold_the_update_back(self) -> None:
         early = new(
-            1, status=ran("failed", NOW_S - 12, NOW_S - 11), desired_state=TaskState.SHUTDOWN, stop_reason="ended"
+            1, status=ran("failed", NOW_S - 12, NOW_S - 11), desired_state=TaskState.SHUTDOWN, **stopped_for(ENDED)
         )
         again = new(1, "starting", id="again", reason="restart", created_at=timestamp(NOW_S - 5))
         others = [old(2), old(3), old(4)]

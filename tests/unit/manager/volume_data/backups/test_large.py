@@ -110,7 +110,7 @@ def test_a_user_s_backup_goes_where_the_schedule_keeps_large_data(setting: Large
     tx = mock.Mock(view=view)
     with mock.patch.object(steps, "begin", lambda _tx, spec, data, step, **_options: (spec, data, step)):
         spec, data, step = create.begin(tx, volume, max_pause_s=5)
-    op = Operation(id="o", spec=spec, noted_stage=step, data=msgspec.msgpack.encode(data))
+    op = Operation(id="o", spec=spec, stage=step, data=msgspec.msgpack.encode(data))
     (chosen,) = records.repositories_of([create.next_step(view, op).then(tx, ())])
     assert chosen.store == store
 

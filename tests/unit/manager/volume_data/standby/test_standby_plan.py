@@ -32,6 +32,7 @@ from pyswarm.common.types import (
     VolumeSpec,
 )
 from pyswarm.common.types.container import ContainerSpec, Mount
+from pyswarm.common.types.copies import SetAside
 from pyswarm.common.types.replication import Replica, Replication
 from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.common.volumes.settings import with_options
@@ -195,7 +196,8 @@ async def test_no_move_is_advised_for_a_volume_with_a_later_epoch_elsewhere() ->
 
 async def test_the_list_warns_of_a_late_standby_and_of_unsent_writes_while_they_exist() -> None:
     volume = data(error="h2: the node is down", unsent="h3/data-unsent")
-    listed = [VolumeInfo(name="data", stored=volume), VolumeInfo(node_id="h3", hostname="h3", name="data-unsent")]
+    copy = VolumeInfo(node_id="h3", hostname="h3", name="data-unsent", set_aside=SetAside(name="data"))
+    listed = [VolumeInfo(name="data", stored=volume), copy]
     view, later = await view_of(volume), NOW + timedelta(minutes=1)
     late = "the standby of volume data is 1m21s old: h2: the node is down"
     unsent = "h3/data-unsent has the writes that volume data lost in its failover"

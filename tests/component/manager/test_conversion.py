@@ -1,0 +1,135 @@
+"""A leader converts what earlier releases have stored, and no conversion keeps its loops from starting."""
+
+import asyncio
+import subprocess
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+from support.repository import ROOT
+from support.state_objects import add
+from support.store import local_store
+from support.stored_data import PASSPHRASE
+from support.virtual_clock import VirtualClock
+
+from pyswarm.agent.tasks.db import PutTask, TaskDB, TaskJournal, TaskRecord
+from pyswarm.common.backups.swarm_file import decode_backup
+from pyswarm.common.compatibility import previous_release
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.security.encrypted_backup import decrypt_backup
+from pyswarm.common.types import Cluster, Node, Task, TaskState, TaskStatus, Volume, VolumeSpec
+from pyswarm.common.types.copies import SetAside
+from pyswarm.common.volumes.legacy_names import mark_in_name
+from pyswarm.manager import conversion
+from pyswarm.manager.consensus.state import MAX_CHANGES, Store
+from pyswarm.manager.conversion import Conversion
+from pyswarm.manager.resources.volume_records import volume_id
+
+ARCHIVES = sorted((ROOT / "tests" / "golden").glob("release_*.tar.gz"))
+PAUSED = TaskStatus(state=TaskState.RUNNING, message="paused")
+
+
+def old_copy(name: str) -> Volume:
+    return Volume(id=volume_id("n", name), node_id="n", spec=VolumeSpec(name=name), has_data=True)
+
+
+def cluster_of(store: Store) -> Cluster:
+    assert store.view.cluster is not None
+    return store.view.cluster
+
+
+@pytest.mark.parametrize("archive", ARCHIVES, ids=lambda path: path.name)
+async def test_the_backup_of_each_release_is_converted_once(archive: Path, tmp_path: Path) -> None:
+    await asyncio.to_thread(subprocess.run, ["tar", "-x", "-C", tmp_path, "-f", archive], check=True)
+    backup = decode_backup(decrypt_backup((tmp_path / "swarm.backup").read_bytes(), PASSPHRASE, "swarm.backup"))
+    clock = VirtualClock()
+    store, log = local_store(clock)
+    store.restore(backup.state, backup.head.index)
+    log.index = backup.head.index
+    tasks, key = store.view.tasks.copy(), cluster_of(store).backup_stores.recovery_key
+
+    await Conversion(store, clock).before_loops()
+    assert cluster_of(store).has_marked_copies
+    assert cluster_of(store).backup_stores.recovery_key.startswith(key or "PYSWARM-RECOVERY-")
+    assert all(volume.provenance is not None for volume in store.view.volumes.values())
+    assert store.view.format <= previous_release.FORMAT
+    assert tasks
+    for old in tasks.values():
+        new = store.view.tasks.find(old.id)
+        assert (new.spec, new.desired_state, new.updated_at) == (old.spec, old.desired_state, old.updated_at)
+        assert replace(new.status, causes=old.status.causes) == old.status
+
+    applied = store.view.applied
+    await Conversion(store, clock).before_loops()
+    assert store.view.applied == applied
+
+
+async def test_more_tasks_than_fit_one_transaction_get_their_causes() -> None:
+    clock = VirtualClock()
+    store, _ = local_store(clock)
+    tasks = [Task(id=f"t{number}", node_id="n", status=PAUSED) for number in range(MAX_CHANGES + 1)]
+    await add(store, Cluster(id="c"), Node(id="n"), *tasks)
+    await clock.advance(60)
+    await Conversion(store, clock).before_loops()
+    assert all(task.status.is_paused and task.updated_at == task.created_at for task in store.view.tasks.values())
+
+
+@pytest.mark.usefixtures("failures")
+async def test_an_object_that_fails_holds_up_nothing_and_is_converted_later(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def failing(name: str) -> SetAside | None:
+        if name == "bad-unsent":
+            raise ValueError(name)
+        return mark_in_name(name)
+
+    clock = VirtualClock()
+    store, _ = local_store(clock)
+    bad, good = old_copy("bad-unsent"), old_copy("good-unsent")
+    await add(store, Cluster(id="c"), Node(id="n"))
+    await add(store, bad, good, Task(id="t", node_id="n", status=PAUSED))
+    converting = Conversion(store, clock)
+    with monkeypatch.context() as patch:
+        patch.setattr(conversion, "mark_in_name", failing)
+        await converting.before_loops()
+    assert [store.view.volumes.find(volume.id).set_aside is None for volume in (bad, good)] == [True, False]
+    assert store.view.tasks.find("t").status.is_paused
+
+    running = asyncio.create_task(converting.run())
+    await clock.advance(60)
+    running.cancel()
+    assert store.view.volumes.find(bad.id).set_aside == mark_in_name("bad-unsent")
+    assert cluster_of(store).has_marked_copies
+
+
+async def test_the_loops_do_not_wait_for_a_long_conversion(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def stalled(*_args: object, **_options: object) -> None:
+        await asyncio.Event().wait()
+
+    clock = VirtualClock()
+    store, _ = local_store(clock)
+    await add(store, Cluster(id="c"))
+    converting = Conversion(store, clock)
+    with monkeypatch.context() as patch:
+        patch.setattr(conversion, "WAIT_S", 0.01)
+        patch.setattr(store, "update", stalled)
+        await asyncio.wait_for(converting.before_loops(), 5)
+    assert not cluster_of(store).backup_stores.recovery_key
+
+    running = asyncio.create_task(converting.run())
+    await clock.advance(1)
+    running.cancel()
+    assert cluster_of(store).backup_stores.recovery_key
+
+
+async def test_an_agent_adds_the_causes_when_it_opens_its_task_database(tmp_path: Path) -> None:
+    db = TaskDB(tmp_path / "tasks.db")
+    db.open()
+    db.write([PutTask(TaskRecord(task=Task(id="t", status=PAUSED), status=PAUSED))])
+    db.close()
+    tasks = TaskGroupOwner("test")
+    journal = TaskJournal(db, VirtualClock(), tasks)
+    (record,) = (await journal.open()).records
+    await tasks.stop()
+    await journal.close()
+    assert (record.status.is_paused, record.task.status.is_paused) == (True, True)
