@@ -45,8 +45,6 @@ class BaselineInfo(Object, frozen=True):
     is_original: bool = False
     #: The operation that is using the volume, if any.
     operation_id: str = ""
-    #: Whether the volume's node or a manager runs a release that is too old for this baseline.
-    is_outdated: bool = False
 
 
 class FilesQuery(Object, frozen=True):

@@ -107,8 +107,6 @@ class HostAnswer(Object, frozen=True):
     hostname: str = ""
     #: Why the node takes no tasks, such as ``down`` or ``drained``; empty if it takes tasks.
     state: str = ""
-    #: Whether the node's release is too old to fill a volume or to unpack secrets.
-    outdated: bool = False
     #: For each placement, whether the node meets its constraints and platforms.
     fits: tuple[bool, ...] = ()
     paths: tuple[PathState, ...] = ()
@@ -116,10 +114,10 @@ class HostAnswer(Object, frozen=True):
     error: str = ""
     #: For each group, whether the node could take the group's tasks.
     has_room: tuple[bool, ...] = ()
-    #: Whether all managers keep services that share a volume together. The same for every node.
+    #: Always true in an answer: the managers keep services that share a volume together.
     keeps_groups: bool = False
     #: Whether the swarm can record paths of this node.
     keeps_paths: bool = False
     path_details: tuple[PathDetails, ...] = ()
-    #: Whether all managers record paths with unusual spaces and joiners. The same for every node.
+    #: Always true in an answer: the managers record paths with unusual spaces and joiners.
     keeps_any_spelling: bool = False

@@ -63,10 +63,9 @@ class NodePaths(Object, frozen=True, omit_defaults=False):
     hostname: str = ""
     #: Why the host did not answer.
     error: str = ""
-    #: One byte for each node of the ``SwarmPaths``, in their order. Empty if the host did not answer, or
-    #: ``is_too_old``.
+    #: One byte for each node of the ``SwarmPaths``, in their order. Empty if the host did not answer.
     to: bytes = b""
-    #: Whether the host's release is too old to report its paths.
+    #: Always false. The API's reference names the field, so programs may read it.
     is_too_old: bool = False
 
 
