@@ -70,7 +70,7 @@ from pyswarm.common.nodes.isolation_support import without_filter
 from pyswarm.common.nodes.public_addrs import with_public_addrs
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, until_first_ends
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.runtime.failures import Isolation
+from pyswarm.common.runtime.failures import Containment
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.credentials import credentials_in, with_credentials
 from pyswarm.common.security.node_proof import NodeProof
@@ -361,7 +361,7 @@ class Agent:
         # The first description that the leader gets should already have the facts about the engine and the host.
         await self._engine_monitor.asked()
         # The leader must hear of a fact that cannot be read, so the session does not depend on the facts.
-        with Isolation("agent.host", None):
+        with Containment("agent.host", None):
             await self._host.refresh()
         try:
             reason = await self._session.run()

@@ -14,7 +14,7 @@ from pyswarm.common.errors import Unavailable
 from pyswarm.common.nodes.control import AttachOptions, HostRemovals, InitOptions, JoinOptions, NodeMembership
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.types import ClusterSpec, ImageFilter, VolumePrune
-from pyswarm.common.types.move_in import FormerSwarm
+from pyswarm.common.types.takeover import FormerSwarm
 from pyswarm.proto.errors import errors_to_caller
 from pyswarm.proto.v1 import node_pb2, node_pb2_grpc
 

@@ -135,7 +135,7 @@ class Conversion:
         """Returns the objects of a kind that ``convert`` changes."""
         slices, found = Slices(self._clock), []
         for obj in list(self._store.view.tables[kind].values()):
-            with self._retries.isolate(key := FailedObject(kind, obj.id)):
+            with self._retries.contain(key := FailedObject(kind, obj.id)):
                 if convert(self._store.view, obj) is not obj:
                     found.append(key)
             await slices.pause()

@@ -42,7 +42,7 @@ from pyswarm.agent.volumes.local.task_volumes import TaskVolumes
 from pyswarm.common.errors import InvalidArgument, PyswarmError
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.runtime.failures import FAILURES, LONGEST_PAUSE_S, Isolation
+from pyswarm.common.runtime.failures import FAILURES, LONGEST_PAUSE_S, Containment
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Config, Finding, Network, NodeDescription, Secret, Task, TaskStatus, timestamp
 from pyswarm.common.types.failures import FailedObject
@@ -177,7 +177,7 @@ class Worker:
             self._networks.know(network)
         self._unmanaged = {record.task.id: record for record in contents.records}
         for record in contents.records:
-            with Isolation("agent.stored-tasks", FailedObject("task", record.task.id)):
+            with Containment("agent.stored-tasks", FailedObject("task", record.task.id)):
                 if record.status.container_status is not None and not record.status.state.ended:
                     # Its networks stay even if it gets no manager.
                     self._networks.resume(record.task, record.status.container_status.pid)
@@ -225,7 +225,7 @@ class Worker:
         replaced = {key for key, _ in items}
         for key, item in [*(entry for entry in self._failed.items() if entry[0] not in replaced), *items]:
             self._failed[key] = item
-            with Isolation(_ASSIGNMENTS, key):
+            with Containment(_ASSIGNMENTS, key):
                 self._take(item)
                 del self._failed[key]
         self._proxy.commit()
@@ -289,7 +289,7 @@ class Worker:
         """
         for task_id in task_ids:
             if (record := self._unmanaged.get(task_id)) is not None:
-                with Isolation(_NEW_TASKS, FailedObject("task", task_id)):
+                with Containment(_NEW_TASKS, FailedObject("task", task_id)):
                     self._manage(record)
         if (self._failed or self._unmanaged) and not self._is_retrying:
             self._is_retrying = True
@@ -446,7 +446,7 @@ class Worker:
         by_task_id = {container.task_id: container for container in found}
         for task_id, manager in self._managers.items():
             listed = by_task_id.get(task_id)
-            with Isolation("agent.audit", FailedObject("task", task_id)):
+            with Containment("agent.audit", FailedObject("task", task_id)):
                 is_disconnected = isinstance(manager, TaskManager) and manager.is_disconnected(listed)
                 if is_disconnected or may_be_outdated(manager.record.status, listed):
                     manager.request_inspection()

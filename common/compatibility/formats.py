@@ -57,8 +57,6 @@ def _format_finder(kind: type[msgspec.Struct]) -> Callable[[Any], int] | None:
     for field in msgspec.structs.fields(kind):
         hint = hints[field.name]
         for since in (mark for mark in getattr(hint, "__metadata__", ()) if isinstance(mark, Since)):
-            if since.format <= previous_release.FORMAT:
-                continue
             has_factory = field.default_factory is not msgspec.NODEFAULT
             marked.append((field.name, since, field.default_factory() if has_factory else field.default))
         hint = get_args(hint)[0] if get_origin(hint) is Annotated else hint
@@ -110,7 +108,7 @@ def decode_spec(data: bytes, kind: type[T], newest: int) -> T:
     """Decodes the bytes from ``encode_spec`` into a spec of the type ``kind``. Raises FailedPrecondition if the
     bytes name a format above ``newest``, and msgspec.DecodeError for invalid data.
     """
-    if is_marked(data) and int.from_bytes(data[1:2]) > newest:
+    if _is_marked(data) and int.from_bytes(data[1:2]) > newest:
         raise FailedPrecondition(
             "this manager's release of pyswarm cannot do that: upgrade it", ErrorCause.RELEASE_TOO_OLD
         )
@@ -121,9 +119,9 @@ def spec_part(data: bytes) -> bytes:
     """Returns the plain MessagePack in a result of ``encode_spec``, without the marker byte and the schema version
     that may precede it.
     """
-    return data[2:] if is_marked(data) else data
+    return data[2:] if _is_marked(data) else data
 
 
-def is_marked(data: bytes) -> bool:
+def _is_marked(data: bytes) -> bool:
     """Returns whether an encoded spec begins with the marker byte which says that a format follows."""
     return data[:1] == _MARK

@@ -8,7 +8,7 @@ import msgspec
 
 from pyswarm.common.types import ClusterSpec, NetworkMap, VolumeInfo, VolumePrune
 from pyswarm.common.types.image import ImageFilter, ImagesPruned, RemovalCheck
-from pyswarm.common.types.move_in import FormerSwarm
+from pyswarm.common.types.takeover import FormerSwarm
 
 
 class NodeInfo(msgspec.Struct, frozen=True, kw_only=True):

@@ -185,7 +185,7 @@ class FailureRecord:
 FAILURES = FailureRecord()
 
 
-class Isolation:
+class Containment:
     """A context manager that keeps an error in a part's work for one object from harming the other objects.
 
     An exception ends the block, is reported, and is then suppressed, unless it is one of ``passing``. Afterwards

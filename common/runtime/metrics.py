@@ -11,17 +11,17 @@ from aiohttp import web
 from prometheus_client import CollectorRegistry, Metric, ProcessCollector, generate_latest
 from prometheus_client.registry import Collector
 
-from pyswarm.common.runtime.failures import Isolation
+from pyswarm.common.runtime.failures import Containment
 
 
-class IsolatedCollector(Collector):
+class ContainedCollector(Collector):
     """A collector whose metrics are computed for each scrape. An error costs only this collector's metrics, and is
     reported as a failure of the part ``metrics.CLASS``.
     """
 
     def collect(self) -> Iterable[Metric]:
         """Returns the present metrics. Prometheus's client calls this."""
-        with Isolation(f"metrics.{type(self).__name__}", None):
+        with Containment(f"metrics.{type(self).__name__}", None):
             return tuple(self.compute())
         return ()
 

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor  # noqa: TID251
 from typing import ParamSpec, TypeVar
 
-from pyswarm.common.runtime.failures import Isolation
+from pyswarm.common.runtime.failures import Containment
 
 T = TypeVar("T")
 P = ParamSpec("P")
@@ -68,7 +68,7 @@ def keep_in_thread(run: Callable[[], None], name: str) -> None:
 
     def keep_running() -> None:
         while True:
-            with Isolation(name, None) as attempt:
+            with Containment(name, None) as attempt:
                 run()
             if attempt.failure is None:
                 return

@@ -408,8 +408,8 @@ class ServiceRecovery(Object, frozen=True):
     is_waiting: bool = False
 
 
-class MoveIn(Enum):
-    """How far a service has moved in from Docker Swarm."""
+class TakeoverStage(Enum):
+    """How far this swarm has taken a service over from Docker Swarm."""
 
     #: The service was created in this swarm.
     NONE = ""
@@ -453,7 +453,7 @@ class Service(Object, frozen=True):
     #: volumes.
     paths: tuple[str, ...] = ()
     recovery: ServiceRecovery | None = None
-    move_in: MoveIn = MoveIn.NONE
+    move_in: TakeoverStage = TakeoverStage.NONE
 
     @property
     def schedule(self) -> ScheduleStatus | None:

@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.ids import is_id
 from pyswarm.common.types import HostRoute, NodeAvailability
-from pyswarm.common.types.move_in import FormerSwarm
+from pyswarm.common.types.takeover import FormerSwarm
 from pyswarm.manager.resources.allocator.subnets import parse_subnet
 
 DEFAULT_POOL = ("10.0.0.0/8",)

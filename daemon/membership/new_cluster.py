@@ -22,7 +22,7 @@ from pyswarm.common.types import (
     NodeStatus,
 )
 from pyswarm.common.types.backup_store import BackupStores
-from pyswarm.common.types.move_in import FormerSwarm
+from pyswarm.common.types.takeover import FormerSwarm
 from pyswarm.daemon.addresses import check_listen_addr, choose_manager_addrs, host_addresses, port_of
 from pyswarm.daemon.hostsettings import DOCKERS_SUBNET_SIZE
 from pyswarm.daemon.membership.preflight import check_local_address, local_data_path_addr

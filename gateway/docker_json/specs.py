@@ -24,8 +24,8 @@ from pyswarm.common.types import (
 from pyswarm.common.types.base import Object
 from pyswarm.common.types.cluster import ALLOWED_AT_INIT, Policy
 from pyswarm.common.types.large_data import LargeBackups
-from pyswarm.common.types.move_in import FormerSwarm
 from pyswarm.common.types.network import IPAMConfig
+from pyswarm.common.types.takeover import FormerSwarm
 from pyswarm.gateway.docker_json.fields import Harmless, convert, is_empty, not_supported
 
 #: The key for what Docker does not have, in specs of services, nodes and swarms and in task templates.

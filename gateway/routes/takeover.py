@@ -4,7 +4,7 @@ import msgspec
 from aiohttp import web
 
 from pyswarm.common.security.registry_auth import AUTH_HEADER
-from pyswarm.common.types.move_in import FormerService, ServiceStart
+from pyswarm.common.types.takeover import FormerService, ServiceStart
 from pyswarm.gateway.backend import BACKEND, Route, json_response
 from pyswarm.gateway.docker_json.fields import convert, decode_json
 from pyswarm.gateway.docker_json.specs import member, service_spec

@@ -15,8 +15,8 @@ from msgspec.structs import replace
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument
 from pyswarm.common.ids import is_id, new_id
 from pyswarm.common.types import EndpointSpec, Service, Task, TaskState, VolumeQuery
-from pyswarm.common.types.move_in import FormerReplica, FormerService, ServiceStart
-from pyswarm.common.types.service import MoveIn, ServiceStop
+from pyswarm.common.types.service import ServiceStop, TakeoverStage
+from pyswarm.common.types.takeover import FormerReplica, FormerService, ServiceStart
 from pyswarm.common.types.task import ContainerStatus
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.control.context import ControlContext, ControlHandlers
@@ -84,28 +84,28 @@ class TakeoverControl(ControlHandlers):
 
 def _prepare(tx: Transaction, former: FormerService, auth: str) -> None:
     if (present := tx.view.services.get(former.id)) is not None:
-        if present.move_in is MoveIn.NONE:
+        if present.move_in is TakeoverStage.NONE:
             raise AlreadyExists(f"service {present.spec.name} has the ID {former.id} already")
         return
     # The hosts would take the ports from Docker Swarm at once, and a virtual IP might take a container's address.
     spec = replace(former.spec, endpoint_spec=EndpointSpec(mode="dnsrr"))
     new = NewService(former.id, new_id(), tx.now, callers_auth(tx.view, auth))
-    service = replace(add_service(tx, spec, new), move_in=MoveIn.PREPARED)
+    service = replace(add_service(tx, spec, new), move_in=TakeoverStage.PREPARED)
     # A job has run in Docker Swarm, and runs again when it is updated.
     tx.update(not_started(replace(service, stopped=ServiceStop(tx.now)), None, tx.now))
 
 
 def _start(tx: Transaction, former: FormerService, start: ServiceStart, found: FoundData) -> list[str]:
     prepared = tx.view.services.find(former.id)
-    if prepared.move_in is MoveIn.STARTED:
+    if prepared.move_in is TakeoverStage.STARTED:
         return []
-    if prepared.move_in is not MoveIn.PREPARED or tx.view.tasks.by_service(prepared.id):
+    if prepared.move_in is not TakeoverStage.PREPARED or tx.view.tasks.by_service(prepared.id):
         raise FailedPrecondition(f"service {prepared.spec.name} was started before its data was recorded")
     spec = replace(prepared.spec, endpoint_spec=former.spec.endpoint_spec)
     ensure_ingress(tx, spec, new_id())
     # A service keeps the ports that it has, even while hosts still report that Docker Swarm listens there.
     tx.update(service := replace(prepared, spec=spec, endpoint=replace(prepared.endpoint, ports=start.ports)))
-    service = replace(with_endpoint(tx.view, service), stopped=None, move_in=MoveIn.STARTED)
+    service = replace(with_endpoint(tx.view, service), stopped=None, move_in=TakeoverStage.STARTED)
     service, warnings = record_brought(tx, service, start, found)
     tx.update(service)
     for replica in start.replicas:

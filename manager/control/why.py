@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.runtime.failures import Isolation
+from pyswarm.common.runtime.failures import Containment
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types import EPOCH, Service, ServiceDiagnosis, Task, TaskDiagnosis, timestamp
 from pyswarm.common.types.failures import FailedObject
@@ -63,7 +63,7 @@ class WhyControl(ControlHandlers):
         view = callers_view(self._store.view)
         service = view.services.find(request.ref)
         diagnosis = ServiceDiagnosis(service_id=service.id, service_name=service.spec.name)
-        with Isolation("manager.why", FailedObject("service", service.id), passing=(PyswarmError,)):
+        with Containment("manager.why", FailedObject("service", service.id), passing=(PyswarmError,)):
             diagnosis = await self._diagnose(view, service, request.slot)
         failures = failure_notes(view, service, self._status.failures(), is_limited=view is not self._store.view)
         diagnosis = replace(diagnosis, text="; ".join(filter(None, [*failures, diagnosis.text])))
@@ -114,7 +114,7 @@ class WhyControl(ControlHandlers):
         if not any(node.status.is_away for node in view.nodes.values()):
             return []
         # The plans cover all services, so their error may have nothing to do with this service.
-        with Isolation("manager.host-loss-advice", None, passing=(PyswarmError,)):
+        with Containment("manager.host-loss-advice", None, passing=(PyswarmError,)):
             plans = (visible_part(plan, view) for plan in await self._status.losses.recent() if plan.is_down)
             return [service_advice(view, plan, service.id) for plan in plans]
         return []

@@ -75,7 +75,7 @@ class MoveOutLoop(StoreLoop):
                 requests.setdefault(node_id, []).append(volume.spec.name)
         replies = (await self._queries.ask_all(FOREIGN_USE, requests, at_most_s=_TIMEOUT_S)).replies
         for data in unmounted:
-            with self.retries.isolate(FailedObject("volume", data.volume.id)):
+            with self.retries.contain(FailedObject("volume", data.volume.id)):
                 if moved_out.is_used_by_compose(data.volume, replies.get(data.node_id, {}), view.services.get):
                     await self._move_out(data)
 

@@ -1,6 +1,6 @@
 """Keeps the resolver's index of names up to date, also while the names of some objects cannot be indexed."""
 
-from pyswarm.common.runtime.failures import FAILURES, Isolation
+from pyswarm.common.runtime.failures import FAILURES, Containment
 from pyswarm.overlay.dns.answers import ClusterNames
 from pyswarm.overlay.etcd.model import OverlayState
 from pyswarm.overlay.state.containment import PlanContainment
@@ -30,7 +30,7 @@ class NameIndex:
         """Returns the index, after updating it to ``state``."""
         if state is not self._followed or self.is_retry_due:
             self._followed, self._retry_at_s = state, None
-            with Isolation(_PART, None) as attempt:
+            with Containment(_PART, None) as attempt:
                 self._containment.plan(state, self._follow)
             if attempt.failure is not None:
                 self._retry_at_s = attempt.failure.last_s + attempt.failure.pause_s

@@ -16,7 +16,7 @@ import msgspec
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.runtime.asyncio_tasks import uninterrupted
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.runtime.failures import Isolation
+from pyswarm.common.runtime.failures import Containment
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system.boot import read_boot_id
 from pyswarm.common.system.durable import write_durably
@@ -77,7 +77,7 @@ class SavedNames:
         if self._is_removed:
             self._delete()
         else:
-            with Isolation("overlay.saved-names", None):
+            with Containment("overlay.saved-names", None):
                 await self._save()
 
     def _owner(self) -> tuple[str, str, str]:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import ClassVar
 
-from pyswarm.common.runtime.failures import Isolation
+from pyswarm.common.runtime.failures import Containment
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux import nsid
@@ -76,7 +76,7 @@ class KernelNotifications:
 
     def _read(self) -> None:
         """Reads the waiting notifications. A notification that cannot be handled counts as lost."""
-        with Isolation("overlay.kernel-notifications", None) as attempt:
+        with Containment("overlay.kernel-notifications", None) as attempt:
             self._readable()
         if attempt.failure is not None:
             self._lost = True

@@ -7,7 +7,7 @@ from functools import partial
 
 import msgspec
 
-from pyswarm.common.runtime.failures import Isolation
+from pyswarm.common.runtime.failures import Containment
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux.tcp_sockets import can_abort_connections
@@ -79,7 +79,7 @@ class ProxyReconciler:
         except msgspec.DecodeError:
             return
         # One bad backend must not end the daemon's start. haproxy then counts as out of sync, and is reloaded.
-        with Isolation("overlay.proxy-adoption", None):
+        with Containment("overlay.proxy-adoption", None):
             if (removed := self._process.read(_IN_SYNC_FILE)) is not None:
                 self._protected = _protected(self.state)
                 self._removed_certificates = int(removed)

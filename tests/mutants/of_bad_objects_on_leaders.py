@@ -135,7 +135,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "no backup expires while the gaps in backups cannot be found",
         "BackupLoop._remove_backups",
         "has_changed |= await self._follow_gaps(now)",
-        'with self.retries.isolate(FailedObject("step", "gaps")): has_changed |= await self._follow_gaps(now)',
+        'with self.retries.contain(FailedObject("step", "gaps")): has_changed |= await self._follow_gaps(now)',
         f"{_VOLUMES}::test_nothing_expires_while_gaps_cannot_be_found",
     ),
     safeguard(

@@ -11,7 +11,7 @@ from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.asyncio_tasks import wait_at_most
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.runtime.failures import Isolation
+from pyswarm.common.runtime.failures import Containment
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types.failures import FailedObject
 from pyswarm.proto.queries import KEEPER_FAULT
@@ -68,7 +68,7 @@ class ClaimedVolumes:
         pruned volumes, so that the managers see the loss.
         """
         for name in await keeper.keep(self._plain_names()):
-            with Isolation("agent.pruned-volumes", FailedObject("volume", name)):
+            with Containment("agent.pruned-volumes", FailedObject("volume", name)):
                 await self._delete_if_recreated(name)
 
     async def _delete_if_recreated(self, name: str) -> None:

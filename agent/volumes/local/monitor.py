@@ -15,7 +15,7 @@ from pyswarm.agent.volumes.local.space import has_room_for_snapshots, is_nearly_
 from pyswarm.agent.volumes.local.store import SizedVolume
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.runtime.failures import Isolation
+from pyswarm.common.runtime.failures import Containment
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.threads import run_in_own_thread
 from pyswarm.common.system import strict_path
@@ -60,7 +60,7 @@ class VolumeMonitor(Collector):
             due = self._store.names()
             while True:
                 for name in list(due):
-                    with Isolation("agent.volume-mount", FailedObject("volume", name)):
+                    with Containment("agent.volume-mount", FailedObject("volume", name)):
                         await self._mount(name)
                         due.remove(name)
                 await self.check()
@@ -89,7 +89,7 @@ class VolumeMonitor(Collector):
                 log.warning("a volume is nearly full", volume=volume.name, used=used, size=volume.size_bytes)
             # Nothing but a transfer writes to an incomplete copy, and that needs the snapshots.
             if volume.is_complete and not has_room_for_snapshots(used, volume.size_bytes):
-                with Isolation("agent.volume-snapshots", FailedObject("volume", volume.name)):
+                with Containment("agent.volume-snapshots", FailedObject("volume", volume.name)):
                     await self._drop_snapshots(volume.name)
         if is_news(space, self.space):
             self.space = space
@@ -102,7 +102,7 @@ class VolumeMonitor(Collector):
         """
         sizes, mounted = {}, []
         for name in self._store.names():
-            with Isolation("agent.volume-usage", FailedObject("volume", name)):
+            with Containment("agent.volume-usage", FailedObject("volume", name)):
                 try:
                     volume = self._store.get(name)
                 except PyswarmError:

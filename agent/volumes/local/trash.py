@@ -35,7 +35,7 @@ from pyswarm.common.nodes.disk_space import is_nearly_full
 from pyswarm.common.nodes.early_deletion import enough_for, expendable, noticeable_bytes, noticeable_inodes
 from pyswarm.common.runtime.asyncio_tasks import wait_at_most
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.runtime.failures import Isolation
+from pyswarm.common.runtime.failures import Containment
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system import strict_path
 from pyswarm.common.system.durable import make_directory_durably, rename_durably, write_durably
@@ -427,7 +427,7 @@ class Trash:
         async with self._measuring:
             for parcel in self._oldest_first():
                 if not parcel.record.inodes:
-                    with Isolation("agent.trash-sizes", FailedObject("volume", parcel.record.entry.name)):
+                    with Containment("agent.trash-sizes", FailedObject("volume", parcel.record.entry.name)):
                         await self._measure(parcel)
 
     async def _measure(self, parcel: Parcel) -> None:
@@ -445,12 +445,12 @@ class Trash:
     def _clean_up(self) -> None:
         with self._emptying:
             for leftover in list(self._leftovers):
-                with Isolation("agent.trash-leftovers", FailedObject("volume", str(leftover))):
+                with Containment("agent.trash-leftovers", FailedObject("volume", str(leftover))):
                     _delete_tree(leftover)
                     self._leftovers.remove(leftover)
             for parcel in self._oldest_first():
                 if self._left_s(parcel) <= 0:
-                    with Isolation("agent.trash-expiry", FailedObject("volume", parcel.record.entry.name)):
+                    with Containment("agent.trash-expiry", FailedObject("volume", parcel.record.entry.name)):
                         self.purge([parcel.record.entry.id])
             for directory in self._directories():
                 self._delete_early([key for key, wait_s in self._waits_s(directory).items() if not wait_s])

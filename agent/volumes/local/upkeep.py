@@ -16,7 +16,7 @@ from pyswarm.agent.volumes.local.trash_volume import remove_empty_trash
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.nodes.ballast import fill_ballast, remove_ballast
 from pyswarm.common.runtime.asyncio_tasks import wait_at_most
-from pyswarm.common.runtime.failures import Isolation
+from pyswarm.common.runtime.failures import Containment
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system import strict_path
 from pyswarm.common.types import VolumeInfo
@@ -161,7 +161,7 @@ class Upkeep:
 @contextmanager
 def _isolated(part: str, volume: str) -> Iterator[None]:
     """Suppresses an error that concerns one volume only. It logs an expected error, and reports any other."""
-    with Isolation(part, FailedObject("volume", volume), passing=(EngineUnavailable,)):
+    with Containment(part, FailedObject("volume", volume), passing=(EngineUnavailable,)):
         try:
             yield
         except EngineUnavailable:

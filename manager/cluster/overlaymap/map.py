@@ -40,7 +40,7 @@ from pyswarm.manager.cluster.overlaymap.entries import (
 from pyswarm.manager.cluster.overlaymap.shared_addresses import is_outranked, sharers_of
 from pyswarm.manager.cluster.overlaymap.starting_peers import is_open_to_peers
 from pyswarm.manager.consensus.state import Event, Store, View
-from pyswarm.manager.consensus.state.isolation import owner_of
+from pyswarm.manager.consensus.state.containment import owner_of
 from pyswarm.manager.consensus.state.tables import Table
 from pyswarm.manager.resources.allocator.transports import is_encrypted
 from pyswarm.overlay.etcd.model import (

@@ -6,12 +6,12 @@ from collections.abc import Iterable
 from prometheus_client import CollectorRegistry
 from prometheus_client.core import GaugeMetricFamily
 
-from pyswarm.common.runtime.metrics import IsolatedCollector
+from pyswarm.common.runtime.metrics import ContainedCollector
 from pyswarm.common.types import TaskState
 from pyswarm.manager.consensus.state.store import Store
 
 
-class StoreMetrics(IsolatedCollector):
+class StoreMetrics(ContainedCollector):
     """A Prometheus collector for the number of objects of some kinds, such as nodes and services, the number of
     tasks by state, and the applied log index.
 

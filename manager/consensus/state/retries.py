@@ -43,7 +43,7 @@ class ObjectRetries:
         self._due_s: dict[FailedObject, float] = {}
         self._failed_in_round: set[FailedObject] = set()
 
-    def isolate(self, obj: FailedObject) -> "_Attempt":
+    def contain(self, obj: FailedObject) -> "_Attempt":
         """Returns a context manager for work on one object. An exception ends the block and is then suppressed,
         unless it is one of ``PASSING_ERRORS``. The value of the ``with`` statement says whether the
         object has already failed in this round.
@@ -107,7 +107,7 @@ class ObjectRetries:
         async def store_apart(part: Sequence[ItemT]) -> list[ItemT]:
             objects = list(dict.fromkeys(map(object_of, part)))
             if len(objects) == 1:
-                with self.isolate(objects[0]):
+                with self.contain(objects[0]):
                     return await self._store.update_each(part, carry_out, reason=reason, instead=instead)
                 return []
             first = set(objects[: len(objects) // 2])
@@ -136,7 +136,7 @@ class ObjectRetries:
 
 
 class _Attempt:
-    """The context manager that ``ObjectRetries.isolate`` returns."""
+    """The context manager that ``ObjectRetries.contain`` returns."""
 
     __slots__ = ("_object", "_retries")
 

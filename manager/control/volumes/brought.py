@@ -19,7 +19,7 @@ from pyswarm.common.ids import new_id
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Service, Task, Volume, VolumeInfo, VolumeSpec
 from pyswarm.common.types.hosts import PathInfo, PathState
-from pyswarm.common.types.move_in import FormerReplica, ServiceStart
+from pyswarm.common.types.takeover import FormerReplica, ServiceStart
 from pyswarm.common.types.volume import ImageMount
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import Transaction

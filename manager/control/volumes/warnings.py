@@ -19,7 +19,7 @@ from pyswarm.common.errors import PyswarmError
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import ImageQuery, Service
 from pyswarm.common.types.container import Mount
-from pyswarm.common.types.service import MoveIn
+from pyswarm.common.types.service import TakeoverStage
 from pyswarm.manager.access.users import callers_view
 from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.nodes.queries import QueryBroker
@@ -88,7 +88,9 @@ class VolumeWarnings:
 
 def _brought_paths(view: View, service: Service) -> set[str]:
     """Returns the paths of the anonymous volumes that a service has brought from Docker Swarm, and keeps."""
-    if service.move_in is MoveIn.NONE or is_cache(service.spec.labels, service.spec.task_template.container_spec):
+    if service.move_in is TakeoverStage.NONE or is_cache(
+        service.spec.labels, service.spec.task_template.container_spec
+    ):
         return set()
     mounts = (volume.spec.image_mount for volume in view.volumes.values())
     return {mount.target for mount in mounts if mount is not None and mount.service_id == service.id}

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.errors import NotLeader
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.runtime.failures import FAILURES, Isolation
+from pyswarm.common.runtime.failures import FAILURES, Containment
 from pyswarm.common.runtime.shared_failures import as_failure
 from pyswarm.common.types import TaskDiagnosis, User, timestamp
 from pyswarm.common.types.host_loss import HostLossPlan
@@ -132,9 +132,9 @@ class StatusCollector:
                 self._cached.clear()
                 if self.has_leader() and self._raft.is_leader:
                     with suppress(NotLeader):
-                        with Isolation("manager.domain-observer", None, passing=(NotLeader,)):
+                        with Containment("manager.domain-observer", None, passing=(NotLeader,)):
                             await self.domains.observe()
-                        with Isolation("manager.node-observer", None, passing=(NotLeader,)):
+                        with Containment("manager.node-observer", None, passing=(NotLeader,)):
                             await self._observer.observe()
                         await self._shared(None, None)
                 else:
@@ -174,7 +174,7 @@ class StatusCollector:
         """Returns the status as the leader knows it, limited to the caller's stacks. The first few problems that
         name a failed task get its last log lines.
         """
-        with Isolation("manager.path-reports", None, passing=(NotLeader,)):
+        with Containment("manager.path-reports", None, passing=(NotLeader,)):
             await self.losses.refresh_paths()
         status = await self._shared(caller, None)
         return replace(status, problems=await self.tails.add_to(status.problems))

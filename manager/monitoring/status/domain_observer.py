@@ -8,7 +8,7 @@ from datetime import datetime
 
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.runtime.failures import Isolation
+from pyswarm.common.runtime.failures import Containment
 from pyswarm.common.types import EPOCH, Service, Task, timestamp
 from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.usage import RequestCounts
@@ -70,7 +70,7 @@ class DomainObserver:
         judged = {}
         for service in self._services():
             earlier = judged[service.id] = self.availability.get(service.id, Availability())
-            with Isolation("manager.domain-availability", FailedObject("service", service.id)):
+            with Containment("manager.domain-availability", FailedObject("service", service.id)):
                 requests = self._requests(service.id)
                 judged[service.id] = judge(view, service, earlier, ports=self._ports, requests=requests, now=now)
             await slices.pause()
@@ -93,7 +93,7 @@ class DomainObserver:
     async def _ask_about_services(self, services: Iterator[Service]) -> None:
         for service in services:
             self._asked_at[service.id] = timestamp(self._clock.now())
-            with Isolation("manager.domain-listeners", FailedObject("service", service.id)):
+            with Containment("manager.domain-listeners", FailedObject("service", service.id)):
                 await self._ask_about_service(service)
 
     async def _ask_about_service(self, service: Service) -> None:

@@ -7,13 +7,13 @@ from collections.abc import Sequence
 from prometheus_client import Metric
 from prometheus_client.core import GaugeMetricFamily
 
-from pyswarm.common.runtime.metrics import IsolatedCollector
+from pyswarm.common.runtime.metrics import ContainedCollector
 from pyswarm.common.types.host_loss import HostLossPlan
 from pyswarm.manager.monitoring.status.host_losses import HostLosses
 from pyswarm.manager.volume_data.recovery.loss_wording import oldest_copy
 
 
-class HostLossMetrics(IsolatedCollector):
+class HostLossMetrics(ContainedCollector):
     """A Prometheus collector for what the loss of each host would cost.
 
     Only the leader reports the metrics. A scrape reads the results that the leader has last worked out, and

@@ -9,8 +9,8 @@ from prometheus_client import CollectorRegistry, Metric
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 
 from pyswarm.common.docker.labels import STACK_LABEL
-from pyswarm.common.runtime.failures import Isolation
-from pyswarm.common.runtime.metrics import IsolatedCollector
+from pyswarm.common.runtime.failures import Containment
+from pyswarm.common.runtime.metrics import ContainedCollector
 from pyswarm.common.types import Node, NodeState, Service, Task, TaskState
 from pyswarm.common.types.failures import FailedObject
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
@@ -50,7 +50,7 @@ _FAILED = (TaskState.FAILED, TaskState.REJECTED)
 _Values = Iterator[tuple[str, float | None]]
 
 
-class UsageMetrics(IsolatedCollector):
+class UsageMetrics(ContainedCollector):
     """A Prometheus collector for the metrics of services, nodes, the projects' drills and newer images.
 
     Only the leader reports the metrics, because only the leader has the nodes' samples, and so that a sum over all
@@ -88,7 +88,7 @@ def service_metrics(view: View, usage: UsageLoop) -> Sequence[Metric]:
     )
     for service in view.services.values():
         labels = (service.spec.name, service.spec.labels.get(STACK_LABEL, ""))
-        with Isolation("metrics.services", FailedObject("service", service.id)):
+        with Containment("metrics.services", FailedObject("service", service.id)):
             for name, value in _service_values(view, service, usage):
                 if value is not None:
                     families[name].add_metric(labels, value)

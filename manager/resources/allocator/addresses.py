@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 import msgspec
 
 from pyswarm.common.types import Network, Service, Task, TaskNetwork, TaskState
-from pyswarm.manager.consensus.state.isolation import Isolate, no_isolation, owner_of
+from pyswarm.manager.consensus.state.containment import Contain, no_containment, owner_of
 from pyswarm.manager.consensus.state.tables import AddressKey, held_addresses, owned_addresses
 from pyswarm.manager.resources.allocator.pool import AddressPool, mac_of
 
@@ -91,13 +91,13 @@ class AddressPlanner:
             self._hold(service_id, key)
 
     def plan(
-        self, why_busy: Callable[[Task], str] = lambda _task: "", isolate: Isolate = no_isolation
+        self, why_busy: Callable[[Task], str] = lambda _task: "", contain: Contain = no_containment
     ) -> Iterator[Allocation]:
         """Yields an allocation for each waiting task: its new addresses, or a new reason why it still has to wait.
 
         The addresses count as in use at once. If an allocation cannot be stored, call ``observe_task`` with the
         stored task to free them. ``why_busy`` returns why a task cannot have its fixed addresses yet, or "".
-        A task whose error ``isolate`` has suppressed waits for the next call of ``observe_task``.
+        A task whose error ``contain`` has suppressed waits for the next call of ``observe_task``.
         """
         self._new |= self._awaiting_fixed
         self._awaiting_fixed.clear()
@@ -105,7 +105,7 @@ class AddressPlanner:
             task_id = next(iter(self._new))
             task = self._new.pop(task_id)
             self._unblock(task_id)
-            with isolate(owner_of(task)):
+            with contain(owner_of(task)):
                 if err := why_busy(task):
                     self._awaiting_fixed[task_id] = task
                     allocation = _waiting(task, err)

@@ -8,7 +8,7 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Network, Service, Task, TaskState, TaskStatus
 from pyswarm.common.types.failures import FailedObject
 from pyswarm.manager.consensus.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
-from pyswarm.manager.consensus.state.isolation import owner_of
+from pyswarm.manager.consensus.state.containment import owner_of
 from pyswarm.manager.resources.allocator.addresses import AddressPlanner, Allocation, needs_allocation
 from pyswarm.manager.resources.allocator.fixed_addresses import why_address_is_busy
 from pyswarm.manager.resources.allocator.subnets import allocate_network
@@ -72,7 +72,7 @@ class Allocator(StoreLoop):
             await self._complete_network(network_id)
         batch: list[Allocation] = []
         for allocation in self._planner.plan(
-            lambda task: why_address_is_busy(self.store.view, task), self.retries.isolate
+            lambda task: why_address_is_busy(self.store.view, task), self.retries.contain
         ):
             batch.append(allocation)
             if len(batch) >= MAX_CHANGES:
@@ -101,7 +101,7 @@ class Allocator(StoreLoop):
                 tx.update(allocate_network(tx.view, network))
 
         del self._bare[network_id]
-        with self.retries.isolate(FailedObject("network", network_id)):
+        with self.retries.contain(FailedObject("network", network_id)):
             await self.store.update(build, reason="allocator")
 
 

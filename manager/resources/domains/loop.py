@@ -108,7 +108,7 @@ class CertificateLoop(StoreLoop):
         to_change = [name for name in wanted if name not in records]
         for_acme: list[tuple[datetime, DomainCertificate, CertificateAction]] = []
         for record in records.values():
-            with self.retries.isolate(_as_failed(record.name)):
+            with self.retries.contain(_as_failed(record.name)):
                 due = plan.schedule(record, wanted.get(record.name), now)
                 is_pruned = plan.pruned(record, wanted.get(record.name), now) == record
                 if not is_pruned or any(at <= now for action, at in due.items() if action not in _ACME_ACTIONS):

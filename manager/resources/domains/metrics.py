@@ -7,8 +7,8 @@ from prometheus_client import CollectorRegistry
 from prometheus_client.core import GaugeMetricFamily
 
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.runtime.failures import Isolation
-from pyswarm.common.runtime.metrics import IsolatedCollector
+from pyswarm.common.runtime.failures import Containment
+from pyswarm.common.runtime.metrics import ContainedCollector
 from pyswarm.common.types import timestamp
 from pyswarm.common.types.domain_status import DomainState, DomainStatus
 from pyswarm.common.types.failures import FailedObject
@@ -20,7 +20,7 @@ from pyswarm.manager.resources.domains.tasks import is_stopped
 _STOPPED = "stopped"
 
 
-class DomainMetrics(IsolatedCollector):
+class DomainMetrics(ContainedCollector):
     """The Prometheus collector for the states of domains and the expiry of their certificates. Every manager has
     one. ``availability`` returns the faults that visitors meet, by the service's ID, which only the leader knows.
     """
@@ -52,7 +52,7 @@ def domain_metrics(
     found: list[DomainStatus] = []
     for service in view.services.values():
         if service.endpoint.domains:
-            with Isolation("metrics.domains", FailedObject("service", service.id)):
+            with Containment("metrics.domains", FailedObject("service", service.id)):
                 found.extend(statuses.of(service))
     states = GaugeMetricFamily("pyswarm_domains", "Domains by their state in 'domain ls'", labels=("state",))
     counts: Counter[str] = Counter()

@@ -23,7 +23,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from pyswarm.common.compatibility import previous_release
-from pyswarm.common.compatibility.node_formats import read_by
+from pyswarm.common.compatibility.node_formats import reported_format
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.types import Node, Service, Volume
 from pyswarm.common.types.volume import ForeignUse
@@ -62,7 +62,7 @@ class NodeData(NamedTuple):
 
 def reports_foreign_use(node: Node) -> bool:
     """Returns whether the node's release can report which containers outside the swarm use its volumes."""
-    return read_by(node.description) >= previous_release.FORMAT
+    return reported_format(node.description) >= previous_release.FORMAT
 
 
 def unmounted_data(view: View) -> list[NodeData]:

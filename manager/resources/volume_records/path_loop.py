@@ -43,7 +43,7 @@ class PathKeeper(StoreLoop):
             return
         self._is_due = False
         for node_id in sorted({v.node_id for v in self.store.view.volumes.values() if is_path(v.spec.name)}):
-            with self.retries.isolate(FailedObject("node", node_id)):
+            with self.retries.contain(FailedObject("node", node_id)):
                 while await self.store.update(partial(regroup, node_id=node_id), reason="paths"):
                     await self.slices.pause()
             await self.slices.pause()

@@ -29,7 +29,7 @@ from pyswarm.common.ids import new_id
 from pyswarm.common.services.colocation import follows_by_name
 from pyswarm.common.types import Service, ServiceSpec, Task, Volume, VolumeClaim, VolumeSpec
 from pyswarm.common.types.copies import SetAsideReason
-from pyswarm.common.types.service import MoveIn
+from pyswarm.common.types.service import TakeoverStage
 from pyswarm.common.types.volume import Obstacle, VolumeSettings
 from pyswarm.common.volumes.names import is_path
 from pyswarm.common.volumes.settings import with_options
@@ -84,7 +84,7 @@ def with_paths(tx: Transaction, service: Service) -> Service:
     ``paths`` is empty for a service that is in no Compose project, is global, has ``--volume-placement free``, or
     has more replicas than one host may run. A service from Docker Swarm keeps the paths that it has brought.
     """
-    if service.move_in is MoveIn.STARTED and PROJECT_LABEL not in service.spec.labels:
+    if service.move_in is TakeoverStage.STARTED and PROJECT_LABEL not in service.spec.labels:
         claimed = (v.spec.name for v in tx.view.volumes.values() if _is_claimed(v, service.spec.name))
         brought = list(filter(is_path, claimed))
         used = {innermost(brought, source) for source in _sources(service.spec)}

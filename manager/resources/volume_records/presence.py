@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from msgspec.structs import replace
 
 from pyswarm.common.compatibility import previous_release
-from pyswarm.common.compatibility.node_formats import read_by
+from pyswarm.common.compatibility.node_formats import reported_format
 from pyswarm.common.docker.labels import VOLUME_LABEL
 from pyswarm.common.docker.recorded_paths import FILE_LABEL
 from pyswarm.common.errors import Unavailable
@@ -145,7 +145,7 @@ class PresenceWatcher(StoreLoop):
         known = {volume.id: volume for volume in (*volumes, *missing)}
         outdated = []
         for volume in known.values():
-            with self.retries.isolate(_as_failed(volume)):
+            with self.retries.contain(_as_failed(volume)):
                 if changed(self.store.view, volume) != volume:
                     outdated.append(volume)
         await self.retries.update_each(_as_failed, outdated, store, reason="volume presence")
@@ -242,7 +242,7 @@ async def ask_about_paths(
     """
     requests = {}
     for node in view.nodes.values():
-        can_answer = read_by(node.description) >= previous_release.FORMAT and not node.status.is_away
+        can_answer = reported_format(node.description) >= previous_release.FORMAT and not node.status.is_away
         if paths and can_answer and node.id in node_ids:
             requests[node.id] = list(paths)
     if not requests:

@@ -77,7 +77,7 @@ class RejoinWatcher(StoreLoop):
         newer = [n for n in view.nodes.values() if n.created_at >= earliest and n.status.state is NodeState.READY]
         await self._ask_for_proofs([node.id for node in newer if node.id not in self._proofs])
         for node in newer:
-            with self.retries.isolate(FailedObject("node", node.id)):
+            with self.retries.contain(FailedObject("node", node.id)):
                 for proof in [proof for proof in self._proofs.get(node.id, ()) if proof.node_id in gone]:
                     if await self._use_proof(node, proof):
                         self._proofs[node.id].remove(proof)

@@ -118,7 +118,7 @@ class ZoneLoop(StoreLoop):
         # An error here fails the whole loop, as the records of a skipped name would be deleted.
         used = names_by_zone(view)
         for zone in zones:
-            with self.retries.isolate(FailedObject("zone", zone.id)):
+            with self.retries.contain(FailedObject("zone", zone.id)):
                 addrs = hosts.chosen_addrs(zone, nodes, healthy_for_s, broken_for_s)
                 self._update_if_due(zone, used.get(zone.id, set()), addrs, now_s)
 

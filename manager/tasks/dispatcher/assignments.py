@@ -16,7 +16,7 @@ from pyswarm.common.types import Config, Network, Secret, Task, TaskState
 from pyswarm.common.types.failures import FailedObject
 from pyswarm.manager.access.registries import awaits_image, with_login
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.consensus.state.isolation import Isolate, no_isolation
+from pyswarm.manager.consensus.state.containment import Contain, no_containment
 from pyswarm.manager.consensus.state.references import file_content
 from pyswarm.manager.tasks.dispatcher.changes import AssignmentChange
 from pyswarm.manager.tasks.dispatcher.proxy_assignments import ProxyAssignments
@@ -82,14 +82,14 @@ class AssignmentSet:
         self.proxy = ProxyAssignments(self.node_id)
 
     def next_changes(
-        self, view: View, shown: Callable[[Task], Task] = lambda task: task, isolate: Isolate = no_isolation
+        self, view: View, shown: Callable[[Task], Task] = lambda task: task, contain: Contain = no_containment
     ) -> list[AssignmentChange]:
         """Returns the tasks and other objects to add, update or remove on the node's agent now, and records these
         changes as sent.
 
         Networks, secrets and configs are added before the tasks that need them, and removed after those tasks.
         ``shown`` maps a stored task to the task that the agent is to see now, for example to delay its stop.
-        ``isolate`` encloses the work for each task. After an error, the agent keeps the task as it was sent last.
+        ``contain`` encloses the work for each task. After an error, the agent keeps the task as it was sent last.
         """
         if self.dirty_all:
             to_check: Iterable[str] = {task.id for task in view.tasks.by_node(self.node_id)} | set(self.tasks)
@@ -106,7 +106,7 @@ class AssignmentSet:
                 # The agent removes a task that the complete set lacks. So if the work below raises, the complete
                 # set has the task as it is stored.
                 update = None if self.has_sent else stored
-                with isolate(FailedObject("task", task_id)):
+                with contain(FailedObject("task", task_id)):
                     update = self._update_of(view, stored, shown)
                 if update is not None:
                     self.tasks[task_id] = update

@@ -21,7 +21,7 @@ from pyswarm.common.errors import NodeRemoved, PermissionDenied, PyswarmError
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.runtime.failures import FAILURES, Isolation
+from pyswarm.common.runtime.failures import FAILURES, Containment
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.tcp_probe import tcp_probe
 from pyswarm.common.security.origin import Origin
@@ -329,7 +329,7 @@ class Dispatcher:
         first = feed.sequence == 0
         with retries.round() as due:
             feed.sent.dirty_tasks.update(task.id for task in due)
-            changes = feed.sent.next_changes(self._store.view, self._withdrawals.shown, retries.isolate)
+            changes = feed.sent.next_changes(self._store.view, self._withdrawals.shown, retries.contain)
         if not changes and not first:
             return
         for change in changes:
@@ -545,6 +545,6 @@ class Dispatcher:
 
 def _may_be_claimed(view: View, volume: Volume) -> bool:
     """Returns what ``is_claimed`` says. If that raises, the node keeps its session, and protects the volume."""
-    with Isolation("leader.sessions", FailedObject("volume", volume.id)):
+    with Containment("leader.sessions", FailedObject("volume", volume.id)):
         return is_claimed(view, volume)
     return True

@@ -30,7 +30,7 @@ from pyswarm.common.types.image import COMING, ImageInventory, WantedImage
 from pyswarm.common.types.node import NodeImage
 from pyswarm.manager.access.registries import login_for
 from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction, View
-from pyswarm.manager.consensus.state.isolation import Isolate, no_isolation
+from pyswarm.manager.consensus.state.containment import Contain, no_containment
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.groups import groups_in
 from pyswarm.manager.tasks.deployments.history import protected_specs, recorded_specs
@@ -130,7 +130,7 @@ class ImageUpkeep:
         self,
         inventories: Mapping[str, ImageInventory],
         service_names: Collection[str] | None = None,
-        isolate: Isolate = no_isolation,
+        contain: Contain = no_containment,
     ) -> CopyPlan:
         """Tells nodes to fetch the copies of the named services' images that are missing for a failover, and
         returns the plan. ``inventories`` are the nodes' lists of images, by node ID.
@@ -139,7 +139,7 @@ class ImageUpkeep:
         """
         view = self._store.view
         nodes = {node.id: node for node in view.nodes.values()}
-        demands = [d for d in _demands(view, isolate) if service_names is None or d.spec.name in service_names]
+        demands = [d for d in _demands(view, contain) if service_names is None or d.spec.name in service_names]
         if service_names is None:
             demands += _for_rollbacks(view, demands)
         of_known_nodes = {node_id: inventory for node_id, inventory in inventories.items() if node_id in nodes}
@@ -215,7 +215,7 @@ class ImageLoop(StoreLoop):
             nodes = {node.id: node for node in self.store.view.nodes.values()}
             self.missing = missing_keys(keys, self.missing, nodes, inventories) if inventories else frozenset()
             is_copying = await self._act_on(inventories)
-            with self.retries.isolate(FailedObject("step", "architectures")):
+            with self.retries.contain(FailedObject("step", "architectures")):
                 if inventories:
                     await self._survey.refresh(doubtful, inventories)
             interval_s = min(INTERVAL_S + INTERVAL_PER_NODE_S * len(nodes), MAX_INTERVAL_S)
@@ -227,15 +227,15 @@ class ImageLoop(StoreLoop):
 
         Saving and removing each fail as a whole, because the nodes would delete the images of a skipped service.
         """
-        isolate, is_copying = self.retries.isolate, False
-        with isolate(FailedObject("step", "builds")):
+        contain, is_copying = self.retries.contain, False
+        with contain(FailedObject("step", "builds")):
             await self._upkeep.mark_builds()
-        with isolate(FailedObject("step", "saving")):
+        with contain(FailedObject("step", "saving")):
             self.unsaved = await self._upkeep.save(inventories, timestamp(self.clock.now()), self.unsaved)
-        with isolate(FailedObject("step", "copying")):
-            plan = await self._upkeep.copy(inventories, isolate=isolate)
+        with contain(FailedObject("step", "copying")):
+            plan = await self._upkeep.copy(inventories, contain=contain)
             is_copying = any(arrival.state == COMING for arrival in (*plan.arrivals, *plan.background))
-        with isolate(FailedObject("step", "removal")):
+        with contain(FailedObject("step", "removal")):
             await self._upkeep.remove_superseded(inventories)
         return is_copying
 
@@ -271,7 +271,7 @@ def _local_keys(view: View) -> set[str]:
     return {spec.pyswarm.image_key for spec in specs if is_local(spec)}
 
 
-def _demands(view: View, isolate: Isolate = no_isolation) -> Iterator[Demand]:
+def _demands(view: View, contain: Contain = no_containment) -> Iterator[Demand]:
     """Yields a ``Demand`` (an image, with the nodes of its service's tasks and standby volumes) for each service
     whose image the swarm copies to further nodes.
 
@@ -284,7 +284,7 @@ def _demands(view: View, isolate: Isolate = no_isolation) -> Iterator[Demand]:
             for service_id in groups.of_volume(volume).services:
                 standbys.setdefault(service_id, set()).add(node_id)
     for service in view.services.values():
-        with isolate(FailedObject("service", service.id)):
+        with contain(FailedObject("service", service.id)):
             spec = service.spec
             if is_local(spec):
                 image = WantedImage(name=with_tag(spec.image), key=spec.pyswarm.image_key)

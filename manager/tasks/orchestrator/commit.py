@@ -24,7 +24,7 @@ from pyswarm.common.types import (
 from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.service import ServiceRecovery
 from pyswarm.manager.consensus.state import MAX_CHANGES, Store, Transaction, View
-from pyswarm.manager.consensus.state.isolation import owner_of
+from pyswarm.manager.consensus.state.containment import owner_of
 from pyswarm.manager.consensus.state.retries import ObjectRetries
 from pyswarm.manager.consensus.state.taskhistory import HELD, MADE, RELEASED, STOPPED, given_up, with_history_event
 from pyswarm.manager.resources.fileversions.following import followed

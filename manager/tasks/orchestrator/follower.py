@@ -95,7 +95,7 @@ class VersionFollower(StoreLoop):
         for service_id in self._to_check:
             service = view.services.get(service_id)
             found = None
-            with self.retries.isolate(FailedObject("service", service_id)):
+            with self.retries.contain(FailedObject("service", service_id)):
                 if service is not None and followed(service.spec.task_template):
                     found = due_for(view, service)
             if found is None:

@@ -16,7 +16,7 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Node, NodeState, Service, Task, TaskState, timestamp
 from pyswarm.common.types.failures import FailedObject
 from pyswarm.manager.consensus.state import MAX_CHANGES, Event, Store, StoreLoop, View
-from pyswarm.manager.consensus.state.isolation import owner_of
+from pyswarm.manager.consensus.state.containment import owner_of
 from pyswarm.manager.tasks.orchestrator.actions import Plan, Step
 from pyswarm.manager.tasks.orchestrator.commit import commit_steps, tasks_of
 from pyswarm.manager.tasks.orchestrator.drain import drains_start_first, is_leaving
@@ -129,7 +129,7 @@ class Orchestrator(StoreLoop):
                 self._task_changed(
                     event.obj, old if isinstance(old, Task) else None, new if isinstance(new, Task) else None
                 )
-            except Exception as exc:  # noqa: BLE001 - unlike ``isolate``, this costs nothing for each event
+            except Exception as exc:  # noqa: BLE001 - unlike ``contain``, this costs nothing for each event
                 self.retries.fail(owner_of(event.obj), exc)
                 self._plan_afresh(event.obj.service_id)
         elif isinstance(event.obj, Node):
@@ -145,13 +145,13 @@ class Orchestrator(StoreLoop):
         self._mark(service.id)
         self._observe_service(service.id, old, new)
         self._mark_dependents(service.spec.name)
-        with self.retries.isolate(FailedObject("service", service.id)):
+        with self.retries.contain(FailedObject("service", service.id)):
             for service_id in self._dependents.sharing_with(service):
                 self._mark(service_id)
 
     def _observe_service(self, service_id: str, old: Service | None, new: Service | None) -> None:
         """Notes which services a service waits for, and whether it has just been recovered."""
-        with self.retries.isolate(FailedObject("service", service_id)):
+        with self.retries.contain(FailedObject("service", service_id)):
             self._dependents.change(old, new)
             if new is not None and is_new_recovery(old, new, timestamp(self.clock.now())):
                 self._recovered.add(service_id)
@@ -187,7 +187,7 @@ class Orchestrator(StoreLoop):
     def _update_overbooked(self, node_id: str, node: Node | None) -> None:
         """Recomputes which of the node's tasks no longer fit its resources."""
         evicted = None
-        with self.retries.isolate(FailedObject("node", node_id)):
+        with self.retries.contain(FailedObject("node", node_id)):
             evicted = overbooked(node, self.store.view.tasks.by_node(node_id)) if node is not None else None
         if evicted:
             self._overbooked[node_id] = evicted
@@ -231,7 +231,7 @@ class Orchestrator(StoreLoop):
         view, recovered_ids = self.store.view, frozenset(self._recovered)
         found, object_of = [], partial(FailedObject, "service")
         for service in view.services.values():
-            with self.retries.isolate(object_of(service.id)):
+            with self.retries.contain(object_of(service.id)):
                 if is_failing_dependent(view, service, recovered_ids):
                     found.append(service.id)
         gate = partial(gate_dependent, recovered_ids=recovered_ids)
@@ -249,7 +249,7 @@ class Orchestrator(StoreLoop):
         while self._dirty and len(steps) < MAX_CHANGES:
             service_id = next(iter(self._dirty))
             slots = self._dirty.pop(service_id)
-            with self.retries.isolate(FailedObject("service", service_id)):
+            with self.retries.contain(FailedObject("service", service_id)):
                 steps += await self._next_steps(service_id, slots)
             await self.slices.pause()
         return steps

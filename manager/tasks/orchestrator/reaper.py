@@ -95,7 +95,7 @@ class TaskReaper(StoreLoop):
             nodes = {node_id: node for node_id, node in task_nodes.items() if node is not None}
             service, limit = view.services.get(service_id), _limit(view.cluster)
             owner = FailedObject("service", service_id) if service_id else FailedObject("task", str(key[1]))
-            with self.retries.isolate(owner):
+            with self.retries.contain(owner):
                 steps.extend(plan_reap(tasks, service, nodes, limit, self.clock.now()))
             await self.slices.pause()
         return steps

@@ -31,7 +31,7 @@ from pyswarm.common.causes import Caused, DecisionCause, TaskCause, caused
 from pyswarm.common.types import Network, Node, Task, TaskSpec, TaskState
 from pyswarm.common.types.cluster import Policy
 from pyswarm.common.types.node import GenericResource
-from pyswarm.manager.consensus.state.isolation import Isolate, no_isolation, owner_of
+from pyswarm.manager.consensus.state.containment import Contain, no_containment, owner_of
 from pyswarm.manager.resources.volume_records.groups import Group, Slot
 from pyswarm.manager.resources.volume_records.index import VolumeIndex, why_closed
 from pyswarm.manager.resources.volume_records.mounts import named_volumes
@@ -203,17 +203,17 @@ def is_waiting(task: Task) -> bool:
 
 
 def plan_placements(
-    waiting: Iterable[Task], snapshot: SchedulerSnapshot, now_s: float, isolate: Isolate = no_isolation
+    waiting: Iterable[Task], snapshot: SchedulerSnapshot, now_s: float, contain: Contain = no_containment
 ) -> Iterator[TaskPlacement | None]:
     """Yields the scheduler's decision for each waiting task, and counts each placed task in the snapshot at once.
-    ``isolate`` encloses the work for the tasks of each service.
+    ``contain`` encloses the work for the tasks of each service.
 
     Also yields None, for example for a task whose stored error stays the same. So only one task's work lies
     between two results, and the caller can give way to the event loop however many tasks cannot be placed.
     """
     kinds: _Kinds = {}
     for owner, of_owner in itertools.groupby(waiting, owner_of):
-        with isolate(owner):
+        with contain(owner):
             for task in of_owner:
                 if task.node_id and not task.spec.pyswarm.network_service:
                     yield _confirm(task, snapshot)
@@ -223,13 +223,13 @@ def plan_placements(
     batches = []
     for (is_free, _), lists in kinds.items():
         for tasks in lists:
-            with isolate(owner_of(tasks[0])):
+            with contain(owner_of(tasks[0])):
                 # Tasks with data go first, so that no task that could run anywhere takes their room. A
                 # stack's jobs follow its services, whose volumes they prefer.
                 is_job = snapshot.volumes.is_of_stack_job(tasks[0])
                 batches.append(((_batch_order(tasks[0], snapshot), is_free, is_job), tasks))
     for _, tasks in sorted(batches, key=lambda batch: batch[0]):
-        with isolate(owner_of(tasks[0])):
+        with contain(owner_of(tasks[0])):
             yield from _place_alike(tasks, snapshot, now_s)
 
 

@@ -18,7 +18,7 @@ from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.task import TaskEvent
 from pyswarm.manager.consensus.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
-from pyswarm.manager.consensus.state.isolation import owner_of
+from pyswarm.manager.consensus.state.containment import owner_of
 from pyswarm.manager.consensus.state.loop import Slices
 from pyswarm.manager.consensus.state.taskhistory import MAX_EVENTS, PLACED, STOPPED, with_history_event
 from pyswarm.manager.resources.volume_records import VolumeIndex, keep
@@ -192,7 +192,7 @@ class Scheduler(StoreLoop):
         self._snapshot.owners = Owners(self.store.view.services, self.store.view.tasks)
         waiting, batch = self._split_blocked()
         self._awaited_owners = {task.spec.pyswarm.network_service for task in waiting} - {""}
-        for placement in plan_placements(waiting, self._snapshot, self.clock.now(), self.retries.isolate):
+        for placement in plan_placements(waiting, self._snapshot, self.clock.now(), self.retries.contain):
             if placement is not None:
                 batch.append(placement)
             if len(batch) >= MAX_CHANGES:
@@ -218,7 +218,7 @@ class Scheduler(StoreLoop):
 
         reasons = []
         for owner, tasks in groupby(self._waiting.values(), owner_of):
-            with self.retries.isolate(owner):
+            with self.retries.contain(owner):
                 reasons += [(task, reason(task)) for task in tasks]
         held = (with_error(task, Caused(why, TaskCause.HELD)) for task, why in reasons if why)
         return [task for task, why in reasons if not why], list(filter(None, held))

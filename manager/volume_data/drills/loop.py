@@ -52,7 +52,7 @@ class DrillLoop(StoreLoop):
     async def _begin_if_due(self) -> None:
         """Starts the drill that is due. If that raises, the next project takes the turn."""
         while project := self._due_project(self.store.view, timestamp(self.clock.now())):
-            with self.retries.isolate(FailedObject("project", project)):
+            with self.retries.contain(FailedObject("project", project)):
                 try:
                     await self.store.update(partial(self._begin, project), reason="scheduled drill")
                 except LimitReached as exc:
@@ -60,15 +60,15 @@ class DrillLoop(StoreLoop):
                 return
 
     def _due_project(self, view: View, now: datetime) -> str:
-        isolate = self.retries.isolate
-        return results.due_rehearsal(view, isolate) or results.due_project(view, now, isolate)
+        contain = self.retries.contain
+        return results.due_rehearsal(view, contain) or results.due_project(view, now, contain)
 
     def _begin(self, project: str, tx: Transaction) -> None:
         """Starts a project's drill or rehearsal if it is still due, or stores why it cannot run."""
         is_due = project == self._due_project(tx.view, tx.now)
         if not is_due or operation.obstacle(tx.view, is_scheduled=True) is not None:
             return
-        if project == results.due_rehearsal(tx.view, self.retries.isolate):
+        if project == results.due_rehearsal(tx.view, self.retries.contain):
             self._begin_rehearsal(project, tx)
             return
         try:

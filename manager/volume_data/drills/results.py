@@ -28,7 +28,7 @@ from pyswarm.common.types.drill_order import DrillCause, DrillCopyState, DrillLe
 from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.operation import Operation
 from pyswarm.manager.consensus.state import Transaction, View
-from pyswarm.manager.consensus.state.isolation import Isolate, no_isolation
+from pyswarm.manager.consensus.state.containment import Contain, no_containment
 from pyswarm.manager.tasks.image_checks.tags import newer_images, rehearsing_projects
 from pyswarm.manager.volume_data.drills.past import present_services
 from pyswarm.manager.volume_data.drills.planner import PlannedDrill
@@ -150,13 +150,13 @@ def _labelled_s(specs: list[ServiceSpec]) -> list[int]:
     return found
 
 
-def due_project(view: View, now: datetime, isolate: Isolate = no_isolation) -> str:
+def due_project(view: View, now: datetime, contain: Contain = no_containment) -> str:
     """Returns the project whose scheduled drill is the longest overdue, or an empty text if none is due. A
     project's first drill waits for its first backup, but at most for one interval or a day.
     """
     due = []
     for project, interval_s in intervals_s(view).items():
-        with isolate(FailedObject("project", project)) as has_failed:
+        with contain(FailedObject("project", project)) as has_failed:
             if (
                 has_failed
                 or not interval_s
@@ -170,12 +170,12 @@ def due_project(view: View, now: datetime, isolate: Isolate = no_isolation) -> s
     return min(due)[1] if due else ""
 
 
-def due_rehearsal(view: View, isolate: Isolate = no_isolation) -> str:
+def due_rehearsal(view: View, contain: Contain = no_containment) -> str:
     """Returns a project with scheduled drills whose last drill has yet to be followed by a rehearsal, or an empty
     text. A rehearsal that was cancelled counts too.
     """
     for project in sorted(rehearsing_projects(view)):
-        with isolate(FailedObject("project", project)) as has_failed:
+        with contain(FailedObject("project", project)) as has_failed:
             if has_failed or (drills := view.drills.get(project)) is None or not intervals_s(view).get(project):
                 continue
             tried_at = [op.created_at for op in _operations(view, project, REHEARSAL)]

@@ -11,7 +11,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.runtime.failures import Isolation
+from pyswarm.common.runtime.failures import Containment
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.recent import remember
 from pyswarm.common.text import one_line
@@ -82,11 +82,11 @@ class ReplicaInventory:
         """
         newer: set[str] = set()
         errors: list[PyswarmError] = []
-        attempts: list[Isolation] = []
+        attempts: list[Containment] = []
 
         @contextmanager
         def apart(volume_ref: str) -> Iterator[None]:
-            attempts.append(Isolation(_PART, FailedObject("volume", volume_ref), passing=(PyswarmError,)))
+            attempts.append(Containment(_PART, FailedObject("volume", volume_ref), passing=(PyswarmError,)))
             try:
                 with attempts[-1]:
                     yield

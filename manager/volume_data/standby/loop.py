@@ -117,7 +117,7 @@ class StandbyLoop(StoreLoop):
         identified = [volume for volume in self.store.view.volumes.values() if volume.uid]
         await self._run_rounds([volume for volume in identified if volume.settings.has_asynchronous_standby])
         for volume in filter(_is_replicated, identified):
-            with self.retries.isolate(FailedObject("volume", volume.id)):
+            with self.retries.contain(FailedObject("volume", volume.id)):
                 await self._keep_state(volume)
         if identified or self._has_seen_volumes or any(outdated_copies(self.store.view)):
             self._has_seen_volumes = True

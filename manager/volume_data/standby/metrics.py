@@ -6,12 +6,12 @@ from prometheus_client import CollectorRegistry, Counter
 from prometheus_client.core import GaugeMetricFamily
 
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.runtime.metrics import IsolatedCollector
+from pyswarm.common.runtime.metrics import ContainedCollector
 from pyswarm.common.types.sync_status import SyncStatus
 from pyswarm.manager.consensus.state import Store
 
 
-class StandbyMetrics(IsolatedCollector):
+class StandbyMetrics(ContainedCollector):
     """The Prometheus metrics of standbys. Every manager reports their ages and states, and the leader also counts
     the transfers to asynchronous standbys and their bytes.
     """

@@ -167,7 +167,7 @@ class SynchronousLoop(StoreLoop):
         """
         await self._update(self._rediscover)
         for volume in list(filter(_is_concerned, self.store.view.volumes.values())):
-            with self.retries.isolate(_as_failed(volume)):
+            with self.retries.contain(_as_failed(volume)):
                 await self._update_volume(
                     volume, lambda tx, stored: records.adopt(tx, stored, self.reports, self._raft.term)
                 )
@@ -177,7 +177,7 @@ class SynchronousLoop(StoreLoop):
             uids.update(volume.uid for volume in volumes)
             if any(self.retries.has_failed(_as_failed(volume)) for volume in volumes):
                 continue
-            with self.retries.isolate(_as_failed(volumes[0])):
+            with self.retries.contain(_as_failed(volumes[0])):
                 choice = self._choose(group, volumes, promised)
                 await self._advance(volumes, choice)
                 chosen.append((volumes, choice))
@@ -187,11 +187,11 @@ class SynchronousLoop(StoreLoop):
         groups = Groups(list(view.services.values()), list(view.volumes.values()), view.tasks.by_slot)
         for volumes, choice in chosen:
             for volume in volumes:
-                with self.retries.isolate(_as_failed(volume)):
+                with self.retries.contain(_as_failed(volume)):
                     if (stored := _present(self.store.view, volume)) is not None:
                         await self._restart_tasks(stored)
                     await self._keep_status(volume, groups, choice)
-        with self.retries.isolate(FailedObject("step", "removed standbys")):
+        with self.retries.contain(FailedObject("step", "removed standbys")):
             await self._update(self._forget_removed)
         self._restarted = {uid: generation for uid, generation in self._restarted.items() if uid in uids}
 

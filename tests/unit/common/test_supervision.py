@@ -14,7 +14,7 @@ from support.managers import eventually
 
 from pyswarm.common.errors import NotLeader, Unavailable
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
-from pyswarm.common.runtime.failures import FORGOTTEN_AFTER_S, LOG_EVENT, FailureRecord, Isolation, describe
+from pyswarm.common.runtime.failures import FORGOTTEN_AFTER_S, LOG_EVENT, Containment, FailureRecord, describe
 from pyswarm.common.runtime.process_end import read_reason
 from pyswarm.common.runtime.threads import ThreadPool, keep_in_thread
 from pyswarm.common.types.failures import FailedObject
@@ -142,12 +142,12 @@ def test_the_summary_of_an_unexpected_error_quotes_nothing() -> None:
 def test_an_isolated_error_concerns_only_its_object(failures: FailureRecord) -> None:
     planned = []
     for failed_object in (WEB, DB):
-        with Isolation("planning", failed_object):
+        with Containment("planning", failed_object):
             planned.append({DB: "plan"}[failed_object])
     assert (planned, [failing.failed_object for failing in failures.failing()]) == (["plan"], [WEB])
-    with pytest.raises(NotLeader), Isolation("planning", DB, passing=(NotLeader,)):
+    with pytest.raises(NotLeader), Containment("planning", DB, passing=(NotLeader,)):
         raise NotLeader("no longer")
-    with Isolation("planning", WEB) as attempt:
+    with Containment("planning", WEB) as attempt:
         pass
     assert (attempt.failure, failures.failing()) == (None, [])
 

@@ -25,7 +25,7 @@ from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.consensus.state.isolation import Isolate, no_isolation
+from pyswarm.manager.consensus.state.containment import Contain, no_containment
 from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.volume_data.backups import large, records
 from pyswarm.manager.volume_data.backups.keeping import room
@@ -63,7 +63,7 @@ def lock_of(volume_id: str, node_id: str = "") -> str:
 
 
 def due_batch(
-    view: View, now: datetime, needs: Sequence[room.NeededRoom], isolate: Isolate = no_isolation
+    view: View, now: datetime, needs: Sequence[room.NeededRoom], contain: Contain = no_containment
 ) -> Batch | None:
     """Returns the backups to copy to a second host now, or None.
 
@@ -82,7 +82,7 @@ def due_batch(
         return room.reserved_bytes(view, needs, node_id, copy_bytes, now)
 
     for uid, backups in records.by_volume(on_one_host(view, now)).items():
-        with isolate(FailedObject("backups", uid)) as has_failed:
+        with contain(FailedObject("backups", uid)) as has_failed:
             if has_failed or uid in used or _pauses(attempts.get(lock_of(uid)), backups, now):
                 continue
             has_second_copies = any(backup.copy_of for backup in _of_volume(view, uid))

@@ -28,7 +28,7 @@ from pyswarm.common.types import EPOCH, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.failures import FailedObject
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.consensus.state.isolation import Isolate, no_isolation
+from pyswarm.manager.consensus.state.containment import Contain, no_containment
 from pyswarm.manager.tasks.deployments.history import held_backups
 from pyswarm.manager.volume_data.backups import defaults, records
 from pyswarm.manager.volume_data.backups.sets import SetIndex
@@ -75,7 +75,7 @@ def after_gaps(view: View, now: datetime) -> Iterator[Volume]:
             yield replace(volume, retention_waits_until=None)
 
 
-def expired_backups(view: View, isolate: Isolate = no_isolation) -> list[Backup]:
+def expired_backups(view: View, contain: Contain = no_containment) -> list[Backup]:
     """Returns the scheduled backups that their volumes' keep rules (such as ``7d,4w``) no longer keep. Some
     backups stay beyond these rules, for example those that a deployment in a project's history names, and those of
     a volume whose retention waits after a gap in its backups. The backups of a volume that was removed, or has no
@@ -88,7 +88,7 @@ def expired_backups(view: View, isolate: Isolate = no_isolation) -> list[Backup]
             replaced_at[volume.uid] = volume.replacement.at
     for volume, own, every_s in _under_retention(view):
         if volume.retention_waits_until is None or len(own) >= _MAX_HELD:
-            with isolate(FailedObject("backups", volume.uid)):
+            with contain(FailedObject("backups", volume.uid)):
                 kept = _kept(view, volume, own) | _kept_in_sets(volume, index, replaced_at)
                 kept |= _kept_at_own_interval(volume, records.existing(view, own), every_s)
                 expired += [backup for backup in own if backup.original_id not in kept]

@@ -74,7 +74,7 @@ class CopyLoop(StoreLoop):
     async def _check(self) -> None:
         store = self.store
         # These steps fail as a whole, because which copy may be deleted depends on all the others.
-        with self.retries.isolate(FailedObject("step", "removal of copies")):
+        with self.retries.contain(FailedObject("step", "removal of copies")):
             if any(_with_latest_unchanged_at(store.view)):
                 await store.update(_refresh, reason="unchanged volume")
             if any(redundancy.surplus_copies(store.view)):
@@ -89,12 +89,12 @@ class CopyLoop(StoreLoop):
         while (batch := self._due_batch(store.view, timestamp(self.clock.now()))) is not None:
             await self._stores_read("")
             uid = batch.target.volume_id
-            with self.retries.isolate(FailedObject("backups", uid)):
+            with self.retries.contain(FailedObject("backups", uid)):
                 await store.update(partial(self._begin_copy, uid), reason="copy of backups")
                 return
 
     def _needs(self, view: View, now: datetime) -> list[room.NeededRoom]:
-        return needs_of_room(view, now, self._surveys.found, self.retries.isolate)
+        return needs_of_room(view, now, self._surveys.found, self.retries.contain)
 
     def _copies_in_the_way(self, view: View, now: datetime) -> list[Backup]:
         return room.copies_to_drop(view, self._needs(view, now), now)
@@ -104,7 +104,7 @@ class CopyLoop(StoreLoop):
             tx.update(records.dropped(backup))
 
     def _due_batch(self, view: View, now: datetime) -> redundancy.Batch | None:
-        return redundancy.due_batch(view, now, self._needs(view, now), self.retries.isolate)
+        return redundancy.due_batch(view, now, self._needs(view, now), self.retries.contain)
 
     def _begin_copy(self, uid: str, tx: Transaction) -> None:
         if (batch := self._due_batch(tx.view, tx.now)) is not None and batch.target.volume_id == uid:

@@ -35,7 +35,7 @@ from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.common.types.volume import Obstacle
 from pyswarm.common.volumes.settings import has_snapshots
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.consensus.state.isolation import Isolate, no_isolation
+from pyswarm.manager.consensus.state.containment import Contain, no_containment
 from pyswarm.manager.resources.volume_records.dataset import DataCondition, Dataset, is_gone
 from pyswarm.manager.volume_data.backups import defaults, large, records, sets
 from pyswarm.manager.volume_data.backups.keeping import room
@@ -143,25 +143,25 @@ def plan_backups(
     surveyed: Mapping[str, Surveyed],
     slow: Set[str] = frozenset(),
     *,
-    isolate: Isolate = no_isolation,
+    contain: Contain = no_containment,
 ) -> BackupPlan:
     """Returns which volumes to survey (have their node measure their size and fingerprint) and to back up now, and
     which results of surveys to store.
 
     ``surveyed`` has the latest surveys by volume ID, and ``slow`` has the IDs of the volumes whose survey is
-    running and takes long. ``isolate`` encloses the work for each volume. A volume that has failed is left out,
+    running and takes long. ``contain`` encloses the work for each volume. A volume that has failed is left out,
     and the rest of its set goes on.
     """
     locked = _locked_ids(view)
     turns = []
-    for together in _divided_into_sets(view, _with_surveys(view, now, surveyed, isolate)):
+    for together in _divided_into_sets(view, _with_surveys(view, now, surveyed, contain)):
         if locked.isdisjoint(member.volume.id for member in together):
-            with isolate(FailedObject("volume", together[0].volume.id)):
+            with contain(FailedObject("volume", together[0].volume.id)):
                 turns.append(_without_slow(_next_turn(view, together, now), slow))
     plan = BackupPlan(next_at=min((turn[0].due_at for turn in turns if turn[0].due_at > now), default=None))
     busy, busy_with_small = _busy_nodes(view)
     for turn in sorted(turns, key=_rank):
-        with isolate(FailedObject("volume", turn[0].volume.id)):
+        with contain(FailedObject("volume", turn[0].volume.id)):
             first, start = turn[0], _next_start(view, turn, now, plan)
             is_busy = first.volume.node_id in (busy if first.needs_large_backup else busy_with_small)
             is_busy |= first.needs_large_backup and large.is_being_copied(view, first.volume)
@@ -172,7 +172,7 @@ def plan_backups(
 
 
 def needs_of_room(
-    view: View, now: datetime, surveyed: Mapping[str, Surveyed], isolate: Isolate = no_isolation
+    view: View, now: datetime, surveyed: Mapping[str, Surveyed], contain: Contain = no_containment
 ) -> list[room.NeededRoom]:
     """Returns the coming backups for which disk space has to be kept or made: those of volumes that have no usable
     scheduled backup yet, and those for which the swarm's default schedule has found no space.
@@ -182,7 +182,7 @@ def needs_of_room(
     """
     locked = _locked_ids(view)
     needs = []
-    for scheduled in _with_surveys(view, now, surveyed, isolate):
+    for scheduled in _with_surveys(view, now, surveyed, contain):
         volume = scheduled.volume
         if scheduled.surveyed is None or volume.id in locked or large.is_large(view, scheduled.size_bytes):
             continue
@@ -192,13 +192,13 @@ def needs_of_room(
 
 
 def _with_surveys(
-    view: View, now: datetime, surveyed: Mapping[str, Surveyed], isolate: Isolate
+    view: View, now: datetime, surveyed: Mapping[str, Surveyed], contain: Contain
 ) -> list[_Scheduled]:
     """Returns the volumes that are to get scheduled backups, each with its recent measurement from ``surveyed``,
     if any, and its size by that measurement or else by its latest backup.
     """
     volumes = []
-    for scheduled in _scheduled(view, now, isolate):
+    for scheduled in _scheduled(view, now, contain):
         found = surveyed.get(scheduled.volume.id)
         if found is not None and _is_recent(found, scheduled, now):
             scheduled = scheduled._replace(surveyed=found, size_bytes=found.survey.size_bytes)
@@ -439,7 +439,7 @@ def _is_unchanged(view: View, backup: Backup, survey: Survey) -> bool:
     return is_up and bool(survey.fingerprint) and survey.fingerprint == backup.fingerprint
 
 
-def _scheduled(view: View, now: datetime, isolate: Isolate) -> Iterator[_Scheduled]:
+def _scheduled(view: View, now: datetime, contain: Contain) -> Iterator[_Scheduled]:
     """Yields each volume that is to get scheduled backups, with the time at which its next backup is due."""
     backups = records.by_volume(records.existing(view, view.backups.values()))
     attempts = latest_operations(view, records.BACKUP)
@@ -447,7 +447,7 @@ def _scheduled(view: View, now: datetime, isolate: Isolate) -> Iterator[_Schedul
     backed_up_uids = {backup.repository.volume_id for backup in view.backups.values() if backup.is_scheduled}
     # A volume does not exist until its first task has its image and is created.
     for volume in view.volumes.values():
-        with isolate(FailedObject("volume", volume.id)) as has_failed:
+        with contain(FailedObject("volume", volume.id)) as has_failed:
             if has_failed or Dataset(volume).condition(view) is not DataCondition.INTACT:
                 continue
             own_backups, attempt = backups.get(volume.uid, ()), own_attempt(volume, attempts)

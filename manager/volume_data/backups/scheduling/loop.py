@@ -93,10 +93,10 @@ class BackupLoop(StoreLoop):
     async def _check(self) -> None:
         store, now = self.store, timestamp(self.clock.now())
         has_changed, self._has_changed = self._has_changed, False
-        with self.retries.isolate(FailedObject("step", "failed restores")):
+        with self.retries.contain(FailedObject("step", "failed restores")):
             if schedule.failed_restores(store.view):
                 await store.update(_end_failed_restores, reason="failed restore")
-        with self.retries.isolate(FailedObject("step", "large backups")):
+        with self.retries.contain(FailedObject("step", "large backups")):
             if any(stopped_operations(store.view)):
                 await store.update(_stop_large, reason="large backup stopped")
         # An error here fails the whole loop. The backups of a skipped volume would count as those of a removed
@@ -104,9 +104,9 @@ class BackupLoop(StoreLoop):
         if has_changed:
             for uid, name in set(backed_up_successors(store.view)):
                 await store.update(partial(continue_as, uid, name), reason="successor")
-        with self.retries.isolate(FailedObject("step", "removal of backups")):
+        with self.retries.contain(FailedObject("step", "removal of backups")):
             await self._remove_backups(now, has_changed=has_changed)
-        with self.retries.isolate(FailedObject("step", "pruning")):
+        with self.retries.contain(FailedObject("step", "pruning")):
             await self._begin_prunings(now)
         await self._begin_backups(now)
 
@@ -118,7 +118,7 @@ class BackupLoop(StoreLoop):
         """
         store = self.store
         has_changed |= await self._follow_gaps(now)
-        has_expired = has_changed and retention.expired_backups(store.view, self.retries.isolate)
+        has_expired = has_changed and retention.expired_backups(store.view, self.retries.contain)
         if has_expired or retention.past_deployments(store.view, now):
             await store.update(self._expire, reason="backup retention")
         if evicted := evicted_backups(store.view, now):
@@ -128,7 +128,7 @@ class BackupLoop(StoreLoop):
 
     def _expire(self, tx: Transaction) -> None:
         expired = [
-            *retention.expired_backups(tx.view, self.retries.isolate),
+            *retention.expired_backups(tx.view, self.retries.contain),
             *retention.past_deployments(tx.view, tx.now),
         ]
         for backup in records.removed(tx.view, expired)[:MAX_CHANGES]:
@@ -143,7 +143,7 @@ class BackupLoop(StoreLoop):
             await store.update(first_backups.note_next, reason="first backup")
         for backups in schedule.due_prunings(store.view, now, first_backups.waiting_ids(store.view, now)):
             repository = backups[0].repository
-            with self.retries.isolate(FailedObject("backups", repository.volume_id)):
+            with self.retries.contain(FailedObject("backups", repository.volume_id)):
                 await store.update(partial(_begin_pruning, self._node_id, repository), reason="backup pruning")
 
     async def _begin_backups(self, now: datetime) -> None:
@@ -153,13 +153,13 @@ class BackupLoop(StoreLoop):
         for volumes in plan.surveys.values():
             self._surveys.order(volumes)
         if plan.updates:
-            with self.retries.isolate(FailedObject("step", "results of surveys")):
+            with self.retries.contain(FailedObject("step", "results of surveys")):
                 await store.update(self._store_surveys, reason="volumes surveyed")
         starts = list(plan.starts.values())
         while starts:
             start = starts.pop(0)
             volume = start.members[0].volume if isinstance(start, SetStart) else start.volume
-            with self.retries.isolate(FailedObject("volume", volume.id)):
+            with self.retries.contain(FailedObject("volume", volume.id)):
                 for volume_id in await store.update(
                     partial(self._begin_backup, volume.node_id), reason="scheduled backup"
                 ):
@@ -211,7 +211,7 @@ class BackupLoop(StoreLoop):
         self._offset_s, self._followed_at = offset_s, timestamp(now_s)
 
     def _plan(self, view: View, now: datetime) -> BackupPlan:
-        return plan_backups(view, now, self._surveys.found, self._surveys.slow, isolate=self.retries.isolate)
+        return plan_backups(view, now, self._surveys.found, self._surveys.slow, contain=self.retries.contain)
 
     def _store_surveys(self, tx: Transaction) -> None:
         for updated in self._plan(tx.view, tx.now).updates[:MAX_CHANGES]:

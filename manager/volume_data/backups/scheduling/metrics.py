@@ -6,8 +6,8 @@ from prometheus_client import CollectorRegistry
 from prometheus_client.core import GaugeMetricFamily
 
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.runtime.failures import Isolation
-from pyswarm.common.runtime.metrics import IsolatedCollector
+from pyswarm.common.runtime.failures import Containment
+from pyswarm.common.runtime.metrics import ContainedCollector
 from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.operation import OperationState
 from pyswarm.manager.consensus.state import Store, View
@@ -17,7 +17,7 @@ from pyswarm.manager.volume_data.backups.scheduling.due import own_attempt
 from pyswarm.manager.volume_data.backups.scheduling.protection import of_present_data
 
 
-class BackupMetrics(IsolatedCollector):
+class BackupMetrics(ContainedCollector):
     """The Prometheus collector for the backups of all volumes that have a good backup or a schedule. Prometheus
     may call it on another thread, so it iterates over copies of the swarm's lists of objects.
     """
@@ -51,7 +51,7 @@ def backup_metrics(view: View, now_s: float) -> Iterable[GaugeMetricFamily]:
         volume_id: op for op in sorted(ended, key=lambda op: op.created_at) for volume_id in op.spec.volumes
     }
     for volume in tuple(view.volumes.values()):
-        with Isolation("metrics.backups", FailedObject("volume", volume.id)):
+        with Containment("metrics.backups", FailedObject("volume", volume.id)):
             own = backups.get(volume.uid, ())
             every_s = defaults.interval_s(view, volume, own)
             if not own and not every_s:

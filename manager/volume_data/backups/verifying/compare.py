@@ -22,7 +22,7 @@ from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.operation import Operation, OperationSpec
 from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import MAX_CHANGES, Transaction, View
-from pyswarm.manager.consensus.state.isolation import Isolate, no_isolation
+from pyswarm.manager.consensus.state.containment import Contain, no_containment
 from pyswarm.manager.resources.volume_records.dataset import DataCondition, Dataset
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.verifying import damage
@@ -53,7 +53,7 @@ def lock_of(volume: Volume) -> str:
     return f"compare/{volume.node_id}/{volume.uid}"
 
 
-def due_comparison(view: View, now: datetime, isolate: Isolate = no_isolation) -> DueComparison | None:
+def due_comparison(view: View, now: datetime, contain: Contain = no_containment) -> DueComparison | None:
     """Returns the comparison to start now, which is the longest overdue, or None."""
     attempts, running = damage.attempts(view), steps.unfinished(view)
     if damage.is_resting(attempts, now):
@@ -65,7 +65,7 @@ def due_comparison(view: View, now: datetime, isolate: Isolate = no_isolation) -
         backups = by_uid.get(volume.uid)
         if not backups or volume.uid in used_uids or volume.id in locked:
             continue
-        with isolate(FailedObject("backups", volume.uid)) as has_failed:
+        with contain(FailedObject("backups", volume.uid)) as has_failed:
             due_at = postponed(_due_at(volume, backups[0], now), attempts.get(lock_of(volume)), damage.RETRY_AFTER)
             if not has_failed and due_at <= now and can_compare(view, volume, backups[-1]):
                 due.append(DueComparison(volume, backups[-1], due_at))
@@ -101,9 +101,9 @@ def can_compare(view: View, volume: Volume, backup: Backup) -> bool:
     )
 
 
-def begin_due(tx: Transaction, isolate: Isolate = no_isolation) -> None:
+def begin_due(tx: Transaction, contain: Contain = no_containment) -> None:
     """Starts the comparison that is due, if there is one."""
-    if (due := due_comparison(tx.view, tx.now, isolate)) is None:
+    if (due := due_comparison(tx.view, tx.now, contain)) is None:
         return
     volume, backup, _ = due
     spec = OperationSpec(

@@ -22,7 +22,7 @@ from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.manager.consensus.state import MAX_CHANGES, Transaction, View
-from pyswarm.manager.consensus.state.isolation import Isolate, no_isolation
+from pyswarm.manager.consensus.state.containment import Contain, no_containment
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.operations.retries import has_just_failed, postponed
 from pyswarm.manager.volume_data.operations.steps import data_of, unfinished
@@ -106,7 +106,7 @@ def doubted_by(view: View, op: Operation) -> Backup | None:
 
 
 def due_check(
-    view: View, now: datetime, doubted_ids: Container[str] = (), isolate: Isolate = no_isolation
+    view: View, now: datetime, doubted_ids: Container[str] = (), contain: Contain = no_containment
 ) -> BackupCheck | None:
     """Returns the background verification to start now. Returns None if none is due, or if one is running.
 
@@ -116,7 +116,7 @@ def due_check(
     latest = attempts(view)
     if any(not op.state.ended for op in latest.values()):
         return None
-    idle = _idle_repositories(view, latest, now, isolate)
+    idle = _idle_repositories(view, latest, now, contain)
     suspects = []
     for backups in idle:
         suspects += [
@@ -128,7 +128,7 @@ def due_check(
         return None
     due = []
     for backups in idle:
-        with isolate(FailedObject("backups", backups[0].repository.volume_id)):
+        with contain(FailedObject("backups", backups[0].repository.volume_id)):
             attempt = latest.get(check_lock(backups[0].repository))
             for due_at, check in _routine_checks(backups):
                 if due_at <= now:
@@ -140,7 +140,7 @@ def due_check(
 
 
 def _idle_repositories(
-    view: View, latest: Mapping[str, Operation], now: datetime, isolate: Isolate
+    view: View, latest: Mapping[str, Operation], now: datetime, contain: Contain
 ) -> list[list[Backup]]:
     """Returns the backups of each repository that may be verified now: it is reachable, no operation uses its
     volume's backups, and its ``latest`` verification has not just failed."""
@@ -148,7 +148,7 @@ def _idle_repositories(
     used_uids = records.uids_of(unfinished(view))
     idle = []
     for repository, backups in records.by_repository(records.listed(view)).items():
-        with isolate(FailedObject("backups", repository.volume_id)) as has_failed:
+        with contain(FailedObject("backups", repository.volume_id)) as has_failed:
             is_available = records.is_reachable(view, repository) and repository.volume_id not in used_uids
             if (
                 not has_failed

@@ -61,16 +61,16 @@ class VerificationLoop(StoreLoop):
         """Starts the verification or comparison that is due. If that raises, the next volume takes the turn."""
         while True:
             view, now = self.store.view, timestamp(self.clock.now())
-            check = damage.due_check(view, now, self._doubted_ids, self.retries.isolate)
-            comparison = compare.due_comparison(view, now, self.retries.isolate)
+            check = damage.due_check(view, now, self._doubted_ids, self.retries.contain)
+            comparison = compare.due_comparison(view, now, self.retries.contain)
             if comparison is not None and compare.goes_before(comparison, check):
-                with self.retries.isolate(FailedObject("backups", comparison.volume.uid)):
+                with self.retries.contain(FailedObject("backups", comparison.volume.uid)):
                     await self.store.update(
-                        partial(compare.begin_due, isolate=self.retries.isolate), reason="comparison"
+                        partial(compare.begin_due, contain=self.retries.contain), reason="comparison"
                     )
                     return
             elif check is not None:
-                with self.retries.isolate(FailedObject("backups", check.backup.repository.volume_id)):
+                with self.retries.contain(FailedObject("backups", check.backup.repository.volume_id)):
                     self._doubted_ids.discard(await self.store.update(self._begin_check, reason="verification"))
                     return
             else:
@@ -80,7 +80,7 @@ class VerificationLoop(StoreLoop):
         """Starts the verification that is due, and returns the ID of its backup. Returns an empty text if none is
         due any more.
         """
-        if (check := damage.due_check(tx.view, tx.now, self._doubted_ids, self.retries.isolate)) is None:
+        if (check := damage.due_check(tx.view, tx.now, self._doubted_ids, self.retries.contain)) is None:
             return ""
         verify.begin_in_background(tx, check, self._node_id)
         return check.backup.id

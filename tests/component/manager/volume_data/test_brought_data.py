@@ -14,7 +14,7 @@ from support.takeover_model import service
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.common.types import Cluster, Service, Volume, VolumeSpec
 from pyswarm.common.types.cluster import ReservedNode
-from pyswarm.common.types.service import MoveIn
+from pyswarm.common.types.service import TakeoverStage
 from pyswarm.common.types.volume import ImageMount
 from pyswarm.manager.consensus.state import entry
 
@@ -119,7 +119,7 @@ def test_a_replica_that_has_ended_does_not_run_again(mover: Mover) -> None:
 def test_the_new_fields_are_stored_in_format_9() -> None:
     stored = (
         Cluster(id="c", reserved_nodes=(ReservedNode(id="n", token_digest="d"),)),
-        Service(id="s", move_in=MoveIn.PREPARED),
+        Service(id="s", move_in=TakeoverStage.PREPARED),
         Volume(id="v", spec=VolumeSpec(image_mount=ImageMount("db", 1, "/data", "s"))),
     )
     for each, golden in zip(stored, GOLDEN.read_text().split(), strict=True):

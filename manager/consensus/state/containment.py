@@ -8,12 +8,12 @@ from contextlib import AbstractContextManager, nullcontext
 from pyswarm.common.types import Task
 from pyswarm.common.types.failures import FailedObject
 
-#: The type of ``ObjectRetries.isolate``.
-Isolate = Callable[[FailedObject], AbstractContextManager[bool]]
+#: The type of ``ObjectRetries.contain``.
+Contain = Callable[[FailedObject], AbstractContextManager[bool]]
 
 
-def no_isolation(_object: FailedObject) -> AbstractContextManager[bool]:
-    """Stands in for ``ObjectRetries.isolate`` where every error has to reach the caller."""
+def no_containment(_object: FailedObject) -> AbstractContextManager[bool]:
+    """Stands in for ``ObjectRetries.contain`` where every error has to reach the caller."""
     return nullcontext(False)
 
 
