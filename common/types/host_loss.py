@@ -126,7 +126,7 @@ class HostLossPlan(Object, frozen=True, omit_defaults=False):
     groups: tuple[GroupPlan, ...] = ()
     #: The domains that resolve to this host only.
     domains: tuple[str, ...] = ()
-    #: Whether ``node failover`` is refused until all managers are upgraded.
+    #: Never set. A client of release 0.9 fails if a plan lacks this field.
     needs_upgrade: bool = False
     #: The backup stores and hosts that could not be searched for newer backups. Set in replies only.
     unread_stores: tuple[str, ...] = ()

@@ -58,10 +58,10 @@ class Intent(enum.Enum):
     NONE = ""
     #: The primary disconnects, to continue without this standby.
     SEPARATE = "separate"
-    #: The primary unmounts and becomes secondary, for a move. ``TAKE_OVER`` follows.
+    #: The primary unmounts and becomes secondary, for a move. ``PROMOTE`` follows.
     DEMOTE = "demote"
     #: The standby disconnects, and becomes the primary if it has every write.
-    TAKE_OVER = "take-over"
+    PROMOTE = "take-over"
     #: The standby disconnects and becomes the primary, and a user has accepted that it may lack writes.
     FORCE = "force"
 

@@ -115,7 +115,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "questions-repeated-to-any-agent",
         "an agent that cannot know what was done is not asked again",
         "_Stream.continues",
-        ' and self.listener == other.listener != ""',
+        " and self.listener == other.listener",
         "",
         f"{_QUERIES}::test_a_question_is_not_repeated_to_an_agent_that_would_do_it_twice",
     ),

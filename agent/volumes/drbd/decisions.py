@@ -140,7 +140,7 @@ def shared_secret(uid: str, roles: Roles) -> str:
     return f"{uid}-{roles.generation}"
 
 
-_HANDING_OVER = (Intent.DEMOTE, Intent.TAKE_OVER, Intent.FORCE)
+_HANDING_OVER = (Intent.DEMOTE, Intent.PROMOTE, Intent.FORCE)
 
 
 def _as_primary(order: SyncOrder, copy: DrbdCopy) -> DrbdStep:
@@ -213,7 +213,7 @@ def _as_standby(order: SyncOrder, copy: DrbdCopy) -> DrbdStep:
         return DrbdStep.CREATE_METADATA if copy.role is Role.DOWN else _take_down(copy)
     if copy.role is Role.DOWN:
         return DrbdStep.UP
-    if roles.stage is Stage.ALONE or state.intent in (Intent.TAKE_OVER, Intent.FORCE):
+    if roles.stage is Stage.ALONE or state.intent in (Intent.PROMOTE, Intent.FORCE):
         return DrbdStep.WAIT if copy.connection is DrbdConnection.STANDALONE else DrbdStep.DISCONNECT
     if copy.size_bytes < order.size_bytes:
         return DrbdStep.GROW

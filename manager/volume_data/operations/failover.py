@@ -143,7 +143,7 @@ def begin(tx: Transaction, object_id: str, token: str, later_ids: Container[str]
     state = _Failover(target.id, copied_ids, synchronous_ids=tuple(member.id for member in synchronous))
     op = steps.begin(tx, spec, state, f"promoting the copy on {found.target}", preempt=True)
     for member in synchronous:
-        switchover.request(tx, member, Intent.TAKE_OVER if has_current_standby(member) else Intent.FORCE)
+        switchover.request(tx, member, Intent.PROMOTE if has_current_standby(member) else Intent.FORCE)
     target_ref = tx.view.nodes.ref_of(target.id)
     warnings = tuple(
         f"volume {member.spec.name} has no standby on {found.target} and stays on {found.source}: tasks that need "

@@ -200,7 +200,7 @@ def _await_promotion(view: View, op: Operation, move: VolumeMove) -> Run | WaitF
         )
         return Run((), lambda _tx, _results: following)
     # The source may never unmount, so the move can be cancelled until it has.
-    if not op.is_committed and switchover.state_of(view.volumes.find(ids[0])).intent is Intent.TAKE_OVER:
+    if not op.is_committed and switchover.state_of(view.volumes.find(ids[0])).intent is Intent.PROMOTE:
         return Run((), lambda _tx, _results: advanced(op, Stage.PROMOTING, is_committed=True))
     return wait
 

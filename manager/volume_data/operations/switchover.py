@@ -116,7 +116,7 @@ def wait_until_current(
 
 def request(tx: Transaction, volume: Volume, intent: Intent) -> None:
     """Stores in the volume what a user wants of its two DRBD hosts, for example that the primary unmounts it
-    (``DEMOTE``) or that the standby takes over (``TAKE_OVER``). After a restore of the swarm, only ``FORCE`` is
+    (``DEMOTE``) or that the standby takes over (``PROMOTE``). After a restore of the swarm, only ``FORCE`` is
     stored until the hosts have confirmed their roles.
     """
     _store(tx, volume, decisions.requested(state_of(volume), intent))
@@ -134,7 +134,7 @@ def wait_until_switched(view: View, volume_ids: Iterable[str]) -> WaitForChange 
         raise FailedPrecondition(f"{standby} is down")
     if state.intent is Intent.FORCE:
         return WaitForChange(f"{standby} to take over")
-    if state.intent not in (Intent.DEMOTE, Intent.TAKE_OVER) or not has_current_standby(volume):
+    if state.intent not in (Intent.DEMOTE, Intent.PROMOTE) or not has_current_standby(volume):
         raise FailedPrecondition(
             f"the standby of volume {volume.spec.name} on {standby} lacks writes or has no complete copy, so "
             f"the volume stays on {hostname_of(view, volume)}: see 'pyswarm status'"

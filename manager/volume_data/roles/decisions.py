@@ -138,7 +138,7 @@ def advance(members: Sequence[GroupMember], *, may_fail_over: bool = True) -> li
     if any(state.intent in _HANDING_OVER for state in states):
         return _hand_over(members)
     if may_fail_over and _should_fail_over(members):
-        return [_with_intent(state, Intent.TAKE_OVER) for state in states]
+        return [_with_intent(state, Intent.PROMOTE) for state in states]
     return [_maintained(member) for member in members]
 
 
@@ -219,7 +219,7 @@ def has_whole_copy(standby: DrbdCopy) -> bool:
     return standby.role is Role.SECONDARY and is_whole and is_of_this_data
 
 
-_HANDING_OVER = (Intent.DEMOTE, Intent.TAKE_OVER, Intent.FORCE)
+_HANDING_OVER = (Intent.DEMOTE, Intent.PROMOTE, Intent.FORCE)
 _BEHIND = (DrbdDisk.INCONSISTENT, DrbdDisk.OUTDATED)
 
 
@@ -365,10 +365,10 @@ def _hand_over(members: Sequence[GroupMember]) -> list[Synchronous]:
         return [_switched(state) for state in states]
     if any(map(_cannot_promote, members)):
         # A standby that connects is no longer current, so it stays apart while the primary is down.
-        stays = all(member.is_primary_down and member.state.intent is Intent.TAKE_OVER for member in members)
+        stays = all(member.is_primary_down and member.state.intent is Intent.PROMOTE for member in members)
         return states if stays else [_with_intent(state, Intent.NONE) for state in states]
     if all(member.state.intent is Intent.DEMOTE and _is_demoted(member) for member in members):
-        return [_with_intent(state, Intent.TAKE_OVER) for state in states]
+        return [_with_intent(state, Intent.PROMOTE) for state in states]
     return states
 
 
@@ -386,7 +386,7 @@ def _can_promote(member: GroupMember) -> bool:
         return False
     if state.intent is Intent.FORCE:
         return has_whole_copy(standby) and _is_primary_lost(member)
-    return state.intent is Intent.TAKE_OVER and state.is_current and _is_intact(standby)
+    return state.intent is Intent.PROMOTE and state.is_current and _is_intact(standby)
 
 
 def _cannot_promote(member: GroupMember) -> bool:

@@ -135,7 +135,7 @@ def _condition_of_primary(
     doubt = decisions.doubt(member)
     if doubt and not (state.intent is Intent.FORCE and not member.is_standby_down):
         return Condition(doubt.value), ""
-    if state.intent in (Intent.DEMOTE, Intent.TAKE_OVER, Intent.FORCE):
+    if state.intent in (Intent.DEMOTE, Intent.PROMOTE, Intent.FORCE):
         return Condition.FAILING_OVER, ""
     if member.is_primary_down:
         obstacle = failover_obstacle(view, group) or _obstacle_of_other_volumes(group)

@@ -214,7 +214,7 @@ def _announce_failover(tx: Transaction, volumes: Sequence[Volume], primary_id: s
     """
     first, cluster = volumes[0], tx.view.cluster
     before = first.replication.synchronous or Synchronous()
-    is_promoted = before.intent is Intent.TAKE_OVER and primary_id != before.roles.primary_id
+    is_promoted = before.intent is Intent.PROMOTE and primary_id != before.roles.primary_id
     if cluster is None or not is_promoted or steps.running_on(tx.view, first.id) is not None:
         return
     names = abridged(sorted(volume.spec.name for volume in volumes))

@@ -163,7 +163,7 @@ def _of_the_swarm(world: World, event: Event) -> Iterator[World]:
             named = (records[0].roles.primary_id, records[0].roles.standby_id)
             yield from (replace(world, wanted_standby_id=NODES[h]) for h in world.hosts if NODES[h] not in named)
         case Event.MOVE | Event.FAILOVER if records and all(each.is_current for each in records):
-            yield _requested(world, Intent.DEMOTE if event is Event.MOVE else Intent.TAKE_OVER)
+            yield _requested(world, Intent.DEMOTE if event is Event.MOVE else Intent.PROMOTE)
         case Event.OVERRULE if records and decisions.doubt(member_of(world, world.volumes[0])):
             yield from _overruled(world, records[0])
 

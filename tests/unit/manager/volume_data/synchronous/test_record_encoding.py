@@ -17,7 +17,7 @@ RECORD = Synchronous(
     ),
     counter=9,
     is_current=True,
-    intent=Intent.TAKE_OVER,
+    intent=Intent.PROMOTE,
     is_restored=True,
     move_target_id="c",
     outdated_at=datetime(2026, 1, 1, tzinfo=UTC),
