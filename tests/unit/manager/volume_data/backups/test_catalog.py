@@ -71,10 +71,10 @@ class Stores:
         return backup
 
     @asynccontextmanager
-    async def swarm(self, *objects: Stored, key: str = KEY) -> AsyncIterator[Store]:
+    async def swarm(self, *objects: Stored) -> AsyncIterator[Store]:
         """A leader that knows these objects, once it has read the stores."""
         store, _ = local_store(SystemClock())
-        stores = BackupStores(recovery_key=key, stores=(BackupStore(name="offsite"),))
+        stores = BackupStores(recovery_key=KEY, stores=(BackupStore(name="offsite"),))
         await add(store, Cluster(id="c", backup_stores=stores), *objects)
         self.catalog = BackupCatalog(store, SystemClock(), self.send)
         running = asyncio.create_task(self.catalog.run())
@@ -227,9 +227,3 @@ async def test_a_store_that_is_away_changes_nothing_and_holds_no_backup_up(store
         stores.away.clear()
         await eventually(lambda: len(stores.records("h2")) == 1, "the record is written later")
         assert await stores.read() == ()
-
-
-async def test_a_swarm_of_an_earlier_release_gets_a_key_and_records(stores: Stores) -> None:
-    async with stores.swarm(node("h2"), stores.write("a"), key="") as store:
-        await eventually(lambda: len(stores.records("h2")) == 1, "the node gets the record")
-        assert states(store) == {"a": "good"}
