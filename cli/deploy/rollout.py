@@ -50,10 +50,10 @@ def deploy_project(
     is not backed up.
     """
     deployed = {service["Spec"]["Name"]: service for service in listed(client, "services", project.name)}
-    takeover = choices.takeover or require_no_other(
+    move_in = choices.move_in or require_no_other(
         client, project, translation, choices.command, deployed.values()
     )
-    choices = choices._replace(takeover=takeover)
+    choices = choices._replace(move_in=move_in)
     generate_secrets(client, project)
     new_planner = partial(Planner, client, project, translation, choices, resolver=ImageResolver(client))
     planner = new_planner(deployed)
@@ -84,7 +84,7 @@ def deploy_project(
     stopped = to_start(plan, translation, choices)
     if recorder is not None and (not plan.is_empty or (recorder.follows_half_done and not choices.is_partial)):
         recorder.begin(describe(project.name, project.directory, plan, renames), backup_ids)
-    takeover.vacate()
+    move_in.vacate()
     stop_databases(client, project.name, databases_among(plan.steps.gone), planner.replaced_databases(plan))
     # Stopped services that depend on a service of the plan are started after the plan is applied. A service waits
     # only for dependencies that are no longer stopped, and an update starts its service.

@@ -109,7 +109,7 @@ def _leave_images(client: Client, name: str, services: list[Service]) -> None:
 
 def _undo_move(client: Client, name: str, move: MoveInRecord, timeout_s: int | None, *, volumes: bool) -> bool:
     """Undoes an interrupted ``compose up --move-in``: removes the project from the swarm, restores Docker
-    Compose's old containers, starts those that ran before, and returns True. The takeover strips those containers
+    Compose's old containers, starts those that ran before, and returns True. The move-in strips those containers
     of their networks and restart policies, so they would not run again by themselves.
 
     Returns False, and changes nothing, if their host has left the swarm, if none of them is left, or if the

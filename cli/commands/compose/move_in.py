@@ -28,7 +28,7 @@ from pyswarm.cli.deploy.move_in.record import MoveInRecord, load_move, save_move
 from pyswarm.cli.deploy.move_in.survey.find import FoundProject, find_project
 from pyswarm.cli.deploy.move_in.survey.server_paths import live_spellings, with_live_paths
 from pyswarm.cli.deploy.planning.plan import Planner
-from pyswarm.cli.deploy.stack.takeover import Takeover
+from pyswarm.cli.deploy.stack.move_in import MoveInResources
 from pyswarm.cli.parsing.base import is_confirmed
 from pyswarm.cli.shared.errors import CliError, Detached, NoDaemon, ReportedError, UsageError
 from pyswarm.cli.shared.messages import advise, conclude
@@ -62,7 +62,7 @@ def moving_in(client: Client, request: MoveRequest) -> Iterator[Selection]:
     Compose's old containers are removed if their node is ready.
 
     If the block fails with a CliError after the old containers were stopped, they are started again, unless the
-    daemon has become unreachable or another command has finished the takeover meanwhile.
+    daemon has become unreachable or another command has finished the move-in meanwhile.
     """
     for key, name in _INCOMPATIBLE.items():
         if request.options[key]:
@@ -106,8 +106,8 @@ def keeping_live(client: Client, request: MoveRequest) -> Iterator[Selection]:
 def _after_move(
     client: Client, project: Project, record: MoveInRecord, request: MoveRequest
 ) -> Iterator[Selection]:
-    """Yields what to deploy (the project, its translation to a stack and the options) for a project whose takeover
-    from Docker Compose is finished. ``record`` is what the swarm has stored about that takeover.
+    """Yields what to deploy (the project, its translation to a stack and the options) for a project whose move-in
+    from Docker Compose is finished. ``record`` is what the swarm has stored about that move-in.
 
     If ``--keep-live`` names new paths, they are first stored in the record, so that services mount them from the
     project's old server instead of from copies. The project is then backed up after the deployment.
@@ -146,9 +146,9 @@ class _Mover:
 
     @contextmanager
     def moving(self) -> Iterator[Selection]:
-        """Plans the takeover of the project from Docker Compose, and yields what the ``with`` block is to deploy.
+        """Plans the move-in of the project from Docker Compose, and yields what the ``with`` block is to deploy.
         Afterwards backs the project up, and removes Docker Compose's old containers if their node is ready. If the
-        block raises a CliError other than NoDaemon once the takeover has begun, tries to undo the takeover
+        block raises a CliError other than NoDaemon once the move-in has begun, tries to undo the move-in
         instead.
 
         If the project was taken over before, removes what is left of those containers, and yields a deployment
@@ -175,9 +175,9 @@ class _Mover:
         conclude(f"{self._name} has moved in. 'docker compose up' would now start it twice on the same data.")
 
     def _announce_plan(self, found: FoundProject) -> tuple[MovePlan, SharedBridges, Selection]:
-        """Plans the takeover of the project from Docker Compose, and prints the plan. Returns the plan, the bridge
+        """Plans the move-in of the project from Docker Compose, and prints the plan. Returns the plan, the bridge
         networks that the project shares with other containers, and what to deploy. Raises CliError if the planning
-        finds a reason to refuse the takeover.
+        finds a reason to refuse the move-in.
         """
         client, options = self._client, self._request.options
         project, translation, choices = selection_of(client, with_record(self._project, found.move), options)
@@ -185,7 +185,7 @@ class _Mover:
         bridges = SharedBridges(client, plan.project, found.move, found.hosts)
         bridge_names = frozenset(bridge["Name"] for bridge in found.move.bridges)
         choices = choices._replace(
-            takeover=Takeover(
+            move_in=MoveInResources(
                 partial(self._vacate, plan, bridges),
                 plan.old_ports,
                 bridge_names,
@@ -210,7 +210,7 @@ class _Mover:
 
     def _vacate(self, plan: MovePlan, bridges: SharedBridges) -> None:
         """Makes room for the project's services, right before the deployment's first change: stores that the
-        takeover from Docker Compose has begun, stops Docker Compose's containers, and removes their networks.
+        move-in from Docker Compose has begun, stops Docker Compose's containers, and removes their networks.
         Bridge networks that other containers share are replaced by overlay networks.
         """
         server = plan.found.server
@@ -224,8 +224,8 @@ class _Mover:
         bridges.convert()
 
     def _go_back(self, plan: MovePlan, failure: CliError) -> NoReturn:
-        """Undoes the takeover from Docker Compose after ``failure``: removes the project from the swarm, and
-        starts Docker Compose's containers again, unless another command has finished the takeover meanwhile.
+        """Undoes the move-in from Docker Compose after ``failure``: removes the project from the swarm, and
+        starts Docker Compose's containers again, unless another command has finished the move-in meanwhile.
         Always raises CliError, whose text says how that went.
         """
         client, found = self._client, plan.found
@@ -251,8 +251,8 @@ class _Mover:
         raise CliError(outcome)
 
     def _finish(self, move: MoveInRecord) -> MoveInRecord:
-        """Marks the stored record of the takeover from Docker Compose as finished, and returns it. Then removes
-        Docker Compose's old containers, if their node is ready. The record comes first, because the takeover
+        """Marks the stored record of the move-in from Docker Compose as finished, and returns it. Then removes
+        Docker Compose's old containers, if their node is ready. The record comes first, because the move-in
         cannot be undone once some of the containers are gone.
         """
         finished = replace(move, is_finished=True)

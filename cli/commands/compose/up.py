@@ -111,7 +111,7 @@ def up(
         project, translation, choices = selection
         click.get_current_context().with_resource(warnings_last())
         news = News(lock.shown_notices, is_verbose=verbose)
-        if choices.takeover is None:
+        if choices.move_in is None:
             news.show_project(client, translation)
         else:
             news.mark_shown(translation.findings)  # The plan of the move has listed them.
@@ -120,7 +120,7 @@ def up(
         backup = DeploymentBackup(client, project.name, is_required=require_backup)
         afterwards.enter_context(backup.checked_afterwards())
         # A move changes no image, and backs up at its end. Repeated after that, it is a plain ``up``.
-        backs_up = not no_backup and choices.takeover is None
+        backs_up = not no_backup and choices.move_in is None
         choices = choices._replace(data=answer, command=bare_command, sent_paths=send)
         plan = deploy_project(
             client,
@@ -136,7 +136,7 @@ def up(
         warn_of_open_databases(specs)
         names, snapshot = sorted(spec["Name"] for spec in specs), plan.before
         if waits:
-            way_back = recorder.way_back if choices.takeover is None else _way_back_from_move
+            way_back = recorder.way_back if choices.move_in is None else _way_back_from_move
             with recorder.waiting():
                 snapshot = wait_until_up(
                     client,
@@ -146,7 +146,7 @@ def up(
                     is_changed=not plan.is_empty,
                     timeout_s=wait_timeout,
                     way_back=way_back,
-                    listen_advice=_WAIT_LONGER if choices.takeover is None else "",
+                    listen_advice=_WAIT_LONGER if choices.move_in is None else "",
                 )
         else:
             warn(None, lost_host_warnings(client, snapshot, names))
@@ -209,7 +209,7 @@ def _locked_selection(
     """Takes the project's lock, for which commands such as ``compose up``, ``down`` and ``rollback`` wait, and
     yields what is to be deployed together with the lock.
 
-    With ``move_in``, the takeover from Docker Compose surrounds the ``with`` block, and with only ``live_paths``
+    With ``move_in``, the move-in from Docker Compose surrounds the ``with`` block, and with only ``live_paths``
     the steps of ``--keep-live`` do. The lock is then held from before the hosts are examined until those steps
     have ended. ``asks`` says whether the user must confirm them.
     """

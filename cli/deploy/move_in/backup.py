@@ -13,7 +13,7 @@ def back_up(client: Client, project: str) -> None:
     """Backs up the data of a project that was just taken over from Docker Compose, and warns of the data that has
     got no backup.
 
-    The project runs by now, so a failed backup and Ctrl-C only cause a warning, and the takeover still finishes.
+    The project runs by now, so a failed backup and Ctrl-C only cause a warning, and the move-in still finishes.
     NoDaemon, for a daemon that cannot be reached, is raised.
     """
     try:

@@ -16,7 +16,7 @@ from pyswarm.cli.composefile.cluster.translate import Translation
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.deploy.move_in.hosts import NodeEngine, foreign_hosts
-from pyswarm.cli.deploy.stack.takeover import Takeover
+from pyswarm.cli.deploy.stack.move_in import MoveInResources
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import emit, warn
 from pyswarm.cli.tasks.states import is_stopped
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from pyswarm.cli.api.types.specs import ServiceSpec
 
 MAX_NAMED = 5
-_NOTHING = Takeover(lambda: None)
+_NOTHING = MoveInResources(lambda: None)
 
 
 class LeftBridge(NamedTuple):
@@ -52,12 +52,12 @@ class LeftBridge(NamedTuple):
 
 def require_no_other(
     client: Client, project: Project, translation: Translation, command: str, deployed: Collection[Service]
-) -> Takeover:
+) -> MoveInResources:
     """Raises CliError if a service would start beside Docker Compose's containers of the project, or beside
     another writer of its data (see ``require_no_writers``). An ordinary update, which starts no further service
     and mounts no new source, is checked only after an interrupted ``--move-in``.
 
-    ``command`` is ``up`` as the user has typed it. Returns a ``Takeover`` for the deployment, which has the names
+    ``command`` is ``up`` as the user has typed it. Returns a ``MoveInResources`` for the deployment, which has the names
     of the unused networks that Docker Compose has left behind for the project, and a callback that removes those
     networks. Only admins get to see those networks.
     """
@@ -88,7 +88,7 @@ def require_no_other(
     if bridges:
         # The query has left out the containers that are merely connected to one of the bridges.
         bridges = left_bridges(foreign_hosts(client), project.name)
-    return Takeover(
+    return MoveInResources(
         partial(remove_bridges, client, bridges), networks=frozenset(bridge.network.name for bridge in bridges)
     )
 

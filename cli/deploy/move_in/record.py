@@ -2,7 +2,7 @@
 Compose: the data locations and settings that the project keeps, and how to make its old containers run again.
 
 The record is a swarm config without the stack's label, so it outlasts ``down``, as the data does. The only
-progress that it stores is whether the takeover has finished. A repeated command finds all other progress on the
+progress that it stores is whether the move-in has finished. A repeated command finds all other progress on the
 hosts.
 """
 
@@ -125,7 +125,7 @@ def load_move(client: Client, project: str) -> MoveInRecord | None:
 
 
 def decode_move(data: bytes, config_name: str, project: str) -> MoveInRecord:
-    """Decodes the JSON ``data`` of a swarm config into the record of a project's takeover from Docker Compose.
+    """Decodes the JSON ``data`` of a swarm config into the record of a project's move-in from Docker Compose.
     Raises CliError if the data is damaged.
     """
     try:
@@ -137,7 +137,7 @@ def decode_move(data: bytes, config_name: str, project: str) -> MoveInRecord:
 
 
 def save_move(client: Client, project: str, move: MoveInRecord) -> None:
-    """Stores ``move``, the record of the project's takeover from Docker Compose, in a swarm config, and replaces
+    """Stores ``move``, the record of the project's move-in from Docker Compose, in a swarm config, and replaces
     any earlier such record.
     """
     data = base64.b64encode(msgspec.json.encode(move)).decode()
@@ -151,14 +151,14 @@ def save_move(client: Client, project: str, move: MoveInRecord) -> None:
 
 
 def forget_move(client: Client, project: str) -> None:
-    """Deletes the swarm config with the record of the project's takeover from Docker Compose, if there is one."""
+    """Deletes the swarm config with the record of the project's move-in from Docker Compose, if there is one."""
     config = _find_config(client, project)
     if config is not None:
         client.delete(f"/configs/{config['ID']}")
 
 
 def _find_config(client: Client, project: str) -> SecretOrConfig | None:
-    """Returns the swarm config with the record of the project's takeover from Docker Compose, or None. It is found
+    """Returns the swarm config with the record of the project's move-in from Docker Compose, or None. It is found
     by its label, which only admins may set.
     """
     return next(iter(client.listed("configs", {"label": [f"{MOVED_IN_LABEL}={project}"]})), None)

@@ -32,7 +32,7 @@ from pyswarm.cli.deploy.planning.unapplied import changed_networks
 from pyswarm.cli.deploy.stack.deployment import DeploymentSteps, StackDeployer, StackFile, allowed_by_policy
 from pyswarm.cli.deploy.stack.isolation import isolation_changes
 from pyswarm.cli.deploy.stack.service_request import ServiceRequest, image_of
-from pyswarm.cli.deploy.stack.takeover import Takeover
+from pyswarm.cli.deploy.stack.move_in import MoveInResources
 from pyswarm.cli.deploy.storage.data_guard.facts import DataChoice
 from pyswarm.cli.deploy.storage.data_guard.gather import project_facts
 from pyswarm.cli.deploy.storage.data_guard.guard import guard_services
@@ -98,7 +98,7 @@ class Choices(NamedTuple):
     data: DataChoice = DataChoice()
     #: The typed command as far as the word ``up``, for messages.
     command: str = "pyswarm compose up"
-    takeover: Takeover | None = None
+    move_in: MoveInResources | None = None
     #: The files and directories that ``--send`` names, as the user has written them.
     sent_paths: tuple[str, ...] = ()
     #: The warnings that the plan of a move has listed already.
@@ -188,7 +188,7 @@ class Planner:
         self._choices = choices
         files = [StackFile.of(*content) for content in read_contents(translation.stack, [project.source])]
         self._files = _needed_files(files, translation.stack.services, choices.left_out)
-        self._deployment = StackDeployer(client, project.name, choices.takeover, services)
+        self._deployment = StackDeployer(client, project.name, choices.move_in, services)
         present = self._deployment.services
         if is_foreign(present, {spec["Name"] for spec in translation.stack.services}) and not choices.take_over:
             raise CliError(

@@ -15,7 +15,7 @@ from pyswarm.cli.deploy.stack.isolation import IsolationChange, isolation_change
 from pyswarm.cli.deploy.stack.leader_check import StackPart, first_refused
 from pyswarm.cli.deploy.stack.order import in_order
 from pyswarm.cli.deploy.stack.service_request import ServiceRequest
-from pyswarm.cli.deploy.stack.takeover import Takeover
+from pyswarm.cli.deploy.stack.move_in import MoveInResources
 from pyswarm.cli.shared.errors import CliError, DaemonError, StackRefused
 from pyswarm.cli.shared.labels import warn_of_labels
 from pyswarm.cli.shared.messages import warn_last
@@ -92,11 +92,11 @@ class StackDeployer:
         self,
         client: Client,
         stack: str,
-        takeover: Takeover | None = None,
+        move_in: MoveInResources | None = None,
         services: dict[str, Service] | None = None,
     ) -> None:
         self._client = client
-        self._takeover = takeover
+        self._move_in = move_in
         self._stack = stack
         #: The stack's services by name. Listing them is the first request, as it fails at once on a node that is
         #: not a manager.
@@ -131,7 +131,7 @@ class StackDeployer:
             isolation_changes(wanted.networks, present),
         )
         steps = DeploymentSteps(updated, missing, gone, created, wanted.services, isolations)
-        networks, services = self._before_takeover(steps.networks, steps.services)
+        networks, services = self._before_move_in(steps.networks, steps.services)
         self._ask_leader(steps._replace(networks=networks, services=services), volumes)
         return steps
 
@@ -142,8 +142,8 @@ class StackDeployer:
 
         ``request_of`` makes the request for a service from its new and its present spec.
         """
-        if self._before_takeover(steps.networks, steps.services) != (steps.networks, steps.services):
-            self._await_takeover(steps)
+        if self._before_move_in(steps.networks, steps.services) != (steps.networks, steps.services):
+            self._await_move_in(steps)
         self._update_networks(steps.isolations)
         self._update_files(steps.present_files)
         fail_with(remove_services(self._client, steps.gone))
@@ -159,18 +159,18 @@ class StackDeployer:
         """Returns whether a secret or config that ``check`` found to exist belongs to the stack."""
         return bool((self._files[file.key]["Spec"].get("Labels") or {}).get(STACK_LABEL) == self._stack)
 
-    def _before_takeover(
+    def _before_move_in(
         self, networks: list[NetworkSpec], services: list[ServiceSpec]
     ) -> tuple[list[NetworkSpec], list[ServiceSpec]]:
         """Returns the specs of the networks and services without the ports, subnets and external bridge networks
         that Docker Compose still holds, so that the leader can check the rest. If the deployment takes nothing
         over from Docker Compose, the specs are returned unchanged.
         """
-        if (takeover := self._takeover) is None:
+        if (move_in := self._move_in) is None:
             return networks, services
-        return list(map(takeover.network_before, networks)), list(map(takeover.service_before, services))
+        return list(map(move_in.network_before, networks)), list(map(move_in.service_before, services))
 
-    def _await_takeover(self, steps: DeploymentSteps) -> None:
+    def _await_move_in(self, steps: DeploymentSteps) -> None:
         """Waits until the leader accepts a deployment's steps with the ports and subnets that Docker Compose has
         just given up, as the hosts take a moment to report that these are free. Raises the leader's refusal after
         ``_REPORT_S`` seconds.
@@ -184,7 +184,7 @@ class StackDeployer:
 
     def _check_external(self, networks: list[str], files: list[tuple[str, str]]) -> None:
         """Raises CliError if an external network, secret or config is missing, or such a network does not have the
-        scope ``swarm``. Predefined networks such as ``host``, and the bridges that a takeover from Docker Compose
+        scope ``swarm``. Predefined networks such as ``host``, and the bridges that a move-in from Docker Compose
         replaces, are not checked.
 
         ``files`` are the kinds and names of the external secrets and configs, whose ids it remembers for the
@@ -192,7 +192,7 @@ class StackDeployer:
         """
         from pyswarm.cli.composefile.convert.stack import PREDEFINED_NETWORKS
 
-        replaced = self._takeover.external if self._takeover is not None else frozenset()
+        replaced = self._move_in.external if self._move_in is not None else frozenset()
         for name in networks:
             if name in replaced:
                 continue
@@ -237,7 +237,7 @@ class StackDeployer:
         for spec in in_order(steps.services, self.services):
             parts.append(StackPart("service", spec["Name"], self._with_file_ids(spec, made)))
         removed = [service["Spec"]["Name"] for service in steps.gone]
-        keeps_containers = self._takeover is None or not self._takeover.stops_containers
+        keeps_containers = self._move_in is None or not self._move_in.stops_containers
         if refused := first_refused(self._client, parts, removed, keeps_containers=keeps_containers):
             kind, name, reason, holder = refused
             if kind == "path":

@@ -1,6 +1,6 @@
 """Keeps each service of a project that is taken over from Docker Compose on the image that its old container runs,
 whatever the image's name means by now. If that image was deleted, the service keeps the image that has the name at
-the time of the takeover.
+the time of the move-in.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Writes the text of the plan that the user confirms before the swarm takes a project over from Docker Compose.
 Pure.
 
-Everything that the takeover stops, removes or changes must have a line in the plan. If a change can be avoided,
+Everything that the move-in stops, removes or changes must have a line in the plan. If a change can be avoided,
 avoid it and do not list it. ``tests/e2e/test_before_and_after.py`` moves a sample project in, and fails if it
 observes a difference that has no line.
 """

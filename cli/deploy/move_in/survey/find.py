@@ -61,7 +61,7 @@ def find_project(
     """Finds the project's containers of Docker Compose on the hosts, checks them against the Compose files, and
     returns what was found.
 
-    Returns the stored ``MoveInRecord`` of an earlier takeover by the swarm instead if that takeover has no old
+    Returns the stored ``MoveInRecord`` of an earlier move-in by the swarm instead if that move-in has no old
     containers left, or if it has finished and Docker Compose has made no new containers since. ``live_spellings``
     are the paths that ``--keep-live`` names, such as ``./certs``. Raises CliError if the project cannot be taken
     over.
@@ -158,11 +158,11 @@ def _new_record(
 
 
 def _is_over(move: MoveInRecord, hosts: list[ForeignHost], by_host: _ContainersByHost) -> bool:
-    """Returns whether a recorded takeover of a project from Docker Compose leaves nothing to do: it has finished,
+    """Returns whether a recorded move-in of a project from Docker Compose leaves nothing to do: it has finished,
     or a user has removed the old containers.
 
-    A finished takeover does not count if Docker Compose has made new containers since. Raises CliError if the
-    takeover is unfinished and the old containers' host does not answer.
+    A finished move-in does not count if Docker Compose has made new containers since. Raises CliError if the
+    move-in is unfinished and the old containers' host does not answer.
     """
     if move.is_finished:
         present_ids = {container.id for containers in by_host.values() for container in containers}

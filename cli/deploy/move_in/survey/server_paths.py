@@ -174,7 +174,7 @@ def live_spellings(project: Project, arguments: Sequence[str]) -> list[str]:
 def with_live_paths(
     client: Client, move: MoveInRecord, spellings: Sequence[str]
 ) -> tuple[MoveInRecord, list[str]]:
-    """Returns ``move``, the record of a project's takeover from Docker Compose, changed as ``--keep-live`` asks:
+    """Returns ``move``, the record of a project's move-in from Docker Compose, changed as ``--keep-live`` asks:
     the relative paths ``spellings`` are mounted from the host where Docker Compose ran the project, instead of
     copied.
 

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from pyswarm.cli.api.types.specs import NetworkAttachmentConfig, ServiceSpec
 
 
-class Takeover(NamedTuple):
+class MoveInResources(NamedTuple):
     """The ports and networks that a deployment takes over from Docker Compose, with the function that frees them.
 
     ``vacate`` frees the ``ports``, each a protocol and a number, and the subnets of the bridges with the names
