@@ -50,9 +50,7 @@ def deploy_project(
     is not backed up.
     """
     deployed = {service["Spec"]["Name"]: service for service in listed(client, "services", project.name)}
-    move_in = choices.move_in or require_no_other(
-        client, project, translation, choices.command, deployed.values()
-    )
+    move_in = choices.move_in or require_no_other(client, project, translation, choices.command, deployed.values())
     choices = choices._replace(move_in=move_in)
     generate_secrets(client, project)
     new_planner = partial(Planner, client, project, translation, choices, resolver=ImageResolver(client))

@@ -13,6 +13,7 @@ from typing import BinaryIO
 
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.system import strict_path
+from pyswarm.common.system.text_files import is_utf16
 
 KIB = 1024
 MIB = 1024 * KIB
@@ -67,6 +68,9 @@ def read_input_line(max_bytes: int) -> bytes:
     line = sys.stdin.buffer.readline(max_bytes + 1)
     if len(line) > max_bytes:
         raise InputTooLarge(max_bytes)
+    if is_utf16(line) and len(line) % 2:
+        # In little-endian UTF-16, the line feed has a second byte.
+        line += sys.stdin.buffer.read(1)
     return line
 
 

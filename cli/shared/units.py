@@ -104,9 +104,8 @@ def parse_time(text: str) -> datetime:
     invalid.
     """
     try:
-        # Python accepts six decimals of a second, Docker writes up to nine.
-        found = datetime.fromisoformat(re.sub(r"(\.[0-9]{6})[0-9]+", r"\1", text.replace("Z", "+00:00")))
-    except (ValueError, OverflowError, AttributeError):
+        found = datetime.fromisoformat(text)
+    except (ValueError, TypeError):
         return _ZERO_TIME
     return found if found.tzinfo is not None else found.replace(tzinfo=UTC)
 

@@ -9,6 +9,7 @@ from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, read_input_line
 from pyswarm.cli.shared.output import emit
+from pyswarm.common.system.text_files import text_of
 
 
 def print_unlock_command(client: Client) -> None:
@@ -38,11 +39,11 @@ def read_unlock_key() -> str:
     if sys.stdin.isatty():
         return str(click.prompt("Please enter unlock key", hide_input=True, err=True)).strip()
     try:
-        line = read_input_line(MAX_CREDENTIAL_BYTES)
+        return text_of(read_input_line(MAX_CREDENTIAL_BYTES)).strip()
     except OSError as exc:
         raise CliError(f"cannot read the unlock key from STDIN: {exc.strerror}") from exc
-    # The key is ASCII, so this drops a byte-order mark and reads UTF-16, whose line may end within a character.
-    return line.replace(b"\0", b"").decode("ascii", "ignore").strip()
+    except UnicodeDecodeError as exc:
+        raise CliError("cannot read the unlock key from STDIN: it is neither UTF-8 nor UTF-16") from exc
 
 
 @command("unlock", "pyswarm swarm unlock\npyswarm swarm unlock < unlock-key.txt")

@@ -3,6 +3,7 @@ services do not depend on themselves. Pure.
 """
 
 from collections.abc import Iterator
+from graphlib import CycleError, TopologicalSorter
 
 from pyswarm.cli.composefile.syntax.value import ComposeError, Value, member
 
@@ -72,22 +73,11 @@ def _names_volume(item: Value) -> bool:
 
 def _check_cycles(dependencies: dict[str, list[tuple[str, Value, str]]]) -> None:
     """Raises ComposeError if services depend on one another in a cycle."""
-    done: set[str] = set()
-    for start in dependencies:
-        # This is a loop instead of recursion, because a chain may be as long as the file.
-        trail = {start: None}
-        pending = [iter(dependencies[start])] if start not in done else []
-        while pending:
-            step = next(pending[-1], None)
-            if step is None:
-                done.add(trail.popitem()[0])
-                pending.pop()
-                continue
-            name, where, key = step
-            if name in trail:
-                names = list(trail)
-                cycle = [*names[names.index(name) :], name]
-                raise ComposeError(where, key, f"services depend on one another: {' -> '.join(cycle)}")
-            if name not in done and name in dependencies:
-                trail[name] = None
-                pending.append(iter(dependencies[name]))
+    graph = {name: [used for used, _, _ in uses] for name, uses in dependencies.items()}
+    try:
+        TopologicalSorter(graph).prepare()
+    except CycleError as exc:
+        cycle = exc.args[1][::-1]
+        # The error points at the dependency that closes the cycle.
+        where, key = next((where, key) for used, where, key in dependencies[cycle[-2]] if used == cycle[-1])
+        raise ComposeError(where, key, f"services depend on one another: {' -> '.join(cycle)}") from exc

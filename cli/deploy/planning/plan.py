@@ -31,8 +31,8 @@ from pyswarm.cli.deploy.planning.spec_diff import Difference, differences
 from pyswarm.cli.deploy.planning.unapplied import changed_networks
 from pyswarm.cli.deploy.stack.deployment import DeploymentSteps, StackDeployer, StackFile, allowed_by_policy
 from pyswarm.cli.deploy.stack.isolation import isolation_changes
-from pyswarm.cli.deploy.stack.service_request import ServiceRequest, image_of
 from pyswarm.cli.deploy.stack.move_in import MoveInResources
+from pyswarm.cli.deploy.stack.service_request import ServiceRequest, image_of
 from pyswarm.cli.deploy.storage.data_guard.facts import DataChoice
 from pyswarm.cli.deploy.storage.data_guard.gather import project_facts
 from pyswarm.cli.deploy.storage.data_guard.guard import guard_services

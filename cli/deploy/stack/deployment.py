@@ -13,9 +13,9 @@ from pyswarm.cli.api.refusals import list_cut_connections
 from pyswarm.cli.api.stack_objects import failed, listed, remove_services, swarm_if_admin
 from pyswarm.cli.deploy.stack.isolation import IsolationChange, isolation_changes, require_full_names
 from pyswarm.cli.deploy.stack.leader_check import StackPart, first_refused
+from pyswarm.cli.deploy.stack.move_in import MoveInResources
 from pyswarm.cli.deploy.stack.order import in_order
 from pyswarm.cli.deploy.stack.service_request import ServiceRequest
-from pyswarm.cli.deploy.stack.move_in import MoveInResources
 from pyswarm.cli.shared.errors import CliError, DaemonError, StackRefused
 from pyswarm.cli.shared.labels import warn_of_labels
 from pyswarm.cli.shared.messages import warn_last
